@@ -1,4 +1,4 @@
-"""What is right, and has its price? Said all the time by `hbmgr check` and `hbmgr status`, once each.
+"""Warnings about valid but risky settings; `hbmgr check` and `hbmgr status` always show each once.
 
 Pure. Called by the control thread and by the command.
 """
@@ -19,7 +19,7 @@ def lasting_notes(config: Config) -> List[str]:
 
 
 def waiting_notes(config: Config) -> List[str]:
-    """Return whether a node that boots waits too short a time for the other one's daemon."""
+    """Return a warning if a booting node would not wait long enough for a peer's daemon to restart."""
     # That has promised to be back, which a node put back from a backup does not know. Where a guard stands
     # between the two, that one decides.
     wait_s, back_s = config.policies.wait_for_peer_s, config.policies.restart_within_s
@@ -47,7 +47,7 @@ def crowd_notes(config: Config) -> List[str]:
 
 
 def guard_notes(config: Config) -> List[str]:
-    """Return what protects this cluster from a split brain, and the price; nothing for one node."""
+    """Describe the cluster's split-brain protection and its drawbacks; nothing for a single node."""
     if len(config.nodes) < 2:
         return []
     found: List[str] = []
@@ -94,7 +94,7 @@ def _shared(config: Config) -> List[Service]:
 
 
 def guards(config: Config) -> bool:
-    """Tell whether anything keeps two nodes that do not hear each other from starting the same service."""
+    """Tell whether the cluster is protected against running a service twice when all links are cut."""
     if len(config.nodes) < 2 or config.lease_links or config.fenced >= set(config.peers):
         return True
     shared = _shared(config)

@@ -71,7 +71,7 @@ class DaemonLock:
         os.register_at_fork(after_in_child=lambda: _close_in_child(myself()))
 
     def release(self) -> None:
-        """Let another daemon start. The end of the process does the same."""
+        """Release the lock, so that another daemon can start; process exit also releases it."""
         descriptors, self._descriptors = self._descriptors, ()
         for descriptor in descriptors:
             os.close(descriptor)
@@ -83,7 +83,7 @@ def _close_in_child(lock: Optional[DaemonLock]) -> None:
 
 
 def _lock_or_tell(descriptor: int) -> bool:
-    """Lock the file; return False if a daemon holds it; wait for a command that only looks."""
+    """Lock the file; return False if a daemon holds the lock, but wait if a command is probing it."""
     deadline = time.monotonic() + PROBE_PATIENCE_S
     while not lock_now(descriptor, fcntl.LOCK_EX):
         # A command that looks for a starting daemon holds a shared lock for a moment: beside
@@ -96,7 +96,7 @@ def _lock_or_tell(descriptor: int) -> bool:
 
 
 def take_lock(path: Path, place: Optional[Path] = None) -> DaemonLock:
-    """Become the one daemon of a root; the lock lasts until `release` or the process's end."""
+    """Take the daemon lock of a root directory; it is held until `release` or process exit."""
     # `place`: the root to name in the refusal, default `path`. Raises AlreadyRunning: another process holds
     # it. Raises LockError: the file cannot be made or locked.
     try:
@@ -140,7 +140,7 @@ def remember_boot(path: Path, identity: str) -> None:
 
 
 def was_booted(path: Path, identity: str) -> bool:
-    """Tell whether the node has booted since `remember_boot`; yes when nothing readable was noted."""
+    """Tell whether the node has booted since `remember_boot`; True if the record is unreadable."""
     try:
         noted = path.read_text(errors="replace")
     except OSError:
@@ -149,7 +149,7 @@ def was_booted(path: Path, identity: str) -> bool:
 
 
 def shutdown_in_progress(run: Optional[Callable[[Sequence[str], float], str]] = None) -> bool:
-    """Tell whether the system is being halted or rebooted, as systemd says; no without systemd."""
+    """Ask systemd whether the system is shutting down or rebooting; False without systemd."""
     # Source: systemctl(1), is-system-running: `stopping` as soon as the shutdown job is queued.
     # `run`: gives the output of a command, "" when it cannot be run within a time limit (seconds).
     state = (run or _output_of)(("systemctl", "is-system-running"), SYSTEMCTL_LIMIT_S)

@@ -36,7 +36,10 @@ LOG_FILES = ("hb.*", "guardian.log*")
 
 
 def settle(root: Root) -> Root:
-    """Return the root, after moving the daemon's files to where an agent's removal does not reach them."""
+    """Move the daemon's files out of an installed agent's directories, and return the root.
+
+    Otherwise the files would be deleted when the agent is removed.
+    """
     # Raises HbError: a file could not be moved; what was moved is found again by the next attempt.
     own, documented = root.top / "etc" / OWN, root.top / "etc" / SHARED / "hb"
     if own.is_dir():
@@ -66,7 +69,7 @@ def _lead_to(own: Path, documented: Path) -> None:
 
 
 def unread(root: Root) -> Tuple[str, ...]:
-    """Return a line about files in the documented place that are not in force."""
+    """Return a warning if etc/opensvc/hb is not in use and has files that differ from those in use."""
     documented = root.etc / "hb"
     if documented.resolve() == root.hb.resolve() or not documented.is_dir():
         return ()
@@ -87,7 +90,7 @@ def _is_same(path: Path, other: Path) -> bool:
 
 
 def make_folders(root: Root) -> None:
-    """Create the folders that an action needs while that is possible: a disk may become read-only."""
+    """Create the directories that actions need in advance, because the disk may become read-only."""
     for folder in (root.locks, root.var, root.log, root.outputs):
         try:
             if folder != root.outputs:
@@ -127,7 +130,7 @@ def _move(old: Path, new: Path) -> None:
 
 
 def _copy(old: str, new: str) -> None:
-    """Copy a file, and have it on the disk when this returns."""
+    """Copy a file, and sync the copy to disk."""
     shutil.copy2(old, new)
     descriptor = os.open(new, os.O_RDONLY | os.O_CLOEXEC)
     try:

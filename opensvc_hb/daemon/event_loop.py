@@ -72,7 +72,7 @@ class Monitor:
         return self._performer.exit_reason
 
     def _with_other_ends(self, items: List[Item]) -> List[Item]:
-        """Return these items, with the next ones if many services are still starting."""
+        """While many actions run, wait briefly for more finished starts, and return them as one batch."""
         if not items or self._performer.acts_on <= MANY or not all(map(_is_end_of_start, items)):
             return items
         pause_s = min(LOT_S, self._performer.timer_at - self._clock())

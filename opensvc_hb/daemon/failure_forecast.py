@@ -34,7 +34,7 @@ class Case:
 
 @dataclass(frozen=True)
 class Guarded:
-    """Services, and what keeps them from running twice, or that nothing does."""
+    """A group of services, and what protects them from running twice, if anything does."""
 
     services: Tuple[str, ...]
     by: str
@@ -67,7 +67,7 @@ class Grade:
 
 def grade(config: Config, has_watchdog: bool = False, can_ask: bool = True) -> Grade:
     """Return the forecast for a cluster; an empty one for a single node."""
-    # `has_watchdog`: a device resets a node that stands still before the other one takes over. `can_ask`:
+    # `has_watchdog`: a device resets a hung node before the other one takes over. `can_ask`:
     # the devices that switch nodes off can say, too, whether a node is off.
     if len(config.nodes) < 2:
         return Grade((), ())
@@ -104,7 +104,7 @@ def _guards(config: Config) -> Tuple[Guarded, ...]:
 
 
 def _devices(config: Config, node: str, slots: bool) -> List[str]:
-    """Return what a node sends on: networks, or disks and etcds."""
+    """Return the devices that a node sends on: disks and etcds if `slots` is set, else interfaces."""
     return sorted({link.device for link in config.links_from(node) if link.type.is_slot is slots})
 
 
@@ -156,7 +156,7 @@ class _Pair:
         return tuple(found)
 
     def _cut(self, failure: Failure) -> Case:
-        """Return the result if both nodes live and hear each other only on the remaining paths."""
+        """Return the forecast for a link failure that both nodes survive."""
         left = _left(failure, self._networks, self._disks)
         if left:
             return Case(failure, Fate(FailureOutcome.STAYS), f"beats still go over {' and '.join(left)}")
@@ -184,7 +184,7 @@ class _Pair:
         return Case(failure, fate, "EVERY SERVICE RUNS TWICE until a path is back")
 
     def _dies(self, failure: Failure, silent_after_s: float = 0.0) -> Case:
-        """Return the result if one node falls silent and the other one is healthy."""
+        """Return the forecast if one node falls silent and the other node is healthy."""
         if self._asks:
             return Case(failure, Fate(FailureOutcome.STOPS), _ASKS)
         after_s = silent_after_s or self._timeout_s

@@ -47,7 +47,7 @@ ARGV = (sys.executable, "-m", "opensvc_hb.fencing.worker")
 def perform(
     do: str, devices: Sequence[Device], leash: Optional[Leash] = None, argv: Sequence[str] = ARGV
 ) -> PowerState:
-    """Have a worker process use a node's devices, and wait for its end."""
+    """Run a fencing operation on a node's devices in a worker process, and wait for the result."""
     limit_s = sum(device.within_s for device in devices) + SLACK_S
     # -m finds this very package, wherever it is installed.
     place = {"PYTHONPATH": str(Path(opensvc_hb.__file__).parent.parent)}
@@ -60,7 +60,7 @@ def perform(
 
 
 def judge(devices: Sequence[Device]) -> Tuple[str, ...]:
-    """Return the agents' objections to the sections of devices, one line each."""
+    """Return the errors that the fence agents find in the devices' settings, one line each."""
     if not devices:
         return ()
     # What a worker may die of is no fault of theirs.
@@ -69,7 +69,7 @@ def judge(devices: Sequence[Device]) -> Tuple[str, ...]:
 
 
 def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> Tuple[Device, ...]:
-    """Return what switches the other nodes off: of hb.conf, which has this one's too, then of services."""
+    """Return the fence devices for the other nodes: first those of hb.conf, then those of services."""
     # Each service with [stonith#N] is a level of its own behind those of hb.conf: one that works is enough.
     found = [device for device in devices if device.node != node]
     with_own = [service for service in services if service.fences]
@@ -84,7 +84,7 @@ def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]
 
 
 class _Gone(NamedTuple):
-    """A node that is off by its devices' word: what they said, when, and its incarnation then."""
+    """A node that its fence devices reported as off: their answer, its time, and the node's incarnation."""
 
     power: PowerState
     at: float
@@ -154,7 +154,7 @@ class Fences:
         return looks
 
     def follow(self, state: NodeState) -> None:
-        """Notice nodes that are heard although a device has reported them as off. Never waits."""
+        """Detect nodes whose heartbeats arrive although a device reported them as off. Never blocks."""
         for node, gone in list(self._gone.items()):
             heard_at, peer = self._heard_at(node), state.peers.get(node)
             if peer is None or heard_at is None or heard_at < gone.at + LATE_S:
@@ -167,7 +167,7 @@ class Fences:
                     self._changed.notify()
 
     def ask(self, effect: Union[fx.SwitchOff, fx.CancelFencing]) -> None:
-        """Have a node powered off, checked, or spared; `PowerTold` follows. Never waits."""
+        """Begin or cancel a power-off or a power query; `PowerTold` reports the result. Never blocks."""
         if isinstance(effect, fx.CancelFencing):
             leash = self._leashes.get(effect.token)
             if leash is not None:
@@ -221,7 +221,7 @@ class Fences:
                 try:
                     power = self._asked("check", node)
                     self._tried.heed(self._of(node), power, partial(self._is_heard, node))
-                except Exception as error:  # the top of the thread: the others are looked at all the same
+                except Exception as error:  # the top of the thread: the other nodes are still checked
                     power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
                 looks[node] = FenceLook(power.detail, boottime(), power.is_known, power.is_able)
             self._looks = looks

@@ -1,4 +1,4 @@
-"""The monitor thread's queue, and what travels in it beside the core's own events."""
+"""The monitor thread's queue, and the items that it carries in addition to the core's events."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ class Reconfigured:
 
 @dataclass(frozen=True)
 class StoreDue:
-    """The states are to be stored although none has changed: that alone shows that they can be."""
+    """Store the states although none has changed, to prove that the store is writable."""
 
 
 @dataclass(frozen=True)
 class JournalDue:
-    """Somebody is about to read the journal; `written` is called when it has all that was decided by now."""
+    """A reader needs the journal; `written` is called when it contains all decisions made so far."""
 
     written: Callable[[], None]
 
@@ -74,7 +74,7 @@ class Inbox:
             self._bell.ring()
 
     def take(self, timeout_s: float) -> List[Item]:
-        """Wait for an item, at most this many seconds; return all that wait."""
+        """Wait at most `timeout_s` for an item; return all queued items."""
         # What is taken together is one turn's: stored and announced together. What links have heard comes
         # first; each kind keeps the order in which it came.
         until = time.monotonic() + timeout_s
@@ -83,10 +83,10 @@ class Inbox:
         return self._all()
 
     def gather(self, rest_s: float, can_wait: Callable[[Item], bool]) -> List[Item]:
-        """Return the items of the next seconds. An item that cannot wait ends this at once."""
+        """Collect items for `rest_s` seconds; return at once if `can_wait` is false for a new item."""
         self._can_wait = can_wait
         self._bell.wait(rest_s)
-        self._can_wait = _cannot_wait  # before the items are taken: whoever puts one behind them rings
+        self._can_wait = _cannot_wait  # before the items are taken: a later `put` rings the bell
         return self._all()
 
     def _all(self) -> List[Item]:

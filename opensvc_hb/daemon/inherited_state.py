@@ -40,7 +40,7 @@ GUARDIAN_LOG_NAME = "guardian.log"
 
 @dataclass(frozen=True)
 class Heritage:
-    """What was found."""
+    """The state that the previous daemon left."""
 
     store: SpareStore  # of the states
     stored: Stored  # what it held
@@ -51,7 +51,7 @@ class Heritage:
 
     @property
     def incarnations(self) -> Mapping[str, int]:
-        """The highest accepted from each peer."""
+        """The highest incarnation accepted from each peer."""
         return {name: peer.incarnation for name, peer in self.stored.peers.items()}
 
     def first_events(self, loaded: Loaded) -> Tuple[Union[DaemonStarted, GuardianActed], ...]:
@@ -72,7 +72,7 @@ class Heritage:
 
 
 def inherit(root: Root, loaded: Loaded, inbox: Inbox) -> Heritage:
-    """Find the state of the previous daemon; a missing guardian is started."""
+    """Load the state that the previous daemon left, and start a guardian if none is running."""
     # One of an older release is replaced here and not sooner: until now it knows how to end what it guards,
     # whatever becomes of this daemon's start.
     new_boot = _new_boot(root)
@@ -105,7 +105,7 @@ def knowledge(loaded: Loaded) -> Know:
 
 
 def remember_boot(root: Root, identity: str) -> None:
-    """Note that a daemon has spoken in this boot; a disk may take long."""
+    """Record that a daemon has sent heartbeats since this boot; the write may be slow."""
     try:
         boot_detection.remember_boot(root.run / BOOT_NAME, identity)
     except WriteError as error:
@@ -113,7 +113,7 @@ def remember_boot(root: Root, identity: str) -> None:
 
 
 def _keeper(root: Root, inbox: Inbox) -> GuardianKeeper:
-    """Return the keeper of this root's guardian, which leaves the daemon's control group."""
+    """Return the guardian's supervisor; under systemd it moves the guardian out of the daemon's cgroup."""
 
     def enter_guardians_scope(pid: int) -> str:
         return move_to_scope(f"opensvc_guardian-{pid}.scope", "OpenSVC guardian", pid)

@@ -8,11 +8,11 @@ Each `Journal` effect of the core becomes one line of JSON in `var/log/opensvc/h
 
 `facts` is for programs, all else for people (`core.journal_entry`). `at` is CLOCK_BOOTTIME in seconds, by
 which entries of one boot compare; `wall` is for people. A line is one write, so that a reader sees it whole
-or, behind a power cut or on a full disk, torn: readers skip a line that is no entry. Files rotate by size and
+or, after a power cut or on a full disk, torn: readers skip a line that is no entry. Files rotate by size and
 rename.
 
-While nothing happens, the last line says that the node lives, and is written over once a minute: behind a
-power cut it tells when that was.
+While nothing happens, the last line says that the node lives, and is written over once a minute: after a
+power cut it shows when the node went down.
 
 Writing never fails for the caller: what cannot be written waits in memory (the last
 `UNWRITTEN_MAX` entries) and is written first once there is space again.
@@ -63,7 +63,7 @@ PATIENCE_S = 5.0  # an entry that waits for longer is a trouble; a busy disk may
 
 
 class JournalUnreadable(HbError):
-    """A journal file exists but may not, or cannot, be read."""
+    """A journal file exists but cannot be read."""
 
     def __init__(self, path: Path, error: OSError) -> None:
         self.path = path
@@ -73,7 +73,7 @@ class JournalUnreadable(HbError):
 
 @dataclass(frozen=True)
 class JournalStatistics:
-    """How the journal fares."""
+    """The journal's backlog and losses."""
 
     unwritten: int  # entries that wait for the disk
     lost: int  # since the start
@@ -81,18 +81,18 @@ class JournalStatistics:
 
     @property
     def is_in_trouble(self) -> bool:
-        """Tell whether entries wait because they cannot be written, not just because they are new."""
+        """Tell whether entries were lost, or have waited too long to be written."""
         return self.lost > 0 or (self.unwritten > 0 and self.waited_s > PATIENCE_S)
 
 
 def wall_text(at_s: Optional[float] = None) -> str:
-    """Return the wall clock's time now, or another one, for people: RFC 3339 in UTC, milliseconds."""
+    """Format `at_s`, by default the current time, as RFC 3339 in UTC with milliseconds."""
     now_ms = time.time_ns() // 1_000_000 if at_s is None else round(at_s * 1000)
     return time.strftime(f"%Y-%m-%dT%H:%M:%S.{now_ms % 1000:03d}Z", time.gmtime(now_ms // 1000))
 
 
 def wall_s() -> float:
-    """Return the wall clock's time for programs that compare it with theirs: seconds since 1970."""
+    """Return the wall clock in seconds since 1970, for programs that compare it with their own."""
     return time.time()
 
 
@@ -149,7 +149,7 @@ class JournalWriter:
         self._failing = False
 
     def stamp(self, entry: Journal) -> JournalRecord:
-        """Return the record of an entry of this moment. Any thread may ask."""
+        """Return the entry as a record with the current time. Runs in: any thread."""
         return JournalRecord(round(self._clock(), 6), self._wall_clock(), self._node, **vars(entry))
 
     def age_s(self, record: JournalRecord) -> float:
@@ -161,7 +161,7 @@ class JournalWriter:
         self.append([self.stamp(entry)])
 
     def append(self, records: Iterable[JournalRecord]) -> None:
-        """Append records; what cannot be written now waits. Never fails."""
+        """Append records; those that cannot be written now are queued. Never fails."""
         self._write(map(encode_record, records))
 
     def _write(self, lines: Iterable[bytes]) -> None:
@@ -181,7 +181,7 @@ class JournalWriter:
             self._lost += 1
 
     def sign(self) -> None:
-        """Record that the node lives; replace the last line if that says the same. Never fails."""
+        """Append a "node is alive" record, or overwrite the last line if it is one. Never fails."""
         line = encode_record(self.stamp(_SIGN))[:-1].ljust(_SIGN_BYTES - 1) + b"\n"
         with contextlib.suppress(OSError), self._path.open("r+b") as file:
             place = max(0, file.seek(0, os.SEEK_END) - _SIGN_BYTES)
@@ -198,15 +198,15 @@ class JournalWriter:
         return JournalStatistics(len(self._unwritten), self._lost)
 
     def _append_unwritten(self) -> None:
-        """Write what waits, oldest first; raises OSError if something is left."""
+        """Write the queued records, oldest first; raises OSError if any remain."""
         while self._unwritten:
             if self._fill_file():
                 self._rotate()
 
     def _fill_file(self) -> bool:
-        """Write to the newest file what fits in it; tell whether it is full."""
+        """Write queued records to the newest file as long as they fit; tell whether the file is full."""
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        # Opened anew each time: whoever moved or removed the file, we write to the one that has the name.
+        # Opened again each time, in case somebody has moved or removed the file.
         descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
         try:
             size = os.fstat(descriptor).st_size
@@ -233,7 +233,7 @@ class JournalWriter:
         return False
 
     def _share(self) -> None:
-        """Give read access to the present groups only, also for existing files."""
+        """Give only the configured groups read access to the journal, including its rotated files."""
         older = [_rotated(self._path, number) for number in range(1, ROTATED_FILES_READ + 1)]
         for path in (self._path, *(() if self._is_shared else older)):
             try:
@@ -245,7 +245,7 @@ class JournalWriter:
         self._is_shared = True
 
     def open_to(self, readers: Tuple[int, ...]) -> None:
-        """Let other groups read the files that there are, and those to come."""
+        """Change which groups may read the existing and future journal files."""
         if readers != self._readers:
             self._readers, self._is_shared = readers, False
             self._share()
@@ -260,7 +260,7 @@ class JournalWriter:
 
 
 class JournalThread:
-    """Owns a `JournalWriter`, so that no disk delays those who have something to journal."""
+    """Runs a `JournalWriter` in a thread, so that a slow disk does not delay the callers."""
 
     # `writer`: used by the thread alone from now on, but for its `stamp`. `queue_max`: entries that may
     # wait for the disk; behind that the oldest is dropped and counted.
@@ -276,15 +276,15 @@ class JournalThread:
         self._thread = threading.Thread(target=self._run, name="journal", daemon=True)
 
     def start(self) -> None:
-        """Start the thread; entries put before are kept."""
+        """Start the thread; entries that were queued earlier are kept."""
         self._thread.start()
 
     def stamp(self, entry: Journal) -> JournalRecord:
-        """Return the record of an entry of this moment, to be handed over now or later."""
+        """Return the entry as a record with the current time, to be passed to `put` now or later."""
         return self._writer.stamp(entry)
 
     def put(self, record: JournalRecord) -> None:
-        """Hand over a record. Never waits, never fails."""
+        """Queue a record. Never blocks, never fails."""
         with self._changed:
             self._queue.append(record)
             if len(self._queue) > self._queue_max:
@@ -293,7 +293,7 @@ class JournalThread:
             self._changed.notify()
 
     def when_written(self, written: Callable[[], None]) -> None:
-        """Call back, in the journal thread, when all that was put is in the file, or cannot be."""
+        """Call `written` in the journal thread once all queued records are written, or have failed."""
         with self._changed:
             self._readers.append(written)
             self._changed.notify()
@@ -312,7 +312,7 @@ class JournalThread:
             return JournalStatistics(waiting, self._dropped + self._of_writer.lost, waited_s)
 
     def stop(self, limit_s: float = 2.0) -> None:
-        """Write what waits, for at most `limit_s` seconds, and end the thread."""
+        """Write the queued records, for at most `limit_s` seconds, and stop the thread."""
         with self._changed:
             self._stopping = True
             self._changed.notify()
@@ -343,18 +343,18 @@ class JournalThread:
 
 
 def _identity(path: Path) -> Tuple[int, ...]:
-    """Return a file's number and device; () if there is no such file."""
+    """Return a file's inode and device numbers; () if there is no such file."""
     with contextlib.suppress(FileNotFoundError):
         return path.stat()[1:3]
     return ()
 
 
 def _opened(path: Path, stack: contextlib.ExitStack) -> List[BinaryIO]:
-    """Open the files of a journal, newest first, at a moment at which it did not rotate.
+    """Open all files of a journal, newest first; try again if they were rotated in between.
 
-    Files move to older names, the oldest first, and we open from the newest name: none is missed. One met
-    twice moved meanwhile, and others may have come between: the order of what was opened is then not that of
-    their entries. Where so many came that the first one has no name any more, the newest name tells.
+    Rotation renames the oldest file first and we open the newest first, so no file is missed, but the order
+    may be wrong. A rotation shows as a file that was opened twice, or, after so many rotations that the first
+    file is deleted, as a different file under the newest name.
     """
     while True:
         newest = _identity(path)
@@ -368,7 +368,7 @@ def _opened(path: Path, stack: contextlib.ExitStack) -> List[BinaryIO]:
 
 
 def _lines_of(file: BinaryIO) -> Iterator[bytes]:
-    """Yield the lines of a file; an operator may name any, also one without an end."""
+    """Yield the lines of a file, up to a size limit, because an operator may name an endless file."""
     room = FILE_BYTES_MAX
     while line := file.readline(room + 1):
         room -= len(line)

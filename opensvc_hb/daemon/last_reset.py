@@ -40,7 +40,7 @@ def _by_journal(journal: Path, timeout_s: float) -> Optional[str]:
 
 
 def _by_guardian(guardian_log: Path) -> Optional[str]:
-    """Return when and why the guardian reset the node, by its log."""
+    """Return when and why the guardian reset the node, according to its log; None if it did not."""
     lines = [line.decode(errors="replace").rstrip("\n") for line in _newest(guardian_log)]
     texts = [line[_TIME_LETTERS + 1 :] for line in lines]
     place = next((i for i in reversed(range(len(texts))) if texts[i].startswith(RESET_AHEAD)), None)
@@ -50,7 +50,7 @@ def _by_guardian(guardian_log: Path) -> Optional[str]:
 
 
 def _begins(text: str) -> bool:
-    """Tell whether this line is from a guardian's start, so that an earlier reset was reported."""
+    """Tell whether a log line marks a guardian's start; any reset before it was already reported."""
     return text.startswith("the guardian of ") and " begins, process " in text
 
 

@@ -58,7 +58,7 @@ class PeopleFormatter(logging.Formatter):
         return visible(super().format(record))
 
     def formatTime(self, record: logging.LogRecord, datefmt: Optional[str] = None) -> str:  # noqa: N802  # its name there
-        """Return the second of a record, written once for all of its records: they come in thousands."""
+        """Format a record's time; the text is cached per second, because records come in thousands."""
         second = int(record.created)
         if self._second[0] != second:
             self._second = (second, super().formatTime(record, datefmt))
@@ -66,7 +66,7 @@ class PeopleFormatter(logging.Formatter):
 
 
 class FieldsHandler(logging.Handler):
-    """Writes to journald with fields, and what it does not take by another handler."""
+    """Writes to journald with fields; if journald does not accept a record, another handler gets it."""
 
     def __init__(self, journald: Journald, other: logging.Handler) -> None:
         super().__init__()
@@ -155,12 +155,12 @@ def set_up_logging(
 
 
 def log_more(logger: Optional[logging.Logger] = None) -> None:
-    """Raise the level by one step, and log that."""
+    """Make the log one level more verbose, and log the change."""
     _step(1, logger)
 
 
 def log_less(logger: Optional[logging.Logger] = None) -> None:
-    """Lower the level by one step, and log that."""
+    """Make the log one level less verbose, and log the change."""
     _step(-1, logger)
 
 

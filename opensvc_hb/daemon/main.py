@@ -1,6 +1,6 @@
 """One daemon's life: everything is checked, then made, then the monitor runs until it may end.
 
-Started in the foreground by `hbmgr daemon`. What is refused is refused here, before a thread
+Started in the foreground by `hbmgr daemon`. All checks happen here, before a thread
 runs or a file is written; after that only core decides when the daemon ends. What it consists of
 is in `daemon/parts`.
 
@@ -49,7 +49,7 @@ SWITCH_INTERVAL_S = 0.001
 
 
 def run(root: Root, node: str, hurried: realtime.Grant) -> None:
-    """Run the daemon of a root until it is told to end."""
+    """Run the daemon for a root directory until it is told to stop."""
     # `hurried`: what `linux/priority.hurry_threads` said. Raises HbError: it may not start: another one
     # runs, or the configuration is wrong.
     logging_setup.set_up_logging(journald=Journald())
@@ -76,7 +76,7 @@ def _live(
     notifier: Notifier,
     hurried: realtime.Grant,
 ) -> None:
-    """Make everything, run the monitor, take everything down again."""
+    """Create the daemon's components, run the event loop, then shut the components down."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     asked = (realtime.lock_memory(), hurried)  # before there are threads, see there
     inbox = Inbox()

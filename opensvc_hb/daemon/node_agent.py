@@ -1,4 +1,4 @@
-"""The agent of this node, as the daemon knows it: who it is, how much it bears, and what it has frozen.
+"""This node's OpenSVC agent: which one it is, how many actions it can run, and what it has frozen.
 
 An agent, embedded or installed, keeps a file for each service that an operator froze, and one for the whole
 node, and refuses to act on what is frozen. The core must know that before it offers to start anything: so
@@ -42,7 +42,7 @@ class NodeAgent:
         self._shown: Mapping[str, Instance] = {}
 
     def actions_max(self, configured: Optional[int]) -> Optional[int]:
-        """Return how many actions may run at once, None for any number: installed agents bear few."""
+        """Return the limit on parallel actions, None for no limit; an installed agent lowers the limit."""
         if self._agent is None:
             return configured
         return min(configured or self._agent.actions_max, self._agent.actions_max)
@@ -58,7 +58,7 @@ class NodeAgent:
         return f"{self._agent.name} tells of no service: {blind}"
 
     def slowness(self, blind: str) -> str:
-        """Return that an installed agent answers late; "" if it does not."""
+        """Return `blind` if it reports that an installed agent is slow; otherwise ""."""
         return blind if self._agent is not None and SLOW in blind else ""
 
     def look_after(self, services: Mapping[str, Service]) -> None:
@@ -73,7 +73,7 @@ class NodeAgent:
         self._look()
 
     def follow(self, state: NodeState, look_again: Callable[[str], None]) -> None:
-        """Have services checked whose state in the heartbeat has changed since the last call."""
+        """Request a status check of each service whose cluster state has changed since the last call."""
         # For an agent that shows what the last look at a service saw; the others ask the daemon themselves.
         if self._agent is None or not self._agent.shows_pictures or state.instances is self._shown:
             return
@@ -105,7 +105,7 @@ class NodeAgent:
 
 
 def note_driver(root: Root) -> None:
-    """Log who drives the services of this node, and record it in case that agent is removed."""
+    """Log which agent runs this node's services, and record that in case the agent is removed."""
     choice = choose(root)
     log.info("agent: %s: %s", choice.driver.value, choice.why)
     try:

@@ -31,7 +31,7 @@ def room_problem(root: Root) -> str:
 
 
 class NodeHealth:
-    """The thread."""
+    """The thread that checks this node's health."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """What would a pause of this whole machine cost? Said by `hbmgr check`, with the numbers of this cluster.
 
 A virtual machine is paused for a snapshot, a backup, a move to another host; any machine by a fault. Its
-guardian stands still with it.
+guardian is paused with it.
 
 Pure.
 """
@@ -16,7 +16,7 @@ from opensvc_hb.core.guardian import END_SHARE
 
 
 def pause_notes(config: Config) -> List[str]:
-    """Return one line; nothing where nobody takes over from a machine that lives."""
+    """Return a note on the effect of pausing this machine; none with fencing or `takeover = ask`."""
     if len(config.nodes) < 2 or config.policies.takeover is TakeoverPolicy.ASK:
         return []
     if config.fenced >= set(config.peers):

@@ -17,7 +17,7 @@ from opensvc_hb.errors import HbError
 
 
 def ran_elsewhere(journal: Path, node: str, service: str) -> Optional[float]:
-    """Return until when another node had the service, seconds since 1970; None if none is known."""
+    """Return when the service last ran on another node, in seconds since 1970; None if unknown."""
     about = rf'"service":"(?:{re.escape(service)})?"'
     try:
         known = histories([read_entries(journal, has=about.encode())]).get(service)

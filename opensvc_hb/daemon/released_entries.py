@@ -1,6 +1,6 @@
-"""What do entries tell that an earlier release wrote? Their sentences, read as facts.
+"""Extracts facts from the text of journal entries that an earlier release wrote.
 
-The only place that reads a sentence for what it says; all others ask `JournalRecord.facts`. Pure.
+This is the only module that parses these texts; all others use `JournalRecord.facts`. Pure.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def _silence_s(record: JournalRecord) -> Optional[float]:
 
 
 def _change(record: JournalRecord, match: Match[str]) -> Facts:
-    """Return a change of this node's instance, and from whom it is taken where that node is silent."""
+    """Return the facts of a local state change; for a takeover, they include the silent peer."""
     facts = Facts(before=match[1], after=match[2])
     inputs = dict(record.inputs)
     for name, state in record.inputs if facts.after == "STARTING" else ():

@@ -27,7 +27,7 @@ from opensvc_hb.linux.child import Child
 log = logging.getLogger("disks")
 
 ARGV = (sys.executable, "-m", "opensvc_hb.agent.disk_watch")
-AGAIN_S = 5.0  # a process that has ended by itself is begun anew after so long
+AGAIN_S = 5.0  # a process that has ended by itself is restarted after this time
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class WatchedDisks:
 
 
 def wanted_now(state: NodeState, names: Sequence[str]) -> WatchedDisks:
-    """Return which of these services have, or had, disks here that another node could take."""
+    """Return the disks to watch: replicated disks, and reservations that this node holds or has lost."""
     found = []
     for name in names:
         instance = state.instances.get(name)
@@ -89,7 +89,7 @@ class DiskKeys:
         self._child.start()
 
     def follow(self, state: NodeState) -> None:
-        """Watch the disks of what runs here now. Never waits."""
+        """Update the watched disks from the services that run here now. Never blocks."""
         config, instances = self._seen
         if state.config is config and state.instances is instances:
             return
@@ -117,7 +117,7 @@ class DiskKeys:
     # -- the thread that keeps the process -------------------------------------------------------
 
     def _order(self) -> Optional[bytes]:
-        """Return the order for the process; None if there is nothing to watch."""
+        """Return the next line for the watcher process: b"" if unchanged, None if nothing is watched."""
         wanted, told = self._wanted, self._told
         self._told = wanted if wanted.services else None
         if not wanted.services:
@@ -132,7 +132,7 @@ class DiskKeys:
         self._troubles = {name: f"their watch {why}" for name, _, _, _ in self._wanted.services}
 
     def _take(self, line: bytes) -> None:
-        """Take in the result of a check; one about a service that is no longer watched is ignored."""
+        """Process the result of a check; ignore it if its service is no longer watched."""
         said: Mapping[str, object] = json.loads(line)
         names: Dict[Tuple[object, ...], str] = {
             (svcname, epoch, how): name for name, svcname, epoch, how in self._wanted.services

@@ -28,7 +28,7 @@ class Notifier:
 
     @classmethod
     def from_environment(cls, environment: Optional[MutableMapping[str, str]] = None) -> Notifier:
-        """Return the notifier that the environment asks for, and take its variables out of it."""
+        """Create the notifier from systemd's environment variables, and remove these variables."""
         # Source: sd_notify(3), sd_watchdog_enabled(3).
         variables = os.environ if environment is None else environment
         address = variables.pop("NOTIFY_SOCKET", "")
@@ -41,7 +41,7 @@ class Notifier:
 
     @property
     def feed_interval_s(self) -> Optional[float]:
-        """Return how often to call `feed_watchdog`: half its time, as sd_watchdog_enabled(3) advises."""
+        """Return how often to call `feed_watchdog`: half the timeout, as sd_watchdog_enabled(3) advises."""
         return None if self.watchdog_s is None else self.watchdog_s / 2
 
     def ready(self, status: str = "") -> None:
@@ -76,5 +76,5 @@ class Notifier:
 
 
 def _status_line(status: str) -> list[str]:
-    """Return the STATUS line of a text, made one line; none for an empty text."""
+    """Return a STATUS line with the text joined into one line; nothing for an empty text."""
     return [f"STATUS={' '.join(status.split())}"] if status else []

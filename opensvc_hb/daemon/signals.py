@@ -17,10 +17,9 @@ from opensvc_hb.daemon.systemd_status import Outward
 
 
 def install_signals(inbox: Inbox, configuration: Configuration, outward: Outward) -> None:
-    """Install the handlers."""
 
     def stop_in_order() -> None:
-        """Stop the services first if the node is being shut down, otherwise only the daemon."""
+        """On a system shutdown stop the services first; otherwise stop only the daemon."""
         kind = StopKind.LEAVE if boot_detection.shutdown_in_progress() else StopKind.RESTART
         inbox.put(DaemonStopping(kind))
 

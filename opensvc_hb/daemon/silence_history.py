@@ -32,7 +32,7 @@ DISK = "/disk"  # in place of a node's name; none has a slash
 
 
 class Silence(NamedTuple):
-    """The worst of one hour."""
+    """The longest silence in one hour."""
 
     hour: int  # hours since the epoch, for people
     seconds: float  # beyond the pause between two beats
@@ -40,7 +40,7 @@ class Silence(NamedTuple):
 
     @property
     def timeout_s(self) -> float:
-        """Return the shortest timeout that suits these silences."""
+        """Return the shortest timeout that is safe for a silence of this length."""
         return self.seconds * (TIMES_DISK if self.node == DISK else TIMES)
 
 
@@ -49,7 +49,7 @@ def path_of(root: Root) -> Path:
 
 
 def read_silences(path: Path) -> List[Silence]:
-    """Return what is noted, oldest first; what cannot be read is left out."""
+    """Return the recorded silences, oldest first; unreadable lines are skipped."""
     found = []
     with contextlib.suppress(OSError):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
@@ -80,7 +80,7 @@ class Silences:
         self._worst = Silence(0, 0.0, "")
 
     def follow(self, state: NodeState) -> None:
-        """Record the silences of a new state."""
+        """Update this hour's longest silence from a new state."""
         hour = int(self._wall_clock() // HOUR_S)
         if hour != self._worst.hour:
             if self._worst.node:
@@ -110,7 +110,7 @@ class Silences:
 
 
 def add_silence(path: Path, worst: Silence) -> None:
-    """Add an hour to the file. One that cannot be written is missing."""
+    """Append an hour's longest silence to the file; if the write fails, that hour is lost."""
     lines = [f"{hour} {seconds:.3f} {node}\n" for hour, seconds, node in (*read_silences(path), worst)]
     with contextlib.suppress(WriteError):
         replace_file(path, "".join(lines[-KEPT_HOURS:]).encode(), 0o644)

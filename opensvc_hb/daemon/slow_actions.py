@@ -47,7 +47,7 @@ class Tool(NamedTuple):
 
     @property
     def words(self) -> str:
-        """The tool for people: `/srv/web/launcher (app#1, process 123)`."""
+        """The program as shown to users: `/srv/web/launcher (app#1, process 123)`."""
         whose = f"{self.rid}, " if self.rid else ""
         return f"{self.command} ({whose}process {self.process.pid})"
 
@@ -120,7 +120,7 @@ def tool_of(root: Root, svcname: str, verb: str, processes: Processes) -> Option
 
 
 def _awaited_by(pid: int) -> List[int]:
-    """Return the processes whose end a process is waiting for."""
+    """Return the pids that a process waits for through pidfds."""
     # Source: proc(5), /proc/PID/fdinfo of a file descriptor of pidfd_open(2).
     found: List[int] = []
     with contextlib.suppress(OSError):

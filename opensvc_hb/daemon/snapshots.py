@@ -27,7 +27,7 @@ log = logging.getLogger("daemon")
 
 
 def has_run(known: Union[Instance, StoredInstance, None]) -> bool:
-    """Tell whether a service has run, on this node or another, by its record."""
+    """Tell whether a service's stored record shows that it has run on any node."""
     return known is not None and (known.highest_epoch > 0 or known.state in RUNNING)
 
 
@@ -49,7 +49,7 @@ class Board:
         self.show(loaded)
 
     def show(self, loaded: Loaded) -> None:
-        """Replace the configuration that readers see; its new errors are logged."""
+        """Publish a new configuration to other threads, and log its new errors."""
         for line in loaded.problems:
             if line not in self.problems:
                 log.error("%s", line)
@@ -70,7 +70,7 @@ class Board:
         return max((link.heard_at for link in links if link.heard_at is not None), default=None)
 
     def who_lacks(self, mark: bytes) -> Tuple[str, ...]:
-        """Return the peers that are heard and report that they lack the key with this mark."""
+        """Return the live peers that report that they lack the key with this fingerprint."""
         peers = self.state.peers.values() if self.state is not None else ()
         heard = [peer for peer in peers if peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
         return tuple(peer.node for peer in heard if opened_by(peer.opens, {0: mark}) == ())
@@ -83,7 +83,7 @@ class Board:
         return service.svcname if service is not None else name
 
     def forget_s(self, name: str) -> float:
-        """Return how long after its file is gone a service is forgotten: never while it may run here."""
+        """Return how long a service is kept after its file is gone; infinite while it may run here."""
         instance = self.state.instances.get(name) if self.state is not None else None
         if instance is None:
             return FORGET_S

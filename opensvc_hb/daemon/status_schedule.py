@@ -18,7 +18,7 @@ _FIRST_PASS_STEP_S = 1.0  # the first groups come no further apart than this: a 
 
 @dataclass(eq=False)
 class _Group:
-    """Services that are evaluated together. `heard_at`: when one told something last, or they began."""
+    """Services that are checked together. `heard_at`: the time of the last result, or of the start."""
 
     heard_at: float
 
@@ -28,9 +28,9 @@ class StatusSchedule:
 
     Each evaluation is a process, whose beginning costs as much as several looks. So the services of a group
     share one: they have the same place in the interval, and those that are watched have one place in theirs.
-    Who is quick is kept waiting by nobody who is slow: these have groups of their own, and smaller ones.
-    What is due because an action has ended is not kept waiting by others, and a service that may be why its
-    group was not finished is asked alone.
+    Slow services have their own, smaller groups, so that they do not delay quick ones. A check after an
+    action does not wait for others, and a service that may have kept its group from finishing is checked
+    separately.
 
     Pure: times come as arguments, seconds of one clock.
     """
@@ -62,7 +62,7 @@ class StatusSchedule:
         self._spoilt: Set[str] = set()
 
     def set_services(self, svcnames: Iterable[str], now: float) -> None:
-        """Replace the services. Those kept keep their due time; new ones come soon."""
+        """Replace the services; known services keep their due time, and new ones are checked soon."""
         names = sorted(set(svcnames))
         if names == sorted(self._slots):
             return
@@ -79,7 +79,7 @@ class StatusSchedule:
             some &= set(names)
 
     def set_watched(self, svcnames: Iterable[str], now: float) -> None:
-        """Replace the services that are evaluated at the monitor's pace."""
+        """Set the services that are checked at the resource monitoring interval."""
         self._watched = frozenset(svcnames)
         for name in self._watched & self._due.keys():
             self._due[name] = min(self._due[name], self._next_slot(name, now))
@@ -91,13 +91,13 @@ class StatusSchedule:
             self._hasten(svcname, now)
 
     def action_began(self, svcname: str) -> None:
-        """An action runs: the result of an overlapping check is ignored."""
+        """Record that an action has begun; the result of any overlapping check is ignored."""
         if svcname in self._slots:
             self._in_action.add(svcname)
             self._spoil(svcname)
 
     def action_ended(self, svcname: str, now: float) -> None:
-        """An action has ended: the service is evaluated next."""
+        """Record that an action has ended, and check its service next."""
         if svcname in self._slots:
             self._in_action.discard(svcname)
             self._spoil(svcname)
@@ -112,7 +112,7 @@ class StatusSchedule:
         self._due[svcname] = min(self._due[svcname], now)
 
     def take_due(self, now: float) -> Tuple[str, ...]:
-        """Return the services to evaluate now as one group, longest due first; they count as running."""
+        """Return the next group of due services, most overdue first, and mark their checks as running."""
         # Call it again until it returns none.
         at = self.next_at()
         if at is None or at > now:
@@ -139,7 +139,7 @@ class StatusSchedule:
         return fitting[: self._group_max if is_quick else min(self._group_max, SLOW_GROUP_MAX)]
 
     def ended(self, svcname: str, now: float, again_alone: bool = False) -> Optional[float]:
-        """A check has ended: return when it began, or None if its result is invalid."""
+        """Record the end of a check; return its start time, or None if its result is invalid."""
         # `again_alone`: it came to nothing, perhaps for another of its group: it is evaluated next, alone.
         began = self._running.pop(svcname)
         self._note_pace(svcname, now, was_evaluated=not again_alone)
@@ -171,7 +171,7 @@ class StatusSchedule:
             self._quick.discard(svcname)
 
     def next_at(self) -> Optional[float]:
-        """Return when `take_due` has something to give, None when that depends on an event first."""
+        """Return when the next check is due; None if no check can begin until an event occurs."""
         if self._is_full():
             return None
         taken_up = self._taken_up()
@@ -185,7 +185,7 @@ class StatusSchedule:
         return self._running.keys() | self._in_action
 
     def _next_slot(self, svcname: str, now: float) -> float:
-        """Return the service's next regular time; a late check is not repeated."""
+        """Return the time of the service's next regular check; missed checks are skipped."""
         is_watched = svcname in self._watched
         interval_s = self._watch_interval_s if is_watched else self._interval_s
         first = self._base + (0.0 if is_watched else self._slots[svcname])

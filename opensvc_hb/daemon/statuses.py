@@ -99,11 +99,11 @@ class Statuses:
         self._deeds.put(lambda: self._use(names))
 
     def action_began(self, svcname: str) -> None:
-        """Tell that an action of the service was asked for."""
+        """Record that an action was requested for the service."""
         self._deeds.put(lambda: self._schedule.action_began(svcname))
 
     def watch(self, svcnames: Iterable[str]) -> None:
-        """Evaluate these services at the monitor's pace from now on, and no others."""
+        """Check exactly these services at the resource monitoring interval from now on."""
         watched = tuple(svcnames)
         self._deeds.put(lambda: self._schedule.set_watched(watched, self._clock()))
 
@@ -111,11 +111,11 @@ class Statuses:
         self._deeds.put(lambda: self._schedule.look_again(svcname, self._clock()))
 
     def action_ended(self, svcname: str) -> None:
-        """Tell that an action of the service has ended: it is evaluated next."""
+        """Record that an action has ended, and check its service next."""
         self._deeds.put(lambda: self._schedule.action_ended(svcname, self._clock()))
 
     def fresh(self, svcnames: Optional[Iterable[str]] = None) -> Mapping[str, FreshStatus]:
-        """Return the documents known now, by svcname; a service without one is absent."""
+        """Return the latest status documents by svcname; services without a document are omitted."""
         documents = self._snapshot
         now = self._clock()
         wanted = list(documents) if svcnames is None else [name for name in svcnames if name in documents]
@@ -130,7 +130,7 @@ class Statuses:
         return {known.report.service: known.alarms for known in documents if known.alarms}
 
     def close(self) -> None:
-        """End the thread; evaluations that run are left to their limit, and ignored."""
+        """Stop the thread; running checks continue until their timeout, and their results are ignored."""
         self._deeds.put(None)
         if self._thread.is_alive():
             self._thread.join()
@@ -144,7 +144,7 @@ class Statuses:
                 self._log.exception("the statuses thread failed on one event; it goes on with the next")
 
     def _turn(self) -> bool:
-        """Order the due checks, wait for a result, process all; tell whether to continue."""
+        """Start the due checks, then wait for results and process them; return False to stop."""
         at = self._schedule.next_at()
         while at is not None and at <= self._clock():
             self._ask(self._schedule.take_due(self._clock()), self._answered, self._limit_s)

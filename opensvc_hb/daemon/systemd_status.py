@@ -24,7 +24,7 @@ STATUS_REST_S = 60.0
 
 
 class Outward:
-    """Tells it."""
+    """Reports the daemon's readiness and status to systemd."""
 
     def __init__(self, notifier: Notifier) -> None:
         self.notifier = notifier
@@ -50,7 +50,7 @@ class Outward:
             self.notifier.status(_status_line(state, now))
 
     def feed(self) -> None:
-        """Feed systemd's watchdog in time."""
+        """Feed systemd's watchdog if that is due."""
         period_s = self.notifier.feed_interval_s
         now = boottime()
         if period_s is not None and now - self._fed_at >= period_s / 2:

@@ -1,7 +1,7 @@
 """Which of the daemon's threads come before other programs?
 
-Those that carry beats, the one that decides, and those that a start waits for: the store, and the
-guardian's word. See `linux/priority`.
+The link threads, the monitor thread, and the threads that a start waits for: those of the store and the
+guardian. See `linux/priority`.
 
 Runs in: main thread and configuration thread.
 """
@@ -21,7 +21,7 @@ log = logging.getLogger("daemon")
 
 
 def become_realtime(before: Sequence[realtime.Grant]) -> str:
-    """Give all these threads priority; return what was granted, in a line, and `before`."""
+    """Give the threads real-time priority; return one line on what was granted, including `before`."""
     report = realtime.become_realtime(before=before)
     _hasten_threads()
     for grant in report.refused:

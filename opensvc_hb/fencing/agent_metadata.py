@@ -1,4 +1,4 @@
-"""Which fence agents are installed, what does each want to know, and is it told that?
+"""Which fence agents are installed, which options do they take, and are those configured correctly?
 
 The programs `fence_*` of the package fence-agents speak to management cards, power strips and hypervisors,
 and describe themselves in XML: a wrong option is found when it is written, not when a node has to be
@@ -36,12 +36,12 @@ _WORDS_FOR_BOOLEAN = frozenset({"0", "1", "true", "false", "yes", "no", "on", "o
 
 
 class AgentError(HbError):
-    """A fence agent is missing, or does not say what it is."""
+    """A fence agent is missing, or returns no valid metadata."""
 
 
 @dataclass(frozen=True)
 class Parameter:
-    """One option of an agent; what it `replaces` is its older name."""
+    """One option of an agent; `replaces` is its older name."""
 
     name: str
     text: str
@@ -55,7 +55,7 @@ class Parameter:
 
 @dataclass(frozen=True)
 class Description:
-    """What an agent says of itself; with `leaves_running` it cuts off disks or networks, until told `on`."""
+    """An agent's metadata; with `leaves_running` it only cuts off disks or networks, until told `on`."""
 
     name: str
     text: str
@@ -72,7 +72,7 @@ def installed(folders: Sequence[str] = FOLDERS) -> List[str]:
 
 
 def path_of(agent: str, folders: Sequence[str] = FOLDERS) -> str:
-    """Raises AgentError if the agent is not installed."""
+    """Return the path of a fence agent; raises AgentError if it is not installed."""
     path = shutil.which(agent, path=":".join(folders))
     if path is None:
         import difflib  # as below
@@ -91,7 +91,7 @@ def describe(agent: str, ask: Callable[..., ProgramEnd] = run) -> Description:
 
 
 def parsed(agent: str, text: str) -> Description:
-    """Raises AgentError if the text is no description."""
+    """Parse a fence agent's XML metadata; raises AgentError if it is invalid."""
     try:
         from lxml import etree
     except ImportError:
@@ -122,7 +122,7 @@ def parsed(agent: str, text: str) -> Description:
 
 
 def problems(device: Device, description: Description) -> List[str]:
-    """Return what an agent would not accept in a device's section, with what to do."""
+    """Check a device's section against its agent's metadata; return the errors, with remedies."""
     known = description.parameters
     given = dict(device.options)
     found = [_wrong_value(known[name], value) for name, value in given.items() if name in known]
@@ -155,7 +155,7 @@ def problems(device: Device, description: Description) -> List[str]:
 
 
 def needed_s(device: Device, ask: Callable[..., ProgramEnd] = run) -> float:
-    """Return how long a device may take to switch off, by the limits of its agent and its section."""
+    """Return how long a power-off may take: the sum of the agent's timeouts, default or configured."""
     try:
         known = describe(device.agent, ask).parameters
     except AgentError:
@@ -165,7 +165,7 @@ def needed_s(device: Device, ask: Callable[..., ProgramEnd] = run) -> float:
 
 
 def refusals(device: Device, description: Description, ask: Callable[..., ProgramEnd] = run) -> List[str]:
-    """Return the agent's own objections to a section: its description tells only what is always needed."""
+    """Let the agent validate a section, because its metadata lists only unconditional requirements."""
     if _VALIDATE not in description.actions:
         return []
     ended = ask([path_of(device.agent)], device.words_for(_VALIDATE), DESCRIBE_LIMIT_S)
@@ -179,7 +179,7 @@ def refusals(device: Device, description: Description, ask: Callable[..., Progra
 
 
 def guesses(device: Device, ask: Callable[..., ProgramEnd] = run) -> List[str]:
-    """Report that an agent takes silence for "off", as a ping does; it is tested without a network."""
+    """Report an agent that takes an unreachable node for "off"; the test runs it without a network."""
     argv, words = [path_of(device.agent)], device.words_for("status")
     if ask(["unshare", "--net", *argv], words, SIGHT_LIMIT_S).status != IS_OFF:
         return []
@@ -202,7 +202,7 @@ def _wrong_value(parameter: Parameter, value: str) -> str:
 
 
 def _wrong_file(name: str, value: str) -> str:
-    """Return why a program or key that an agent needs is unusable: agents fail without a reason."""
+    """Return why a script or key file of an agent is unusable, because agents fail without saying why."""
     if name.endswith("_script"):
         path, mode, hint = value.split(maxsplit=1)[0], os.X_OK, ": chmod 700"
     elif name == "identity_file":

@@ -73,7 +73,7 @@ class Device:
         return "".join(f"{name}={value}\n" for name, value in self.options) + f"action={action}\n"
 
     def censored(self, text: str, printed_by: Callable[[str], str] = lambda _script: "") -> str:
-        """Remove passwords from an agent's output, also one that a program has `printed`."""
+        """Mask passwords in an agent's output, including those that a password script prints."""
         secrets = []
         users = [value for option, value in self.options if option in ("username", "login")]
         for option, value in self.options:
@@ -90,7 +90,7 @@ class Device:
 
 
 def _spellings(secret: str, users: Sequence[str]) -> Set[str]:
-    """Return how programs repeat a password: as it is, in a URL, for a shell, in JSON, HTML or a header."""
+    """Return the forms of a password in output: plain, URL-encoded, quoted, JSON, HTML, base64."""
     import base64  # nobody else needs them
     import html
     import json
@@ -178,7 +178,7 @@ def read_device(file: Configuration, section: str) -> Tuple[Optional[Device], Li
 
 
 def _told(option: str, written: str) -> str:
-    """Return a value as the agent gets it: only a password keeps its quotes and comment signs."""
+    """Return a value as the agent gets it: quotes and comments are stripped, except from passwords."""
     return meant(written, Kind.TEXT if _SECRET.search(option) else Kind.WORD).text
 
 
@@ -193,7 +193,7 @@ def device_of_service(node: str, words: Sequence[str], svcname: str, level: int 
 
 
 def of_one_node_each(devices: Sequence[Device]) -> Tuple[Device, ...]:
-    """Mark devices that several nodes have as wrong: such a node would switch itself off."""
+    """Mark a device as wrong if it is configured for several nodes: a node would power itself off."""
     nodes: Dict[Tuple[str, Tuple[Tuple[str, str], ...]], Dict[str, str]] = {}
     for device in devices:
         if device.agent:
@@ -210,7 +210,7 @@ def of_one_node_each(devices: Sequence[Device]) -> Tuple[Device, ...]:
 
 
 def can_be_asked(devices: Sequence[Device]) -> bool:
-    """Tell whether the devices of each node can report that it is off, which a command cannot."""
+    """Tell whether each node has a level of devices that can report its power state; commands cannot."""
     levels: Dict[Tuple[str, int], bool] = {}
     for device in devices:
         place = device.node, device.level
@@ -219,7 +219,7 @@ def can_be_asked(devices: Sequence[Device]) -> bool:
 
 
 def identity(device: Device) -> Tuple[str, Tuple[Tuple[str, str], ...]]:
-    """Return the options that tell a device from all others."""
+    """Return the agent and the options that identify a device."""
     return device.agent, tuple(
         sorted((k, v) for k, v in device.options if not (_HOW.search(k) or _SECRET.search(k)))
     )

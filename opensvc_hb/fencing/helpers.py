@@ -16,7 +16,7 @@ Values = Mapping[str, str]  # what holds for each parameter of an agent: what is
 
 
 class _Helper(NamedTuple):
-    """The parameter that has a program's path, the package of it, and when it is called."""
+    """A helper program: the option that has its path, its package, and when it is called."""
 
     parameter: str
     package: str
@@ -45,7 +45,7 @@ _HELPERS = (
 
 
 def missing_helpers(values: Values) -> List[str]:
-    """Return which programs an agent would not find, a line for each package, with what to do."""
+    """Return one line with a remedy for each missing package whose programs the agent would call."""
     found: Dict[str, str] = {}
     for helper in _HELPERS:
         path = values.get(helper.parameter, "")

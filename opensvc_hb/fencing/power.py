@@ -1,14 +1,14 @@
-"""Have a node switched off, and be sure of it.
+"""Powers a node off, and verifies that it is off.
 
-A device is told `off`, then asked until it says that the node is off: neither the order's success nor that
-word proves anything alone, since some say so of a node that they do not know. All of a level must succeed;
-where one fails, the next level begins at once. Nobody waits longer than the sum of `within`.
+A device is told `off`, then asked until it says that the node is off: neither a successful command nor the
+status is proof by itself, since some devices report "off" for a node that they do not know. All of a level
+must succeed; where one fails, the next level begins at once. Nobody waits longer than the sum of `within`.
 
-Devices may contradict each other, where one has the wrong plug or name: one that has not proven that the
-node is off is asked again before another one's word is taken for it.
+Devices may contradict each other if one has the wrong plug or name. So a device that has failed to prove the
+node off is queried again before another device's answer is accepted.
 
-Where the node is heard again meanwhile, the order is called off. A device that was told by then may do it
-yet, and is named.
+If the node is heard again, the order is cancelled. A device that already has the command may still execute
+it, and is named in the result.
 
 A command of the site says with its exit status 0 that the node is off. It gets the node's name as its
 argument, and as OPENSVC_NODE.
@@ -38,7 +38,7 @@ class PowerState:
 
     is_off: bool  # all that switches it off says so
     detail: str
-    is_known: bool = True  # there was an answer at all: else something is to be mended
+    is_known: bool = True  # the device answered; otherwise something must be fixed
     is_on: bool = False  # a device says that the node has power
     taken_by: str = ""  # devices that had been told when the order was called off
     is_able: bool = False  # all devices of some level answer, so that one would do it
@@ -50,7 +50,7 @@ class PowerState:
 
 
 def fitted(devices: Sequence[Device], needs_s: Mapping[str, float]) -> List[Device]:
-    """Return the devices with as much time as their agents ask for, if hb.conf gives them none."""
+    """Return the devices with default timeouts extended to the time that their agents need."""
     return [
         replace(device, within_s=max(WITHIN_S, needs_s.get(device.name, 0.0)))
         if device.within_s == WITHIN_S
@@ -64,7 +64,7 @@ def _answer_s(device: Device) -> float:
 
 
 class Switch:
-    """Switches off by the devices of one node."""
+    """Powers one node off with its fence devices."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class Switch:
         self._took_s = 0.0
 
     def off(self) -> PowerState:
-        """Have the node switched off, level by level, until one has proven it."""
+        """Power the node off, trying level after level until one level proves that the node is off."""
         power = self._try(self._off_by)
         if not power.is_off and not power.is_on:
             denying = self._denying([device for devices in self._levels.values() for device in devices])
@@ -101,7 +101,7 @@ class Switch:
         return PowerState(False, CALLED_OFF, taken_by=" and ".join(self._told))
 
     def is_off(self) -> PowerState:
-        """Ask whether the node is off; devices that report that also get the order, which changes nothing."""
+        """Ask whether the node is off; a device that reports "off" also gets a harmless `off` command."""
         return self._try(self._off_before)
 
     def look(self, judge: Callable[[Device], Sequence[str]] = lambda _device: ()) -> PowerState:

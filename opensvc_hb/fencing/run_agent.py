@@ -1,6 +1,6 @@
-"""Run a fence agent or a command: words on its standard input, a limit, and what became of it.
+"""Runs a fence agent or a command with a timeout, and reports how it ended.
 
-What it is told, passwords too, goes to its standard input: everybody can read the command line of a process.
+Options, including passwords, go to its standard input, because any user can read a command line.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _HINT = re.compile(r".*(\s|')(-h|--help)\b")
 
 @dataclass(frozen=True)
 class ProgramEnd:
-    """How a program ended; `status` is None when it had to be ended, or never began."""
+    """How a program ended; `status` is None if it had to be killed, or never started."""
 
     status: Optional[int]
     output: str = ""
@@ -47,7 +47,7 @@ class ProgramEnd:
 
     @property
     def why(self) -> str:
-        """One line for people: the last words of the program, or what was wrong with it."""
+        """The reason in one line: the program's last output, or why it did not run or finish."""
         lines = (_LOGGED.sub("", line).strip() for line in f"{self.output}\n{self.errors}".splitlines())
         said = [line for line in lines if line and not _HINT.match(line)]
         last = said[-1][:LONGEST_READ] if said else SAID_NOTHING
@@ -56,9 +56,9 @@ class ProgramEnd:
 
 
 class Leash:
-    """Ends the program that runs on it, and each one after that, from another thread or a signal's handler.
+    """Lets another thread or a signal handler end the running program, and prevent later ones.
 
-    Holds no lock, which a handler could wait for: of `hold` and `pull`, the second sees what the first did.
+    It takes no lock, on which a handler could deadlock: the later of `hold` and `pull` sees the other's work.
     """
 
     def __init__(self, ends: Callable[[subprocess.Popen[bytes]], None]) -> None:
@@ -72,7 +72,7 @@ class Leash:
             self._end(process)
 
     def pull(self) -> None:
-        """End the program that runs, and prevent all later ones."""
+        """End the running program, and prevent any further program from starting."""
         self.is_pulled = True
         if self._process is not None:
             self._end(self._process)
@@ -84,7 +84,7 @@ class Leash:
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
-    """Ask the program to end, as it likes."""
+    """Send SIGTERM, so that the program can exit cleanly."""
     process.terminate()
 
 
@@ -99,7 +99,7 @@ def run(
     environment: Optional[Mapping[str, str]] = None,
     leash: Optional[Leash] = None,
 ) -> ProgramEnd:
-    """Run a program to its end, or end it, with all that it has started, after `limit_s` seconds."""
+    """Run a program; after `limit_s` seconds, kill it and all processes that it has started."""
     if leash is not None and leash.is_pulled:
         return ProgramEnd(None, trouble=CALLED_OFF)
     variables = {"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", **(environment or {})}
@@ -125,7 +125,7 @@ def run(
 
 
 def printed(command: str) -> str:
-    """Return the output of a program that is named in place of a password, "" if it fails."""
+    """Run a password script and return its output; "" if it cannot be run or times out."""
     try:
         return run(shlex.split(command), "", PRINT_LIMIT_S).output.strip()
     except (ValueError, IndexError):

@@ -1,11 +1,10 @@
-"""What has each device been seen to do? Written down for whoever asks or uses it next.
+"""Records how each fence device has behaved, for the next process that uses it.
 
-A device that calls a node off which goes on sending beats has another one's plug, address or name: its word
-would have both nodes run the services. Whoever notices that writes it here, and from then on it is asked for
-nothing until it has said `on` of its node. `hbmgr fence test NODE --off` notes how long it took to switch
-off.
+If a device reports a node as off while its beats arrive, the device has the wrong plug, address or name, and
+trusting it would let both nodes run the services. The process that notices this records it here, and the
+device is not used until it reports `on`. `hbmgr fence test NODE --off` records how long a power-off took.
 
-A file for each, so that two writers never meet; they go with a section that changes.
+Each fact has its own file, so that writers never conflict; the files no longer apply if the section changes.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ HEARD_WITHIN_S = 3.0  # a node that lives sends a beat within this time: there i
 def is_heard_still(
     heard_at: Callable[[], Optional[float]], wait: Callable[[float], object] = time.sleep
 ) -> bool:
-    """Tell whether a node that was just called off still sends heartbeats; may wait a moment."""
+    """Tell whether a node that was just reported as off still sends heartbeats; may wait briefly."""
     now, last = boottime(), heard_at()
     if last is None or now - last > HEARD_WITHIN_S:
         return False
@@ -46,19 +45,19 @@ def is_heard_still(
 
 
 class DeviceTrial(NamedTuple):
-    """What is to be said of a device, "" for nothing; it is bad where a takeover would go wrong."""
+    """A note on a device, "" for none; `is_bad` means that a takeover would go wrong."""
 
     text: str
     is_bad: bool
 
 
 def used_first(devices: Sequence[Device]) -> List[Device]:
-    """Return the devices that are asked before others of their node: those are tried by `--off`."""
+    """Return the devices of each node's first level, which are the ones that `--off` tests."""
     return [d for d in devices if d.level == min(other.level for other in devices if other.node == d.node)]
 
 
 class Tried:
-    """What is known of all devices of a node's hb.conf; without a folder it ends with this process."""
+    """The recorded behaviour of the fence devices; without a folder it is lost when this process exits."""
 
     def __init__(self, folder: Optional[Path] = None) -> None:
         self._folder = folder
@@ -76,7 +75,7 @@ class Tried:
         return self._read(device, "failed") or self._read(device, "lie")
 
     def trusted(self, devices: Sequence[Device]) -> Tuple[Device, ...]:
-        """Return the devices that may be used: those that reported a running node as off are excluded."""
+        """Return the devices, marking as `wrong` those that reported a running node as off."""
         return tuple(replace(device, wrong=device.wrong or self.lie(device)) for device in devices)
 
     def worked(self, devices: Sequence[Device], power: PowerState, took_s: float) -> None:
@@ -87,7 +86,7 @@ class Tried:
                 self._write(device, "failed", "")
 
     def failed(self, devices: Sequence[Device], power: PowerState) -> None:
-        """Record that devices reported a running node as off: they are not used until they work."""
+        """Record that these devices claimed a power-off, but the node kept running."""
         for device in devices:
             if power.says.get(device.name):
                 what = f"called {device.node} off, which went on: try it with --off (docs/fencing.md)"
@@ -95,7 +94,7 @@ class Tried:
                 self._write(device, "took", "")
 
     def heed(self, devices: Sequence[Device], power: PowerState, is_heard: Callable[[], bool]) -> None:
-        """Compare the devices' answer about a node with its heartbeats."""
+        """Flag devices that report a node as off while it is heard; clear the flag if they report on."""
         lives = any(power.says.values()) and is_heard()
         for device in devices:
             is_off = power.says.get(device.name)
@@ -106,7 +105,7 @@ class Tried:
                 self._write(device, "lie", "")
 
     def trial(self, device: Device, config: Config) -> DeviceTrial:
-        """Return what a device's last test means for a real failure."""
+        """Return a warning if a device is untested, or if `fence_delay` is too short for it."""
         took_s, delay_s = self.took_s(device), config.policies.fence_delay_s
         is_raced = not config.lease_links and config.policies.takeover is TakeoverPolicy.AUTOMATIC
         least_s = math.ceil((took_s or 0.0) + max(2.0, DEAF_SHARE * config.longest_timeout_s))

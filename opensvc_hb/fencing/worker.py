@@ -1,8 +1,8 @@
-"""The process in which a node is switched off, or asked about: nothing of it has the daemon's priority.
+"""The worker process that powers a node off or queries its state, without the daemon's priority.
 
 It reads one JSON object, `{"do": "off", "devices": [...]}`, and writes one, the fields of `PowerState`. `do`
 is `off`, `look`, `judge`, which asks the agents whether they would take what hb.conf says, or `check`, which
-does that and looks. SIGTERM calls the order off; the answer comes all the same.
+does that and looks. SIGTERM cancels the order; the answer is still written.
 
 Runs in: a process of its own, `python -m opensvc_hb.fencing.worker`, started by `daemon/fences.py`.
 """
@@ -29,7 +29,7 @@ def request(do: str, devices: Sequence[Device]) -> str:
 
 
 def answer(said: str) -> PowerState:
-    """The process may be of a newer release, which was installed meanwhile."""
+    """Parse the worker's answer; the worker may be of a newer release that was installed since."""
     return read_record(PowerState, json.loads(said))
 
 

@@ -1,7 +1,7 @@
 """Which installation of the package does this process run from?
 
-After an upgrade a guardian would run on with what was mended. The version alone does not tell: a
-distribution's patch keeps it. But whoever installs a package writes its files anew, and the kernel notes
+After an upgrade an old guardian would keep running with the bugs that were fixed. The version is not enough,
+because a distribution's patch keeps it. But every installation rewrites the files, and the kernel records
 when.
 """
 

@@ -1,11 +1,11 @@
-"""The loop of the guardian: one daemon's orders in, deeds at their deadlines.
+"""The guardian's loop: receives one daemon's orders, and acts when their deadlines pass.
 
 When something is due, and what counts as gone, is decided by `core.guardian`. This loop waits for nothing
 but its descriptors: no file system, no child, no daemon. All that the daemon has said is read before
 anything is done, so that a guardian that was paused acts on the newest order.
 
-On a node with one processor it comes before all others there, and who is killed needs a moment of it to die.
-So from the first deadline on it rests after each turn for as long as that took.
+On a node with one processor the guardian preempts all other processes, but a killed process needs CPU time to
+exit. So from the first deadline on, the guardian sleeps after each turn for as long as the turn took.
 
 Runs in: the guardian process, whose only thread it is.
 """
@@ -212,7 +212,7 @@ class GuardianLoop:
         return min(known) if known else None
 
     def _note_ended(self, services: Sequence[Tuple[str, str]]) -> None:
-        """Tell of what has ended without a stop that ended well: the daemon believes no failed one."""
+        """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
         ended = [(service, svcname) for service, svcname in services if service not in self._ended_well]
         for _service, svcname in ended:
             self._forget_start(svcname)  # it decides what runs where no check does
@@ -238,7 +238,7 @@ class GuardianLoop:
             self._kill_done_by = now + (RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
 
     def _kill(self, now: float) -> None:
-        """Kill the services' processes until none is left, then stop what else they hold."""
+        """Kill the services' processes until none is left, then stop their other resources."""
         found = self._processes.end(frozenset(deed.svcname for deed in self._killing.values()))
         self._eyes.note(found)
         for service, deed in list(self._killing.items()):
@@ -252,7 +252,7 @@ class GuardianLoop:
                 self._stops.add(service, deed.svcname, _STOP_AGAIN_S)
 
     def _go_on_ending(self, left: Sequence[Tuple[str, str]], now: float) -> None:
-        """Continue to stop services after a reset that did not happen."""
+        """Keep stopping services after a reset has failed to happen."""
         self._processes.end(frozenset(svcname for _, svcname in left), with_stops=False)
         if now < self._again_at or self._stops.busy:
             return
@@ -339,7 +339,7 @@ class GuardianLoop:
         return wire.Done(request.number)
 
     def _greet(self, connection: DaemonConnection) -> wire.Greeting:
-        """Obey the newest daemon only."""
+        """Accept a daemon's hello and disconnect the previous daemon; only the newest is obeyed."""
         before, self._daemon = self._daemon, connection
         self._alone_until = 0.0
         if before is not None and before is not connection:
@@ -408,7 +408,7 @@ class GuardianLoop:
 
 
 def _where(error: BaseException) -> str:
-    """Return an exception and its places without reading the source from disk."""
+    """Format an exception and its traceback without reading source files from disk."""
     places = []
     trace = error.__traceback__
     while trace is not None:
@@ -419,7 +419,7 @@ def _where(error: BaseException) -> str:
 
 
 def _ended_by_daemon(before: GuardOrder, order: GuardOrder) -> FrozenSet[str]:
-    """Return services that the daemon has stopped itself, by its next order."""
+    """Return the services that the daemon has stopped itself, judging by its new order."""
     named = {name for name, _ in order.services}
     ended = {name for name, _ in before.services if name not in named}
     if order.until > before.until:

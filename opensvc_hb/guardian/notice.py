@@ -1,8 +1,8 @@
-"""Who tells that this node was reset? The guardian, before: a reset leaves no time to.
+"""The guardian announces a reset of this node in advance, because the reset leaves no time for that.
 
-Its own log has it first, as soon as something is held in spite of the kill: that needs no daemon. The daemon
-hears of it shortly before the reset. If that does not come after all, the log says so: the first daemon of
-the next boot reads both (`daemon/last_reset`).
+The guardian first writes to its own log, as soon as a resource is still active after the kill; that needs no
+daemon. The daemon is told shortly before the reset. If the reset is cancelled, the log says so: the first
+daemon of the next boot reads both (`daemon/last_reset`).
 
 Runs in: the guardian process.
 """
@@ -24,7 +24,7 @@ from opensvc_hb.linux.holdings import describe
 
 
 class ResetNotice:
-    """Tells of a reset before it comes."""
+    """Announces a reset in advance."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class ResetNotice:
     def look(
         self, order: GuardOrder, held: Mapping[str, Sequence[object]], is_over: bool, now: float
     ) -> None:
-        """Announce the reset if it is near; `held` has what is still active of each service."""
+        """Announce the reset if it is near; `held` lists the still active resources of each service."""
         if is_over:
             self.call_off("nothing is held here any more")
         if not held or now < order.at(KILL_SHARE) or self._refusal():
@@ -61,7 +61,7 @@ class ResetNotice:
 
 
 def reason(order: GuardOrder, held: Mapping[str, Sequence[object]], now: float) -> str:
-    """Return why a node is reset, for people: what is held of each service, and how late it is."""
+    """Return the reason for a reset: the still active resources, and the time since the last renewal."""
     unseen = [f"{service}, whose end nobody has seen" for service in held if not held[service]]
     named = describe([f"{thing} of {service}" for service in held for thing in held[service]] + unseen)
     return f"{now - order.at(0.0):.1f} s after the last renewal something is still held here: {named}"

@@ -38,9 +38,9 @@ READY = b"ready"
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
-    """Become the guardian of a root; return the exit status.
+    """Run the guardian for a root directory; return the exit status.
 
-    The arguments are the root directory, the descriptor of a pipe that is told `READY` or why not, and
+    The arguments are the root directory, the descriptor of a pipe that receives `READY` or an error text, and
     `supervisor.KNOWN_BY`.
     """
     place, descriptor, _known_by = sys.argv[1:] if arguments is None else arguments
@@ -131,7 +131,7 @@ def listen(root: Root) -> socket.socket:
 
 
 def let_go() -> None:
-    """Close the daemon's terminal, working directory and open pipes."""
+    """Detach from the daemon: change to /, and redirect the standard streams to /dev/null."""
     os.chdir("/")
     null = os.open(os.devnull, os.O_RDWR)
     for descriptor in (0, 1, 2):

@@ -37,7 +37,7 @@ from opensvc_hb.ownership import ROOT_MARK, STOP_ACTION, container_notes, scope_
 ROUNDS_MAX = 4  # looks for what was forked meanwhile, before the kill
 _ROOT = f"{ROOT_MARK}=".encode()
 _OF_USERS = "/user.slice/"  # there everybody makes groups, and names them as he likes
-# How an engine's control groups name a container, whoever manages them.
+# How an engine's control groups name a container, with any cgroup manager.
 _CONTAINER = re.compile(r"[0-9a-f]{64}")
 _SCOPE = re.compile(r"/opensvc-(.+)-\d+\.scope(?:/|$)", re.MULTILINE)
 
@@ -83,7 +83,7 @@ class ServiceProcesses:
         self._marks = Marks(runtime)
 
     def spare(self, pid: int) -> None:
-        """Exclude this process, the daemon, and processes that the daemon started for itself."""
+        """Protect the daemon, which has this pid, and its own helper processes from being killed."""
         self._spared = look_at(pid)
 
     def find(self, svcnames: FrozenSet[str]) -> Members:
@@ -114,7 +114,7 @@ class ServiceProcesses:
         return {svcname: tuple(several) for svcname, several in members.items()}
 
     def end(self, svcnames: FrozenSet[str], with_stops: bool = True) -> Members:
-        """Kill every process of these services but, unless `with_stops` is set, those of stop actions."""
+        """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
         for unit, owner in owners(self._runtime).items():
             if owner.svcname in svcnames:
                 withdraw(self._runtime, unit)
@@ -176,7 +176,7 @@ class ServiceProcesses:
         return found
 
     def _lock_holders(self, processes: Processes) -> Dict[int, str]:
-        """Return the service whose lock a process, or an ancestor that may have ended, has taken."""
+        """Map pids to the services whose lock they hold, taken by them or by a possibly dead ancestor."""
         takers = flock_takers(bytes_of("/proc/locks").decode(errors="replace"))
         holders = {}
         for pid, process in processes.items():
@@ -204,7 +204,7 @@ def service_of_group(group: str, containers: Mapping[str, str]) -> str:
 
 
 def flock_takers(text: str) -> FrozenSet[int]:
-    """Source: proc(5), /proc/locks; lines with `->` are processes that wait."""
+    """Return the pids that hold a flock, not those waiting (`->`). Source: proc(5), /proc/locks."""
     takers = set()
     for line in text.splitlines():
         words = line.split()

@@ -54,7 +54,7 @@ def _write(path: str, data: bytes) -> None:
 
 @dataclass(frozen=True)
 class Machine:
-    """What this module does to the machine, and asks of it; a test gives its own.
+    """The operations of this module on the machine; tests replace them.
 
     Args:
         pid_namespace: returns the inode of this process's PID namespace.
@@ -72,7 +72,7 @@ class Machine:
 
 
 class Resetter:
-    """Resets the node, or says why not, as on one `under_root` of its own (OSVC_ROOT)."""
+    """Resets the node, or reports why it cannot, for example under OSVC_ROOT (`under_root`)."""
 
     def __init__(self, under_root: bool, machine: Machine) -> None:
         self._under_root = under_root
@@ -96,7 +96,7 @@ class Resetter:
         return self._watchdog.feed_at
 
     def guard(self, timeout_s: Optional[float], now: float) -> Optional[Said]:
-        """Open the watchdog for an order with T = `timeout_s`, or close it for None; return news about it."""
+        """Open the watchdog for the timeout `timeout_s`, or close it for None; return any new message."""
         uses_it = self._kind in (ResetKind.AUTO, ResetKind.WATCHDOG) and self._watchdog.path
         if timeout_s is None or not uses_it:
             self._close()
@@ -132,7 +132,7 @@ class Resetter:
         return self._refuses_process_1() if self._kind is ResetKind.PROCESS1 else self._refuses_the_machine()
 
     def reset(self, why: str, crashes: bool = False) -> str:
-        """Reset the node, `why` being the last line of the kernel's log; return what was done, or why not."""
+        """Reset the node after writing `why` to the kernel's log; return what was done, or why not."""
         refused = self.refusal()
         if refused:
             return f"the node is not reset: {refused}"
@@ -175,7 +175,7 @@ class Resetter:
     # -- what must be certain -------------------------------------------------------------------------
 
     def _refuses_the_machine(self) -> str:
-        """Return why the machine must not be reset, "" if it is this node and nothing else."""
+        """Return why the machine must not be reset; "" if this node is the whole machine."""
         if self._under_root:
             return "the node has a root directory of its own (OSVC_ROOT), the machine is not all its own"
         try:
@@ -186,7 +186,7 @@ class Resetter:
         return "this node is a container on its machine"
 
     def _refuses_process_1(self) -> str:
-        """Return why process 1 must not be ended, "" if it is a node's and agrees."""
+        """Return why process 1 must not be killed; "" if it is this node's own and has opted in."""
         if not self._under_root:
             return "reset = process1 is for nodes with a root directory of their own (OSVC_ROOT)"
         try:

@@ -1,8 +1,8 @@
-"""Who resets the node when the guardian itself stands still?
+"""Who resets the node if the guardian itself hangs?
 
-The guardian looks for a service's processes by their environment, and the kernel may hold back who reads
-that for as long as a disk hangs. So before it looks, another process is made, which only waits for the last
-moment and then resets the node, unless it was ended before.
+The guardian looks for a service's processes by their environment, and that read may block for as long as a
+disk hangs. So the guardian first forks a process that waits for the deadline and then resets the node, unless
+the guardian has killed it by then.
 
 Runs in: the guardian process; `_wait` in the process that waits.
 """
@@ -18,13 +18,13 @@ from typing import Callable, Optional
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.stops import close_all, fork
 
-LOOK_LIMIT_S = 0.5  # on a node that stood still until its deadline was over, the first look may take so long
+LOOK_LIMIT_S = 0.5  # time for the first check on a node that was stalled past its deadline
 
 _PR_SET_PDEATHSIG = 1
 
 
 class LastResort:
-    """The process that waits, if there is one."""
+    """The child process that resets the node at a deadline, if one is running."""
 
     def __init__(self, resetter: Resetter, clock: Callable[[], float]) -> None:
         self._resetter = resetter
@@ -33,7 +33,7 @@ class LastResort:
         self._at: Optional[float] = None
 
     def expect(self, at: Optional[float]) -> None:
-        """Have the node reset at this moment unless a later one is given first; None for never."""
+        """Schedule a reset of the node at time `at`, replacing any earlier schedule; None cancels it."""
         if at == self._at:
             return
         self._end()

@@ -1,7 +1,7 @@
-"""The guardian's door: daemons' connections, and whole lines in and out of them.
+"""The guardian's socket server: accepts daemons' connections, and reads and writes whole lines.
 
-A daemon that is paused holds nothing up: what it does not take waits, up to a bound, and then its connection
-is closed.
+A paused daemon blocks nothing: its unread output is buffered up to a limit, and then its connection is
+closed.
 
 Runs in: the guardian process.
 """
@@ -25,7 +25,7 @@ _CREDENTIALS = struct.Struct("3i")
 
 
 class DaemonConnection(Channel):
-    """One daemon's connection, of the door; what it said before it went is obeyed all the same."""
+    """One daemon's connection; requests that it sent before disconnecting are still obeyed."""
 
     def __init__(self, end: socket.socket, pid: int) -> None:
         super().__init__(end)
@@ -72,7 +72,7 @@ class Door:
             self._read(connection)
 
     def answer(self, connection: DaemonConnection, answer: Answer) -> None:
-        """Send an answer; what the daemon does not read at once follows later."""
+        """Send an answer; the part that the socket does not accept at once is sent later."""
         connection.say(encode(answer))
         self._send(connection)
 

@@ -1,10 +1,10 @@
-"""What of a service is here, and can all that it began be seen?
+"""What is left of a service here, and is everything that it started visible to the guardian?
 
-A launcher that has begun a process is taken to have begun all there is; one that has left none had others
-begin something, or nothing at all: only a stop that succeeds is proof then. So is a control group that
-appeared with the service, and is still there.
+If a launcher has left a process, its processes are assumed to be all that it started. If it has left none, it
+started something through another program, or nothing at all; then only a successful stop is proof. The same
+holds if a control group appeared with the service and still exists.
 
-Which launchers have begun something is looked at while the service still runs: once, when the lease has not
+The launchers' processes are looked up while the service still runs: once, when the lease has not
 been renewed for long, or the daemon begins to end the service.
 
 Runs in: the guardian process.
@@ -46,20 +46,20 @@ class Eyes:
         self._began: Dict[str, FrozenSet[str]] = {}
 
     def learn(self, svcnames: FrozenSet[str]) -> None:
-        """Find out which resources have started processes, unless that is known."""
+        """For services that are not known yet, find out which resources have started processes."""
         new = svcnames - self._began.keys()
         if new:
             self._began.update(dict.fromkeys(new, frozenset()))
             self.note(self._processes.find(new))
 
     def note(self, found: Members) -> None:
-        """Remember the resources of processes that run, or did until they were killed."""
+        """Record the resources that these processes, running or just killed, belong to."""
         for svcname, members in found.items():
             rids = {member.rid for member in members if not member.stops and member.rid is not None}
             self._began[svcname] = self._began.get(svcname, frozenset()) | rids
 
     def forget_others(self, svcnames: FrozenSet[str]) -> None:
-        """Forget services that are not named here."""
+        """Forget all services except these."""
         self._began = {name: began for name, began in self._began.items() if name in svcnames}
         self._records = None
 
@@ -79,7 +79,10 @@ class Eyes:
     def _may_hold(
         self, svcname: str, records: Mapping[str, Brought], declared: Tuple[Holding, ...]
     ) -> Tuple[Holding, ...]:
-        """Return what the service may hold, by its file and its last start, and no other service holds."""
+        """Return the objects that a service may own, according to its file and its last start.
+
+        Objects that appeared during the start but belong to another service are excluded.
+        """
         record = records.get(svcname, Brought())
         others = {
             thing

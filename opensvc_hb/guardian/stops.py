@@ -33,7 +33,7 @@ _READ_BYTES = 4096
 
 @dataclass(frozen=True)
 class StopEnded:
-    """A stop action has ended, by a status that is negative for a signal, with these last words."""
+    """A stop action has ended: its exit status, negative for a signal, and its last output."""
 
     service: str
     svcname: str
@@ -84,7 +84,7 @@ class Stops:
         return any(stop.service == service for stop in (*self._queue, *self._running.values()))
 
     def next_at(self) -> Optional[float]:
-        """Return when the first limit passes, None for never."""
+        """Return when the first running stop action times out; None if none is running."""
         return min((stop.end_at for stop in self._running.values()), default=None)
 
     def add(self, service: str, svcname: str, limit_s: float) -> None:
@@ -102,7 +102,7 @@ class Stops:
                 _kill(stop.pid)
 
     def work(self, know: Know) -> None:
-        """Start what there is room for, and kill what has exceeded its limit."""
+        """Kill stop actions that have timed out, and start queued ones up to `STOPS_MAX`."""
         now = self._clock()
         # Those whose end nobody is told of; one that hangs in the kernel is asked again, not waited for.
         self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
@@ -136,7 +136,7 @@ class Stops:
         self._running[stop.pid] = stop
 
     def _take_back(self, stop: _Stop) -> None:
-        """Undo a stop action that could not be started."""
+        """Clean up after a stop action that could not be started."""
         for descriptor in (stop.handle, stop.output):
             if descriptor >= 0:
                 with contextlib.suppress(KeyError):
@@ -147,7 +147,7 @@ class Stops:
             self._killed.append(stop.pid)
 
     def _on_output(self, stop: _Stop) -> None:
-        """Read what it wrote; at the end of it, or once it has ended, the pipe is closed."""
+        """Read the available output of a stop action; close the pipe at end of file."""
         while stop.output >= 0:
             try:
                 data = os.read(stop.output, _READ_BYTES)
@@ -179,14 +179,14 @@ class Stops:
 
 
 def _kill(pid: int) -> None:
-    """End a child that is not reaped yet, with what it has started, if it came so far."""
+    """Kill a child that is not reaped yet, and its process group if it has created one."""
     with contextlib.suppress(OSError):
         os.killpg(pid, signal.SIGKILL)
     os.kill(pid, signal.SIGKILL)
 
 
 def fork(child: Callable[[], None]) -> int:
-    """Run a function in a process of its own, which has one thread and ends with it; return its number."""
+    """Run a function in a forked, single-threaded process that exits afterwards; return its pid."""
     pid = os.fork()
     if pid == 0:
         status = 127
@@ -215,7 +215,7 @@ def _execute(argv: Sequence[str], directory: str, environment: Dict[str, str], o
 
 
 def close_all() -> None:
-    """Close what only this process may hold: a child that hangs would keep lock and socket."""
+    """Close all descriptors above 2, so that a hung child cannot keep the guardian's lock and socket."""
     try:
         end = max(int(name) for name in os.listdir("/proc/self/fd")) + 1  # noqa: PTH208  # names only
     except OSError:  # none is free to look: then all up to the limit are open
@@ -224,7 +224,7 @@ def close_all() -> None:
 
 
 class Log:
-    """The guardian's log file, written by children, one at a time; what is no hurry waits a little."""
+    """The guardian's log file, written by one child process at a time; lines that can wait are batched."""
 
     def __init__(self, selector: selectors.BaseSelector, path: str, clock: Callable[[], float]) -> None:
         self._selector = selector
@@ -237,7 +237,7 @@ class Log:
         self._pid = 0
 
     def say(self, text: str, hurry: bool = True) -> None:
-        """Add a line; the oldest is lost where too many wait."""
+        """Queue a line; if the queue is full, the oldest line is dropped."""
         now = self._clock()
         write_at = now if hurry else now + LINGER_S
         self._write_at = min(self._write_at, write_at) if self._lines else write_at
@@ -247,16 +247,16 @@ class Log:
         self._lines.append((now, text))
 
     def next_at(self) -> Optional[float]:
-        """Return when what waits is to be written, None for never, or when the writer before has ended."""
+        """Return when the queued lines are due; None if there are none, or a writer is still running."""
         return self._write_at if self._lines and not self._pid else None
 
     def flush(self) -> None:
-        """Have waiting lines written, unless a writer is running."""
+        """Start a writer for the queued lines if they are due and no writer is running."""
         if self._lines and self._clock() >= self._write_at and not self._is_writing():
             self._begin()
 
     def close(self) -> None:
-        """Have the remaining lines written before this process ends."""
+        """Start a writer for the remaining lines, before this process exits."""
         if self._lines:
             self._begin()
 
@@ -272,13 +272,13 @@ class Log:
         try:
             self._pid = fork(lambda: self._write(lines, lost))
         except OSError:
-            self._lost = lost + len(lines)  # no process to be had: the next flush says how many
+            self._lost = lost + len(lines)  # the fork failed: the next flush says how many
             return
         try:
             self._handle = os.pidfd_open(self._pid)
             self._selector.register(self._handle, selectors.EVENT_READ, self._on_end)
         except OSError:
-            self._close_handle()  # it writes all the same: the next flush asks whether it has ended
+            self._close_handle()  # the child still writes: the next flush asks whether it has ended
 
     def _on_end(self) -> None:
         os.waitpid(self._pid, 0)

@@ -79,7 +79,7 @@ class FoundGuardian:
 
 
 class GuardianKeeper:
-    """Keeps this root's guardian at hand."""
+    """Keeps a guardian running and connected for this root directory."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class GuardianKeeper:
             found.connection.end.close()
 
     def _turn(self, found: Union[FoundGuardian, str]) -> Union[FoundGuardian, str]:
-        """Listen to a guardian until it is gone, or pause if there was none; then look for one."""
+        """Listen to the guardian until it is gone, or pause if there is none; then connect again."""
         if isinstance(found, FoundGuardian):
             if self._why:
                 what = f"{self._why}; process {found.connection.pid} is the guardian now"
@@ -185,7 +185,7 @@ class GuardianKeeper:
             log.error("the guardian refuses an order: %s", answer.reason)
 
     def _line(self, end: socket.socket, timeout_s: Optional[float]) -> Optional[bytes]:
-        """Return the next line, None at the end of the connection or after the time."""
+        """Return the next line; None if the connection ends or `timeout_s` passes."""
         end.settimeout(timeout_s)
         while b"\n" not in self._rest:
             try:
@@ -204,9 +204,9 @@ class GuardianKeeper:
     def reach(
         self, know: Optional[wire.Know] = None, within_s: float = REACH_WITHIN_S
     ) -> Union[FoundGuardian, str]:
-        """Connect to the guardian of this root, started if there is none; else return why not.
+        """Connect to the guardian, starting one if needed; on failure return the reason.
 
-        If this daemon ends in the next moment, the new guardian must `know` how to stop what it guards.
+        A new guardian gets `know` at once, so that it can stop its services even if this daemon dies now.
         """
         give_up_at = boottime() + within_s
         inherited: Optional[GuardOrder] = None
@@ -234,7 +234,7 @@ class GuardianKeeper:
         return problem
 
     def await_rest(self, found: FoundGuardian, within_s: float = REST_WITHIN_S) -> FoundGuardian:
-        """Wait until the guardian has ended what it was ending, before the agent is asked."""
+        """Wait until the guardian has finished stopping services; call this before probing them."""
         give_up_at = boottime() + within_s
         acted = list(found.acted)
         while found.ending:
@@ -360,7 +360,7 @@ class GuardianKeeper:
 
 @dataclass(frozen=True)
 class _Unanswered:
-    """No guardian answered; unless `asked`, this process could not even try, and nothing is known of one."""
+    """No guardian answered; if `asked` is false, this process could not even try to connect."""
 
     pid: int
     problem: str

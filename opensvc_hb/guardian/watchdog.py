@@ -1,8 +1,8 @@
-"""Does the watchdog device reset a node that stands still before the other node takes over?
+"""Does the watchdog device reset a hung node before the other node takes over?
 
-A device resets the machine when it was not fed for its time. Drivers refuse some numbers and round others,
-so the device is asked what it grants, and fed by that: for the last time so long before the lease has run
-for T that it fires at T, unless what was guarded is gone by then or the lease was renewed.
+A device resets the machine if it is not fed within its timeout. Drivers refuse some timeouts and round
+others, so the guardian reads back the granted value. The last feed is timed so that the device fires when the
+lease is T old, unless the guarded services are gone by then or the lease was renewed.
 
 A device whose time is more than half of T is fed all the time, resets a node that does not come back, and
 protects nothing. That is said, with the timeout that it would need. One whose driver has `nowayout` set is
@@ -39,7 +39,7 @@ MONITOR_FILE = "/etc/opensvc/hb/monitor"
 
 
 class Facts(NamedTuple):
-    """What the kernel tells of a device: with `nowayout` it is never disarmed, `least_s` may be unknown."""
+    """The kernel's facts about a device: with `nowayout` it cannot be disarmed; `least_s` may be unknown."""
 
     exists: bool = True
     nowayout: bool = False
@@ -85,7 +85,7 @@ def _get_timeout(descriptor: int) -> int:
 
 @dataclass(frozen=True)
 class WatchdogDevice:
-    """What this module does to a watchdog device, and asks of it; a test gives its own."""
+    """The operations of this module on a watchdog device; tests replace them."""
 
     facts: Callable[[str], Facts] = read_facts
     open: Callable[[str], int] = lambda path: os.open(path, os.O_WRONLY | os.O_CLOEXEC)
@@ -98,7 +98,7 @@ class WatchdogDevice:
 
 
 class Said(NamedTuple):
-    """One line for people; `alarm`: somebody must do something."""
+    """A one-line message; `alarm` means that an operator must act."""
 
     text: str
     alarm: bool
@@ -119,11 +119,11 @@ class Watchdog:
 
     @property
     def is_open(self) -> bool:
-        """Tell whether the device would reset the node without us."""
+        """Tell whether the device is open, so that it resets the node unless it is fed."""
         return self._descriptor is not None
 
     def open(self, timeout_s: float, now: float) -> Optional[Said]:
-        """Open and feed the device, or adapt it to another T; return what it protects, if that is new."""
+        """Open and feed the device, or adapt it to a new timeout; describe its protection if that is new."""
         if self._descriptor is not None and (self.feed_at is None or timeout_s == self._timeout_s):
             return None
         facts = self._device.facts(self.path)
@@ -161,7 +161,7 @@ class Watchdog:
         return granted_s or self._device.timeout(self._descriptor)
 
     def feed(self, now: float, dead_at: Optional[float] = None) -> None:
-        """Feed the device if it is time; at `dead_at` the other node takes over what is still held here."""
+        """Feed the device when due, unless that would delay the reset past the takeover at `dead_at`."""
         if self._descriptor is None or self.feed_at is None or now < self.feed_at:
             return
         self.feed_at = now + self._period_s
@@ -189,7 +189,7 @@ class Watchdog:
 
 
 def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> Tuple[str, ...]:
-    """Return one line about what a configured device can protect with this longest timeout."""
+    """Return a note on the protection that the configured watchdog gives with this heartbeat timeout."""
     if not path:
         return ()
     if not facts.exists:

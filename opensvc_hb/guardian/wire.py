@@ -24,12 +24,12 @@ LINE_BYTES_MAX = 8 << 20  # a longer line is refused: ten thousand services fit 
 
 @dataclass(frozen=True)
 class Hello:
-    """A daemon begins: what is guarded, and what was done? Answered by `Greeting`."""
+    """A new daemon asks what is guarded and what the guardian has done. Answered by `Greeting`."""
 
 
 @dataclass(frozen=True)
 class Know:
-    """What the guardian needs for its deeds; each replaces the one before."""
+    """The configuration that the guardian needs in order to act; replaces the previous one."""
 
     number: int
     stop: Tuple[str, ...]  # command of a stop action; the word `SERVICE_PLACE` in it stands for the service
@@ -46,7 +46,7 @@ SERVICE_PLACE = "{svcname}"
 
 @dataclass(frozen=True)
 class Ordered:
-    """Hold this order in place of the one before."""
+    """A new order, which replaces the previous one."""
 
     number: int
     order: GuardOrder
@@ -85,7 +85,7 @@ class Greeting:
 
 @dataclass(frozen=True)
 class Rested:
-    """What was under way when the daemon said hello has come to its end, well or not."""
+    """The work that was in progress when the daemon said hello has finished, successfully or not."""
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ class Done:
 
 @dataclass(frozen=True)
 class Refusal:
-    """A line was not obeyed; `number` is 0 when it had none that could be read."""
+    """A request was refused; `number` is 0 if the request had no readable number."""
 
     number: int
     reason: str
@@ -107,7 +107,7 @@ Answer = Union[Greeting, Rested, Done, Refusal, Acted]
 
 
 class WireError(ValueError):
-    """A line that is not one of ours: its number, 0 when it has none, and the reason, one line."""
+    """An invalid line: its request number, 0 if it has none, and a one-line reason."""
 
     def __init__(self, reason: str, number: int = 0) -> None:
         self.number = number
@@ -152,7 +152,7 @@ def _read(line: bytes, classes: Mapping[str, Any]) -> Any:
         raise WireError(f"unknown word {said.get('say')!r}", number)
     try:
         if cls is Ordered:
-            said["order"] = {"services": None, **said}  # whoever leaves them out does not guard nothing
+            said["order"] = {"services": None, **said}  # missing services do not mean "none"
         if isinstance(said.get("held"), dict):
             said["held"] = {name: _known(holdings) for name, holdings in said["held"].items()}
         message = read_record(cls, said)

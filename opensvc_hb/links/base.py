@@ -44,7 +44,7 @@ CarrierMaker = Callable[[Link, bytes, CarrierFormat], Union[Carrier, SlotCarrier
 def etcd_carriers(
     access: Access, memories: Optional[Memories] = None, config: Optional[Config] = None
 ) -> Mapping[LinkType, CarrierMaker]:
-    """Return the function that makes carriers of etcd; their module is loaded only when needed."""
+    """Return the factory of etcd carriers; the etcd module is imported only when it is needed."""
     # `config`: of this node; without it a carrier stands alone.
     distrust_s = 0.0 if config is None else config.longest_timeout_s
     links = () if config is None else config.links
@@ -60,7 +60,7 @@ def etcd_carriers(
 
 
 def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, CarrierMaker]:
-    """Return the functions that make the carriers of disks."""
+    """Return the factories of disk carriers, by link type."""
     return {
         LinkType.DIO: partial(DioCarrier, make_file=make_file),
         LinkType.DISK: partial(DiskCarrier, make_file=make_file),
@@ -142,7 +142,7 @@ class Links:
             thread.start()
 
     def _introduce(self) -> None:
-        """Let heartbeats from a network tell the listeners of slots when to expect a write."""
+        """Let heartbeats on a network tell the same node's slot listeners when to expect a write."""
         for listener in self._listeners:
             slots = [
                 other
@@ -153,18 +153,18 @@ class Links:
                 listener.tell(partial(_expect, slots))
 
     def order_services(self, names: Iterable[str]) -> None:
-        """List our services in this order from now on, where beats are the C program's structures."""
+        """Set the order in which this node's services are listed in OpenHA packets."""
         self._services = tuple(names)
 
     def send(self, beat: Beat, with_table: bool) -> None:
-        """Send a beat on every link of ours, as soon as each can; what still waits is replaced."""
+        """Queue a heartbeat on each of our links; it replaces a heartbeat that is not sent yet."""
         self._end_own_lines()
         offer = Offer(beat, with_table, self._around.clock())
         for sender in self._senders:
             sender.offer(offer)
 
     def call(self, beat: Beat) -> None:
-        """Send a call on every network of ours, and listen to our own lines until a beat is sent."""
+        """Send a duplicate-name probe on our networks; listen on our own links until the next `send`."""
         if not self._own_lines:
             sessions = frozenset(each.session for each in self._senders if isinstance(each, DatagramSender))
             for link in self._around.links:
@@ -191,21 +191,21 @@ class Links:
         return tuple(listener.link.id for listener in self._listeners)
 
     def counters(self) -> Tuple[LinkCounters, ...]:
-        """Return what each link counted, in file order."""
+        """Return the counters of each link, in the order of the monitor file."""
         return tuple(thread.counters for thread in self._threads)
 
     def give_up(self, link_ids: Collection[str]) -> None:
-        """Have our slots on removed links emptied when they are closed, because nobody writes there any more.
+        """Mark our slots on removed links to be erased when they are closed.
 
-        A node that has not read its files again still looks there, and would take us for dead once it hears
-        nothing of us.
+        A node that has not reloaded its files still reads these slots. If it also stopped hearing us, an
+        unchanging slot would make it declare us dead.
         """
         for sender in self._senders:
             if isinstance(sender, SlotSender) and sender.link.id in link_ids:
                 sender.give_up()
 
     def close(self, timeout_s: float) -> Tuple[str, ...]:
-        """End the threads; return the ids of links whose thread did not end in time (hung)."""
+        """Stop the threads; return the ids of the links whose thread hangs beyond `timeout_s`."""
         # What was offered just before is still sent where the path does not hang.
         self._end_own_lines()
         for thread in self._threads:

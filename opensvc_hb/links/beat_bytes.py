@@ -1,16 +1,16 @@
-"""What a beat's head looks like as bytes, before it is sealed and after it was opened.
+"""The byte format of a heartbeat's head, in plaintext.
 
-Answers: which bytes say this beat, and what do these bytes say? A beat has two halves: the
+A beat has two halves: the
 *head* (everything but the table; a steady beat is a head alone), here, and the *table*
 (`table_bytes`).
 
 Pure, and independent of keys, datagrams and slots; called by `codec_native` only. Decoding
-raises `MalformedError` for bytes that say nothing; `codec_native` turns it into a value.
+raises `MalformedError` for invalid bytes; `codec_native` turns it into a value.
 
 Numbers are big-endian. A text is its length (1 byte) and UTF-8.
 
-A release that does not know a flag reads over it, and refuses any byte behind the head. What is longer than
-a flag stands where peers are spoken of, in the name of a node that there cannot be: `_KEYS`.
+A release ignores unknown flags, but refuses any byte after the head. Therefore new data that is longer than a
+flag is encoded as a `Hearing` of a node with an impossible name: `_KEYS`.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ _KEYS = " "
 
 
 class MalformedError(ValueError):
-    """Bytes that say nothing, authentic or not."""
+    """The bytes cannot be decoded, whether or not they are authentic."""
 
 
 def encode_head(beat: Beat, opens: bytes = b"") -> bytes:
-    """Return all of a beat but its sender, which is sent in clear, and its table."""
+    """Encode a heartbeat without its table, and without its sender, which is sent unencrypted."""
     leases = _of_leases(beat)
     has_keys = bool(opens or beat.cards or beat.at)
     parts = [
@@ -86,13 +86,13 @@ def encode_head(beat: Beat, opens: bytes = b"") -> bytes:
 
 
 def hearing_bytes(hearing: Hearing) -> int:
-    """Return how long a hearing is in a head."""
+    """Return the size of an encoded `Hearing`, in bytes."""
     texts = 3 + len(hearing.node.encode()) + len(hearing.table_digest)
     return texts + _HEARING.size + _LINK_HEARD.size * len(hearing.links)
 
 
 def _of_leases(beat: Beat) -> bytes:
-    """Return which leases were acquired, and which are not visible; b"" if all named nodes are alike."""
+    """Encode the lease flags `taken` and `unseen` of each peer; b"" if all peers have the same flags."""
     if len({(hearing.taken, hearing.unseen) for hearing in beat.hearings}) < 2:
         return b""
     had = sum(hearing.taken << at for at, hearing in enumerate(beat.hearings))
@@ -151,7 +151,7 @@ def decode_head(data: bytes, sender: str) -> Beat:
 
 
 class _Reader:
-    """Takes bytes from the front; raises `MalformedError` where they end too early."""
+    """Reads bytes in sequence; raises `MalformedError` if they end too early."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -182,7 +182,7 @@ def _short(data: bytes) -> bytes:
 
 
 def text_of(data: bytes, bytes_max: int) -> str:
-    """Return a name; raises `MalformedError` when it is none, or too long."""
+    """Decode a name; raises `MalformedError` if it is empty, too long, or not UTF-8."""
     if not 1 <= len(data) <= bytes_max:
         raise MalformedError(f"a name has {len(data)} bytes, 1 to {bytes_max} are allowed")
     try:

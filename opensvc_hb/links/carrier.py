@@ -41,7 +41,7 @@ class Arrival:
 
 
 class Stranger(enum.Flag):
-    """What is refused beside plain junk."""
+    """Kinds of foreign datagrams that can be dropped in addition to plain junk."""
 
     NONE = 0
     # A beat of another cluster's that names the line's node and this line: our key differs from its.
@@ -51,7 +51,7 @@ class Stranger(enum.Flag):
 
 @dataclass(frozen=True)
 class CarrierFormat:
-    """What the format of the beats asks of a carrier; as it stands: native beats."""
+    """What the heartbeat format requires of a carrier; the defaults are for native heartbeats."""
 
     # how many blocks of a disk a slot takes, all of them read and written at once
     slot_blocks: int = SLOT_BLOCKS
@@ -83,7 +83,7 @@ class LinkEnd(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Give everything back; may be called at any time, also twice."""
+        """Release all resources; may be called at any time, and more than once."""
 
 
 class Carrier(LinkEnd):
@@ -95,18 +95,18 @@ class Carrier(LinkEnd):
 
     @abstractmethod
     def read(self) -> Optional[Arrival]:
-        """Return what arrived next, None when there is nothing new; raises OSError."""
+        """Return the next datagram, None if there is none; raises OSError."""
 
     @abstractmethod
     def write(self, datagram: bytes) -> None:
-        """Send one datagram; raises OSError when it certainly did not leave."""
+        """Send one datagram; raises OSError if it was certainly not sent."""
 
     @abstractmethod
     def fileno(self) -> Optional[int]:
         """Return the descriptor that becomes readable, None when the carrier is closed."""
 
     def refuse(self, strangers: Optional[Stranger]) -> int:
-        """Refuse junk and these strangers from now on, if that costs nothing."""
+        """Drop junk and these kinds of datagrams from now on, if the carrier can do so at no cost."""
         # None gives it everything again. Returns how many were refused so since the call before.
         return 0
 
@@ -115,9 +115,9 @@ class Carrier(LinkEnd):
 
 
 class SlotCarrier(LinkEnd):
-    """An end that keeps one slot, which nodes read and write as a whole.
+    """A link end that holds one slot, which is always read and written whole.
 
-    A sender reads, too: what it wrote, to see that it is there.
+    A sender also reads the slot, to verify its writes.
     """
 
     limit_bytes = DATA_BYTES
@@ -140,11 +140,11 @@ class SlotCarrier(LinkEnd):
 
     @abstractmethod
     def read(self) -> bytes:
-        """Return the slot as it is on the disk now, past every cache, whole; raises OSError."""
+        """Read the whole slot from the disk, bypassing all caches; raises OSError."""
 
     @abstractmethod
     def write(self, content: bytes) -> None:
-        """Write the slot; returns when it is where other nodes read it; raises OSError."""
+        """Write the slot, and return only when other nodes can read the new content; raises OSError."""
 
     def try_writing(self) -> None:
-        """Raise OSError where a write would be refused, as far as that can be found out without one."""
+        """Raise OSError if a write would be refused, as far as that can be checked without writing."""

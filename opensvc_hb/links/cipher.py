@@ -1,4 +1,4 @@
-"""Which library seals? The OpenSSL that Python's own `hashlib` has loaded; else the package `cryptography`.
+"""Which library encrypts? The OpenSSL that Python's `hashlib` has loaded, else the package `cryptography`.
 
 Both give the same AES-256-GCM. `cryptography` costs 8 to 12 MiB of locked memory, so this module calls
 OpenSSL's documented functions by `ctypes`. It checks every return value, and uses no library that fails the
@@ -41,10 +41,10 @@ class Cipher(Protocol):
     """AES-256-GCM with one key."""
 
     def seal(self, nonce: bytes, plain: bytes, clear: bytes) -> bytes:
-        """Return `plain` sealed, its tag behind it; `clear` is protected and not contained."""
+        """Return `plain` encrypted, followed by its tag; `clear` is authenticated but not included."""
 
     def open(self, nonce: bytes, sealed: bytes, clear: bytes) -> Optional[bytes]:
-        """Return what was sealed, None when it is not authentic."""
+        """Return the decrypted data, None if it is not authentic."""
 
 
 class CipherError(Exception):
@@ -69,7 +69,7 @@ def maker() -> Callable[[bytes], Cipher]:
 
 
 def load_openssl() -> Any:
-    """Return the functions of hashlib's OpenSSL."""
+    """Load the OpenSSL library that hashlib uses, and test it with a known example."""
     # Raises ImportError, OSError, AttributeError: there is none to be found. Raises CipherError: it does
     # not do what it should.
     # A symbol is looked for in the file and in what it was linked with, whatever name that has here.
@@ -97,7 +97,7 @@ def load_openssl() -> Any:
 
 
 class OpenSsl:
-    """AES-256-GCM by `load_openssl`. Two contexts keep the key ready: one seals, one opens."""
+    """AES-256-GCM by `load_openssl`, with one prepared context for encryption and one for decryption."""
 
     def __init__(self, library: Any, key: bytes) -> None:
         assert len(key) == KEY_BYTES, "a longer or shorter key is another cipher's"
@@ -132,7 +132,7 @@ class OpenSsl:
         return None
 
     def _begin(self, nonce: bytes, clear: bytes, seals: bool) -> int:
-        """Return a context that has been given all but the data."""
+        """Return a context that is initialized with the nonce and the authenticated data."""
         assert len(nonce) == NONCE_BYTES, "the length that a context takes"
         context = self._contexts.get(seals) or self._make_context(seals)
         self._check(self._library.EVP_CipherInit_ex(context, None, None, None, nonce, seals))
@@ -140,7 +140,7 @@ class OpenSsl:
         return context
 
     def _make_context(self, seals: bool) -> int:
-        """Return a new context with the key, which it expands once."""
+        """Create a context for the key, so that the key is expanded only once."""
         context = self._library.EVP_CIPHER_CTX_new()
         self._check(context or 0)
         try:
@@ -153,14 +153,14 @@ class OpenSsl:
         return int(context)
 
     def _change(self, context: int, data: bytes) -> bytes:
-        """Return the data sealed, or opened: then it may not be used before its tag is compared."""
+        """Encrypt or decrypt the data; decrypted data must not be used until its tag is verified."""
         changed = ctypes.create_string_buffer(len(data) + TAG_BYTES)
         self._check(self._library.EVP_CipherUpdate(context, changed, self._length, data, len(data)))
         self._check(self._written.value == len(data))
         return changed.raw[: len(data)]
 
     def _check(self, result: int) -> None:
-        """Raise unless a function has done what it was asked to."""
+        """Raise CipherError if an OpenSSL function has failed."""
         if result <= 0:
             self._library.ERR_clear_error()
             raise CipherError("OpenSSL refuses AES-256-GCM")

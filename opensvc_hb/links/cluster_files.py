@@ -1,7 +1,7 @@
 """The `nodes` and `monitor` files: what the cluster is made of, in OpenHA's grammar.
 
 Answers: which nodes are there, and on which links does each of them send? Reads text only:
-nothing here asks whether an interface or a device exists on this machine (`machine_check`
+nothing here asks whether an interface or a device exists on this machine (`machine`
 does). Every mistake of a file is found in one reading, so that nobody repairs line by line.
 
     nodes     one node name per line
@@ -60,7 +60,7 @@ _PORT_NUMBER = re.compile(r"[0-9][0-9a-zA-Z]*")
 
 @dataclass(frozen=True)
 class _Line:
-    """The columns of one line, and how to say what is wrong with one of them."""
+    """The columns of one line, with a method that creates an error for a column."""
 
     path: str
     number: int
@@ -124,7 +124,7 @@ def read_monitor(path: Path, nodes: Sequence[str]) -> Tuple[Link, ...]:
 
 
 def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping[str, Service]) -> bytes:
-    """Return `DIGEST_BYTES` bytes, equal on two nodes when what they must agree on is equal."""
+    """Return a digest (`DIGEST_BYTES` long) of the configuration that must be equal on all nodes."""
     # The order of lines, comments and time limits of actions do not count, nor do services of one node
     # alone, which no other knows; the order of the nodes of a service does, since it makes the primary. So
     # does which of several slots of a node is its first: that one carries its lease. Of more than two nodes
@@ -140,7 +140,7 @@ def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping
 
 
 def _odd_first_slot(node: str, links: Sequence[Link]) -> str:
-    """Return the id of a node's first slot, unless the order of their ids has the same one first."""
+    """Return the id of a node's first slot in the file; "" if it is also its lowest slot id."""
     slots = [link.id for link in links if link.node == node and link.type.is_slot]
     return slots[0] if slots and slots[0] != min(slots) else ""
 
@@ -156,7 +156,7 @@ def _missing(path: Path) -> str:
 
 
 def _read_lines(path: Path, errors: List[ConfigurationError]) -> Iterator[_Line]:
-    """Yield the lines with content, split into columns; unreadable ones become errors."""
+    """Yield the non-empty lines, split into columns; unreadable lines are added to `errors`."""
     try:
         text = read(path).text
     except FileNotFoundError:
@@ -172,7 +172,7 @@ def _read_lines(path: Path, errors: List[ConfigurationError]) -> Iterator[_Line]
 
 
 def _parse_link(line: _Line, nodes: Sequence[str], errors: List[ConfigurationError]) -> Optional[Link]:
-    """Return the link of one line; append what is wrong and return None otherwise."""
+    """Return the link of one line; if the line is invalid, append to `errors` and return None."""
     known_before = len(errors)
     node = line.columns[0].lower()
     if node not in nodes:
@@ -227,7 +227,7 @@ def _columns(kind: LinkType) -> str:
 
 
 def _parse_urls(line: _Line, urls_text: str, errors: List[ConfigurationError]) -> str:
-    """Return the URLs in one spelling, each with its port: they are part of the link's name."""
+    """Return the URLs normalized and with their ports, because they are part of the link's id."""
     urls = []
     for text in urls_text.split(","):
         found = _URL.fullmatch(text.lower())
@@ -255,7 +255,7 @@ def _parse_timeout(line: _Line, timeout_text: str, errors: List[ConfigurationErr
 
 
 def _parse_offset(line: _Line, offset_text: str, errors: List[ConfigurationError]) -> str:
-    """Return the offset in blocks, without leading zeros: it is part of the link's name."""
+    """Return the offset in blocks without leading zeros, because it is part of the link's id."""
     # Eighteen digits may still pass the largest file offset the kernel knows.
     blocks = int(offset_text) if _DECIMAL.fullmatch(offset_text) else -1
     if not 0 <= blocks <= (1 << 63) // BLOCK_BYTES - SLOT_BLOCKS:
@@ -269,7 +269,7 @@ def _parse_offset(line: _Line, offset_text: str, errors: List[ConfigurationError
 
 
 def _parse_address(line: _Line, kind: LinkType, address_text: str, errors: List[ConfigurationError]) -> str:
-    """Return the address in its usual spelling: it is part of the link's name."""
+    """Return the address normalized, because it is part of the link's id."""
     try:
         address = ipaddress.ip_address(address_text)
     except ValueError:
@@ -290,7 +290,7 @@ def _parse_address(line: _Line, kind: LinkType, address_text: str, errors: List[
 
 
 def _parse_port(line: _Line, port_text: str, errors: List[ConfigurationError]) -> int:
-    """Return the UDP port; like OpenHA this takes decimal, 0x.. and 0.. numbers, and names."""
+    """Return the UDP port; as in OpenHA, it may be decimal, hexadecimal, octal, or a service name."""
     port = 0
     if _PORT_NUMBER.fullmatch(port_text):
         base = 16 if port_text.lower().startswith("0x") else 8 if port_text.startswith("0") else 10
@@ -327,7 +327,7 @@ def _silent_nodes(path: str, links: Sequence[Link], nodes: Sequence[str]) -> Lis
 
 
 def _unnamed(path: str, links: Sequence[Link], nodes: Sequence[str]) -> List[ConfigurationError]:
-    """Return an error for the first node that is one too many for a beat, with these names and lines."""
+    """Return an error if heartbeats have no room to list so many nodes, given their names and links."""
     # Three beats in a row name all others: a third of a timeout, while permissions last for longer
     # (`core/membership`).
     if len(nodes) < 3:
@@ -361,7 +361,7 @@ def _unnamed(path: str, links: Sequence[Link], nodes: Sequence[str]) -> List[Con
 
 
 def _clashes(path: str, links: Sequence[Link]) -> List[ConfigurationError]:
-    """Return an error for each line that collides with one before it."""
+    """Return an error for each line that uses the slot, key or port of an earlier line."""
     errors = []
     ports: Dict[Tuple[str, str, int], Link] = {}
     slots: Dict[Tuple[str, int], Link] = {}

@@ -1,4 +1,4 @@
-"""The native codec: beats as sealed datagrams, and datagrams as beats or one-line reasons.
+"""The native codec: encodes heartbeats as encrypted datagrams, and decodes or rejects datagrams.
 
 Answers: may we believe these bytes, and what do they say? Any bytes give a `Beat`, a
 `PieceKept` or a `Rejected`; nothing a peer or a stranger sends raises.
@@ -11,12 +11,11 @@ A datagram, version 1, numbers big-endian:
               length (4), where this piece of it starts (4), the piece
     (AES-256-GCM: the clear part is associated data, 16 bytes of tag at the end)
 
-The sealing key is derived (HKDF-SHA256) from the cluster's key for one cluster, sender, link
-and session; a session is 16 random bytes of one `Sealer`, whose counter is the nonce: two
-nodes, two links, two lives of a daemon, or a reinstalled node never use a nonce twice. A machine
-that is put back to a snapshot with its memory goes on with an old number, unnoticed, perhaps with
-old random bytes as well. So the counter ends in `MIXED_BITS` bits that come of what is sealed: with
-another content the nonce is another one.
+The sealing key is derived (HKDF-SHA256) from the cluster's key for one cluster, sender, link and session; a
+session is 16 random bytes of one `Sealer`, whose counter is the nonce: two nodes, two links, two lives of a
+daemon, or a reinstalled node never use a nonce twice. A machine that is restored from a memory snapshot
+continues unnoticed with an old counter, and perhaps with old random bytes. So the counter ends in
+`MIXED_BITS` bits of a hash of the plaintext: different content gets a different nonce.
 
 Every datagram carries a whole head, so that a beat whose table lost a piece is still a beat. Where not all
 hearings fit, it names some of the peers, and the next beat the others (`hearing_turns`).
@@ -99,7 +98,7 @@ class RejectReason(str, enum.Enum):
 
 @dataclass(frozen=True)
 class Rejected:
-    """Bytes that are no beat for this link; `text` is one line."""
+    """Bytes that are not a valid heartbeat for this link; `text` is the reason, in one line."""
 
     reason: RejectReason
     text: str
@@ -110,7 +109,7 @@ _NOT_AUTHENTIC = Rejected(RejectReason.NOT_AUTHENTIC, "does not open with the cl
 
 @dataclass(frozen=True)
 class PieceKept:
-    """An authentic piece of a table that is not complete yet; its beat was handed over before."""
+    """An authentic piece of a table that is still incomplete; its heartbeat was delivered earlier."""
 
     have_bytes: int
     total_bytes: int
@@ -121,7 +120,7 @@ Opened = Union[Beat, PieceKept, Rejected]
 
 @dataclass(frozen=True)
 class ClearHeader:
-    """What a datagram says in clear: a claim, not a proof."""
+    """The unencrypted header of a datagram; its content is not verified."""
 
     key_id: int
     cluster_tag: bytes
@@ -132,11 +131,11 @@ class ClearHeader:
 
 
 class BeatTooLargeError(HbError):
-    """A beat cannot be cut into datagrams: its head alone is too long, or its table too big."""
+    """A heartbeat does not fit into datagrams: its head is too long, or its table too big."""
 
 
 class Sealer:
-    """Seals the beats of one link. Never used by two threads."""
+    """Encrypts the heartbeats of one link. Not thread-safe."""
 
     def __init__(
         self,
@@ -177,7 +176,7 @@ class Sealer:
                 return datagrams
 
     def seal_piece(self, beat: Beat, start: int, limit_bytes: int) -> Tuple[bytes, int]:
-        """Return one datagram with the piece of the table at `start`, and where the next starts."""
+        """Return a datagram with the piece of the table at `start`, and the offset of the next piece."""
         # The next start is 0 when this piece was the last one. `start` must come from a piece of the same
         # table (same digest), or be 0.
         assert beat.table is not None, "a steady beat has no pieces"
@@ -191,7 +190,7 @@ class Sealer:
         return datagram, end if end < len(table) else 0
 
     def _head(self, beat: Beat, room_bytes: int, kind: int) -> bytes:
-        """Return the head of a beat, which names as many peers as there is room for; see `HearingTurns`."""
+        """Encode the head of a heartbeat with as many peers as fit; see `HearingTurns`."""
         head = beat_bytes.encode_head(beat, self._opens)
         if len(head) <= room_bytes:
             return head
@@ -228,13 +227,13 @@ class Sealer:
         return clear + self._cipher.seal(_NONCE.pack(0, counter), plain, clear)
 
     def _mixed(self, plain: bytes) -> int:
-        """Return `MIXED_BITS` bits of the sealed data; without the key they reveal nothing."""
+        """Return a keyed hash of the plaintext, `MIXED_BITS` long; without the key it reveals nothing."""
         digest = hashlib.blake2b(plain, digest_size=8, key=self._mixing_key).digest()
         return int.from_bytes(digest, "big") >> 64 - MIXED_BITS
 
 
 class Opener:
-    """Opens what arrives on one link, and remembers what it accepted. Never used by two threads."""
+    """Decrypts the datagrams of one link, and rejects replays. Not thread-safe."""
 
     def __init__(
         self,
@@ -259,11 +258,11 @@ class Opener:
         self._tables = TableDecoder() if tables is None else tables
 
     def begin_again(self) -> None:
-        """Forget what was accepted, except the floor of incarnations."""
+        """Forget the accepted heartbeats, but keep the lowest acceptable incarnation."""
         self._last, self._last_is_complete, self._assembly = None, True, None
 
     def open(self, data: bytes) -> Opened:
-        """Open a datagram. Cheap checks come first: junk costs about a microsecond."""
+        """Verify and decrypt a datagram. Cheap checks come first: junk costs about a microsecond."""
         rejected = self._refuse_clear(data)
         if rejected is not None:
             return rejected
@@ -278,7 +277,7 @@ class Opener:
             return Rejected(RejectReason.MALFORMED, str(error))
 
     def _refuse_clear(self, data: bytes) -> Optional[Rejected]:
-        """Return why the clear part disqualifies the bytes, None when they deserve a key."""
+        """Return why the unencrypted header is rejected; None if the datagram is worth decrypting."""
         malformed = _refuse_form(data)
         if malformed is not None:
             return malformed
@@ -303,7 +302,7 @@ class Opener:
     def _decrypt(
         self, data: bytes, clear_length: int, key_id: int, session: bytes, counter: int
     ) -> Optional[bytes]:
-        """Return what was sealed, None when it is not authentic."""
+        """Return the decrypted data, None if it is not authentic."""
         known = self._ciphers.get((key_id, session))
         cipher = known
         if cipher is None:
@@ -366,12 +365,12 @@ class Opener:
 
 
 def around_bytes(sender: str) -> int:
-    """Return how many bytes of a datagram are neither the head of a beat nor its table."""
+    """Return the overhead of a datagram: all bytes except the heartbeat's head and table."""
     return _CLEAR.size + len(sender.encode()) + _HEAD_LENGTH.size + TAG_BYTES
 
 
 def hearings_room_bytes(beat: Beat, limit_bytes: int = DATAGRAM_MAX_BYTES) -> int:
-    """Return how much room a beat without a table has for its hearings."""
+    """Return how many bytes a heartbeat without a table has left for its `Hearing` records."""
     rest = len(beat_bytes.encode_head(replace(beat, hearings=()), b"k" * _NONCE.size))
     return limit_bytes - around_bytes(beat.sender) - rest
 
@@ -390,7 +389,7 @@ def read_clear_header(data: bytes) -> Union[ClearHeader, Rejected]:
 
 
 def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
-    """Open one captured datagram of any sender, link and age."""
+    """Decrypt a captured datagram, whatever its sender, link and age."""
     # For people who look at captures: nothing is remembered, no replay is noticed. The table is there if
     # all of it is in this datagram.
     header = read_clear_header(data)
@@ -419,7 +418,7 @@ def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
 
 
 def _refuse_form(data: bytes) -> Optional[Rejected]:
-    """Return why the bytes cannot be a datagram of this format, of any cluster."""
+    """Return why the bytes are not a native datagram of any cluster; None if they may be one."""
     if len(data) < SHORTEST_BYTES:
         return Rejected(RejectReason.TOO_SHORT, f"{len(data)} bytes are too few for a beat")
     if not data.startswith(MAGIC):
@@ -439,7 +438,7 @@ def _unknown_key(key_id: int) -> Rejected:
 
 
 def _split(plain: bytes, sender: str) -> Tuple[Beat, bytes]:
-    """Return the beat of an opened datagram without its table, and the bytes after its head."""
+    """Split a decrypted datagram into the heartbeat without its table, and the remaining bytes."""
     # Raises MalformedError, struct.error: the bytes say nothing.
     (head_length,) = _HEAD_LENGTH.unpack_from(plain)
     head_end = _HEAD_LENGTH.size + head_length
@@ -447,7 +446,7 @@ def _split(plain: bytes, sender: str) -> Tuple[Beat, bytes]:
 
 
 def _derive(keyring: Keyring, key: ClusterKey, sender: bytes, tag: int, session: bytes) -> Cipher:
-    """Return the cipher of one session: of a cluster, a sender and a link, as the clear part names them."""
+    """Derive the cipher of one session from the key, the cluster, the sender and the link."""
     # AES-GCM rather than ChaCha20: hosts in FIPS mode have it too.
     # Each part with its length in front: no two different lists give the same bytes.
     parts = (b"opensvc_hb beat", keyring.cluster_id, sender, tag.to_bytes(4, "big"), session)

@@ -1,4 +1,4 @@
-"""Beats as OpenHA's structures, alone or with a native beat behind them.
+"""Heartbeats as OpenHA packets ("structures"), optionally followed by a native heartbeat.
 
 The structure contains only the states of our services. With `protocol = both` a native beat follows in the
 same datagram: C cuts it off, a native node reads nothing else. A native beat never goes without a structure,
@@ -59,12 +59,12 @@ _DISBELIEVED = (
 
 
 def is_disbelieved(result: Result) -> bool:
-    """Tell whether a native beat cannot be read, so that its structure counts instead."""
+    """Tell whether a native heartbeat is unreadable, so that the OpenHA packet is used instead."""
     return isinstance(result, Rejected) and result.reason in _DISBELIEVED
 
 
 class StructureWriter:
-    """Makes the structures of one link of ours."""
+    """Builds the OpenHA packets for one of our links."""
 
     # `order`: names of our services, in file order.
     def __init__(self, link: Link, host: Host, order: ServiceOrder) -> None:
@@ -74,7 +74,7 @@ class StructureWriter:
         self._had_services = False
 
     def structure(self, beat: Beat) -> bytes:
-        """Return the structure with the contents of this beat's table."""
+        """Return the OpenHA packet with the service states of this heartbeat."""
         services = self._services(beat)
         self._had_services = self._had_services or bool(services)
         is_disk = self._link.type.is_disk
@@ -93,7 +93,7 @@ class StructureWriter:
         )
 
     def _services(self, beat: Beat) -> Tuple[Tuple[str, State], ...]:
-        """Return names and states: those listed in their order, then what else the table has."""
+        """Return the names and states of services: first in the configured order, then the unlisted."""
         states = {entry.service: entry.state.openha for entry in beat.table or ()}
         listed = self._order()
         names = [*listed, *(name for name in states if name not in listed)]
@@ -102,7 +102,7 @@ class StructureWriter:
 
 
 class StructureSealer:
-    """Makes the datagrams of one link of ours: structures, each with a native beat where wanted."""
+    """Builds the datagrams for one of our links: OpenHA packets, optionally with a native heartbeat."""
 
     # `sealer`: seals the native beats; None sends structures alone.
     def __init__(self, writer: StructureWriter, sealer: Optional[Sealer]) -> None:
@@ -118,9 +118,9 @@ class StructureSealer:
 
 
 class NativeReader:
-    """Opens what arrives where native beats are expected; a structure in front of one is skipped.
+    """Reads native heartbeats, and skips an OpenHA packet that precedes them.
 
-    So a node that speaks natively only understands one that speaks both.
+    A node with `protocol = native` therefore understands a node with `protocol = both`.
     """
 
     def __init__(self, opener: Opener) -> None:
@@ -135,12 +135,12 @@ class NativeReader:
         return (opened,)
 
     def begin_again(self) -> None:
-        """Forget what was accepted."""
+        """Forget the accepted heartbeats."""
         self._opener.begin_again()
 
 
 class StructureReader:
-    """Reads the structures that arrive on one line of another node."""
+    """Reads the OpenHA packets that arrive on one link of another node."""
 
     # `node`: this node. `opener`: opens native beats behind structures; None leaves them unread.
     def __init__(self, link: Link, node: str, opener: Optional[Opener]) -> None:
@@ -149,7 +149,7 @@ class StructureReader:
         self._opener = opener
 
     def read(self, data: bytes) -> Tuple[Result, ...]:
-        """Return a beat of either kind, and why the other kind was refused."""
+        """Decode the native heartbeat, or else the OpenHA packet; rejections are returned as well."""
         # A native beat alone is read too, where native beats are.
         structure, native = split(data)
         if native is None and len(data) < STRUCTURE_BYTES and data.startswith(MAGIC):
@@ -162,12 +162,12 @@ class StructureReader:
         return (opened,)
 
     def begin_again(self) -> None:
-        """Forget which native beats were accepted; structures have no order."""
+        """Forget the accepted native heartbeats; OpenHA packets have no sequence to forget."""
         if self._opener is not None:
             self._opener.begin_again()
 
     def claim(self, data: bytes) -> Union[LegacyBeat, Rejected]:
-        """Return the beat that a structure contains, or why it is not from this line's node."""
+        """Return the heartbeat in an OpenHA packet; reject a malformed packet, or another sender's."""
         structure = decode(data)
         if isinstance(structure, Rejected):
             return structure

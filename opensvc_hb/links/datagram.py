@@ -72,7 +72,7 @@ class DatagramCarrier(Carrier):
         self.refresh_every_s = min(REFRESH_MAX_S, max(REFRESH_MIN_S, REFRESH_SHARE * link.timeout_s))
 
     def open(self, role: LinkRole) -> None:
-        """Make the socket of this end; raises OSError."""
+        """Create the socket for sending or for listening; raises OSError."""
         self.close()
         self.note = ""
         self._interface_index = self._find_interface() if self.needs_interface(role) else 0
@@ -97,7 +97,7 @@ class DatagramCarrier(Carrier):
 
     @abstractmethod
     def needs_interface(self, role: LinkRole) -> bool:
-        """Tell whether this end uses the interface of its line."""
+        """Tell whether this role uses the interface that the link names."""
 
     @abstractmethod
     def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
@@ -105,7 +105,7 @@ class DatagramCarrier(Carrier):
 
     @abstractmethod
     def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
-        """Bind a socket to where the line's datagrams arrive."""
+        """Bind a socket to the address where the link's datagrams arrive."""
 
     def read(self) -> Optional[Arrival]:
         """Return the next datagram, None when there is none."""
@@ -117,7 +117,7 @@ class DatagramCarrier(Carrier):
         return Arrival(datagram, age_s=age_s(told, time.time()))
 
     def refuse(self, strangers: Optional[Stranger]) -> int:
-        """Let the kernel refuse these datagrams on arrival; if it may not, they are read as before."""
+        """Attach a kernel filter that drops these datagrams; if that fails, they are read as before."""
         made = self._socket
         if made is None:
             return 0
@@ -145,7 +145,7 @@ class DatagramCarrier(Carrier):
             self._socket = None
 
     def fileno(self) -> Optional[int]:
-        """Return the socket's descriptor; asked by other threads, too, while this one may close it."""
+        """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
         made = self._socket
         number = -1 if made is None else made.fileno()
         return None if number < 0 else number
@@ -163,7 +163,7 @@ class DatagramCarrier(Carrier):
         return (self.link.address, self.link.port)
 
     def bind_to_device(self, made: socket.socket) -> None:
-        """Use only this interface if we may; log it if we may not."""
+        """Bind the socket to the link's interface; if that is not permitted, set the link's note."""
         # Kernels before 5.7 want a privilege for it.
         try:
             made.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.link.device.encode() + b"\0")

@@ -1,4 +1,4 @@
-"""The listener of a line on a network: what arrives there is read at once, or refused unread under a flood.
+"""The listener of a network link: datagrams are read at once, or dropped unread during a flood.
 
 Runs in: the listening thread of one link.
 """
@@ -34,7 +34,7 @@ class DatagramListener(Listener):
         self._on_beat: Callable[[Beat], None] = lambda _beat: None
 
     def tell(self, on_beat: Callable[[Beat], None]) -> None:
-        """Set the function that gets every beat, from this link's thread; to be called before `start`."""
+        """Set a callback that this link's thread calls with every heartbeat; call before `start`."""
         self._on_beat = on_beat
 
     def _heard_beat(self, beat: Beat) -> None:

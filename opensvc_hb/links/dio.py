@@ -1,4 +1,4 @@
-"""The `dio` link: a disk slot by direct I/O, past this node's page cache.
+"""The `dio` link: a disk slot accessed by direct I/O, bypassing this node's page cache.
 
 A device with long sectors takes whole sectors only: a write there first reads them, and puts back the other
 data. No other slot may lie in them. If the kernel refuses O_DIRECT, that is an error, because buffered reads
@@ -27,7 +27,7 @@ class DioCarrier(SlotFile):
     _sector_bytes = BLOCK_BYTES
 
     def open_device(self, role: LinkRole) -> None:
-        """Open with O_DIRECT, and find out how long the sectors are."""
+        """Open the device with O_DIRECT, and determine its sector size."""
         mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
         device = self.link.device
         try:
@@ -43,14 +43,14 @@ class DioCarrier(SlotFile):
             raise
 
     def read_blocks(self, extent: Extent) -> bytes:
-        """Read the sectors of these blocks, once."""
+        """Return these blocks, using a single read of the sectors that contain them."""
         sectors = whole_sectors(extent, self._sector_bytes)
         before = (extent.start - sectors.start) * BLOCK_BYTES
         content = self._read_sectors(sectors)
         return content[before : before + (extent.end - extent.start) * BLOCK_BYTES]
 
     def write_slot(self, content: bytes) -> int:
-        """Write the slot once, together with the other data in its sectors."""
+        """Write the slot with a single write, preserving other data in its sectors."""
         sectors = whole_sectors(self.extent, self._sector_bytes)
         start_bytes = sectors.start * BLOCK_BYTES
         before = self.position_bytes - start_bytes
@@ -71,7 +71,7 @@ class DioCarrier(SlotFile):
             raise explained(error, f"{self.link.device} cannot be read") from error
 
     def _fit_sectors(self) -> None:
-        """Take the shortest sectors in which the device lets the slot be read; they must be its own."""
+        """Find the smallest sector size that works; raise OSError if another slot shares a sector."""
         for self._sector_bytes in SECTORS_BYTES:
             try:
                 self.read_blocks(self.extent)

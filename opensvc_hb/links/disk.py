@@ -1,4 +1,4 @@
-"""The `disk` link: a disk slot past the cache by whatever means the device has.
+"""The `disk` link: a disk slot that bypasses the cache in whichever way the device supports.
 
 Direct I/O like `dio` if the kernel permits it, as for every block device. Else buffered I/O with a note on
 the link: a write ends with fdatasync, and the cached pages are dropped before each read and write. The kernel
@@ -26,12 +26,12 @@ BUFFERED_NOTE = "no direct I/O here: through the page cache"
 
 
 class DiskCarrier(DioCarrier):
-    """Direct I/O on a block device, or an image file; buffered I/O where there is no other."""
+    """Direct I/O on a block device or an image file; buffered I/O if direct I/O is not supported."""
 
     _is_buffered = False
 
     def open_device(self, role: LinkRole) -> None:
-        """Open for reading, or for both, and find out whether direct I/O is possible."""
+        """Open the device for direct I/O, or for buffered I/O if direct I/O is not supported."""
         self._is_buffered = False
         try:
             super().open_device(role)
@@ -41,7 +41,7 @@ class DiskCarrier(DioCarrier):
             self._open_buffered(role)
 
     def read_blocks(self, extent: Extent) -> bytes:
-        """Read directly, or forget the cached pages, then read."""
+        """Read by direct I/O if possible; otherwise drop the cached pages, then read."""
         if not self._is_buffered:
             return super().read_blocks(extent)
         try:
@@ -51,7 +51,7 @@ class DiskCarrier(DioCarrier):
             raise explained(error, f"{self.link.device} cannot be read") from error
 
     def write_slot(self, content: bytes) -> int:
-        """Write directly if possible; else write, wait for the disk, and forget the cached pages."""
+        """Write by direct I/O if possible; otherwise write, sync, and drop the cached pages."""
         if not self._is_buffered:
             return super().write_slot(content)
         try:

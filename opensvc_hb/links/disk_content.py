@@ -25,7 +25,7 @@ ReadBlocks = Callable[[Extent], bytes]  # returns what is there, less at the end
 
 
 class Found(NamedTuple):
-    """A slot on a disk: where, and whether it is our cluster's, or OpenHA's."""
+    """A slot found on a disk: its position, and whether it is ours (this cluster's, or OpenHA's)."""
 
     extent: Extent
     is_ours: bool
@@ -45,7 +45,7 @@ _SIGNATURES = (
 
 
 def in_the_way(read: ReadBlocks, place: Extent, others: Sequence[Extent], node: str, tag: bytes) -> str:
-    """Return what a first write to a place would damage; "" for nothing."""
+    """Describe the data that a first write to `place` would damage; "" if there is none."""
     found = _slots_at(read, place, node, tag)
     is_ours = any(slot.is_ours for slot in found)
     if is_ours and all(_slots_at(read, other, node, tag) or _is_empty(read(other)) for other in others):
@@ -86,7 +86,7 @@ def slots_in(data: bytes, first_block: int, node: str, tag: bytes) -> Iterator[F
 
 
 def strange_parts(data: bytes, first_block: int, slots: Sequence[Found]) -> List[Extent]:
-    """Return where something is that belongs to none of these slots."""
+    """Return the ranges of blocks that contain data and belong to none of these slots."""
     found: List[Extent] = []
     for at in range(0, len(data), BLOCK_BYTES):
         block = first_block + at // BLOCK_BYTES
@@ -98,7 +98,7 @@ def strange_parts(data: bytes, first_block: int, slots: Sequence[Found]) -> List
 
 
 def parts_to_empty(read: ReadBlocks, places: Sequence[Extent], node: str, tag: bytes) -> List[Extent]:
-    """Return what must be emptied before heartbeats can be written to these places of a disk."""
+    """Return the blocks that must be erased before heartbeats can be written to these places."""
     # The slots of other nodes stay, and those of other clusters that are elsewhere: they may be alive.
     found: List[Extent] = []
     for region in (HEAD, *places):

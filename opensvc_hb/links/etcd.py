@@ -1,8 +1,8 @@
 """The `etcd` link: a slot that is a key of an etcd on a third machine, for nodes without a shared disk.
 
-It is to the nodes what a slot on a disk is: what one writes is what the other reads next. Etcd gives more: a
-write replaces only what was there when we looked, so that one which was under way for long never undoes a
-newer one. A read that finds the key as it was costs no transfer of it.
+Like a disk slot, the key guarantees that a read returns the latest write. In addition, a write succeeds only
+if the key is unchanged since our last read, so a delayed write never undoes a newer one. A read of an
+unchanged key does not transfer its value.
 
 The trailing zeros of a slot are left out; what is kept is read by `hbmgr decode`, too.
 
@@ -30,7 +30,7 @@ WITHIN_MAX_S = 3.0
 
 @contextlib.contextmanager
 def _must_make_sense() -> Iterator[None]:
-    """Refuse an answer that lacks what each etcd reports."""
+    """Raise OSError if the answer lacks fields that every etcd returns."""
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
@@ -69,7 +69,7 @@ class EtcdCarrier(SlotCarrier):
         self._content = bytes(self.slot_bytes)
 
     def open(self, role: LinkRole) -> None:
-        """Get ready; a sender reports it if its first write replaces foreign data."""
+        """Create the client; a sender sets a note if its first write will replace foreign data."""
         self.close()
         self.note = ""
         self._role = role
@@ -88,7 +88,7 @@ class EtcdCarrier(SlotCarrier):
 
     @_must_make_sense()
     def read(self) -> bytes:
-        """Return the slot as most members of etcd have it; zeros if there is no such key."""
+        """Return the slot by a quorum read; zeros if the key does not exist."""
         look = _look_at(self.link.address)
         if self._revision is None:
             self._take(self._ask("kv/range", look["request_range"]))
@@ -104,7 +104,7 @@ class EtcdCarrier(SlotCarrier):
 
     @_must_make_sense()
     def write(self, content: bytes) -> None:
-        """Write the slot if nobody changed it since we read it; returns when most members have it."""
+        """Write the slot if it is unchanged since our last read; return when a quorum has stored it."""
         if self._revision is None:
             self.read()
         value = base64.b64encode(content.rstrip(b"\0")).decode()
@@ -129,7 +129,7 @@ class EtcdCarrier(SlotCarrier):
             raise OSError(errno.EAGAIN, f"{self.link.device}: {what}")
 
     def try_writing(self) -> None:
-        """Ask for a write on a condition that never holds; raises OSError where etcd would not take one."""
+        """Test write access with a transaction that never applies; raises OSError if etcd refuses."""
         # Whether the user may write the key, and whether there is room, it sees before the condition.
         never = {"key": self._key, "target": "VERSION", "result": "LESS", "version": "0"}
         put = {"request_put": {"key": self._key, "value": ""}}

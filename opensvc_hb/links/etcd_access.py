@@ -1,4 +1,4 @@
-"""What does hb.conf say of how etcd lets us in? `[etcd]`, for all lines of that type.
+"""The section `[etcd]` of hb.conf: certificates and credentials for all etcd links.
 
     [etcd]
     ca = /etc/opensvc/hb/vote/ca.pem
@@ -7,9 +7,9 @@
     user = opensvc
     password_file = /etc/opensvc/hb/vote/password
 
-The password is in a file of its own, or `password_script` prints it: it stands on no command line, in no log
-and in no output. What is missing or no certificate is found when it is configured. The files are read anew
-when a link that has failed is opened again, so that a renewed certificate needs no reload.
+The password is in a file of its own, or `password_script` prints it: it never appears on a command line, in a
+log or in output. Missing or invalid files are detected when hb.conf is read. The files are read again when a
+link that has failed is opened again, so that a renewed certificate needs no reload.
 
 `read_access` runs wherever hb.conf is read, the rest in the thread of one link.
 """
@@ -39,7 +39,7 @@ _KEYWORDS = ("ca", "certificate", "key", "user", "password_file", "password_scri
 
 @dataclass(frozen=True)
 class Access:
-    """How etcd lets us in; every part may be ""."""
+    """The certificates and credentials for etcd; each field may be ""."""
 
     # file with the certificates that its own must be signed by; else those that the system trusts
     ca: str = ""
@@ -51,7 +51,7 @@ class Access:
     password_script: str = ""  # a program that prints it
 
     def context(self) -> ssl.SSLContext:
-        """Return what TLS needs; raises AccessError, which names the file."""
+        """Return the TLS context; raises AccessError, which names the unusable file."""
         import ssl
 
         try:
@@ -70,7 +70,7 @@ class Access:
         return context
 
     def password(self) -> str:
-        """Return the password of the user; raises AccessError, which never holds what was read."""
+        """Return the user's password; raises AccessError, whose text never contains the password."""
         if self.password_file:
             try:
                 data = Path(self.password_file).read_bytes()
@@ -82,10 +82,10 @@ class Access:
 
 
 class AccessError(OSError):
-    """A file or program of ours is no use: no member of etcd would say anything else."""
+    """A local file or program is unusable, so trying another etcd member would not help."""
 
 
-NO_ACCESS = Access()  # whoever reaches it may use it
+NO_ACCESS = Access()  # for an etcd without authentication
 
 
 def _unusable(path: str, what: str, error: Exception) -> AccessError:
@@ -110,7 +110,7 @@ def _printed_by(script: str) -> str:
 
 
 def _password_of(data: bytes, otherwise: str) -> str:
-    """Return the first line without what editors add to it; raises AccessError if there is none."""
+    """Return the first line without BOM and line ending; raises AccessError if it is empty."""
     line = data.partition(b"\n")[0].removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
     if not line:
         raise AccessError(errno.EINVAL, otherwise)

@@ -1,6 +1,6 @@
-"""Would etcd give this pair its vote? Asked by `hbmgr check`, of every URL, before the night that needs it.
+"""Could the nodes use etcd as their witness? `hbmgr check` tests every URL before a takeover needs it.
 
-It looks, and writes nothing: does each URL answer, do all belong to one etcd, has each node written its slot
+The check writes nothing: does each URL answer, do all belong to one etcd, has each node written its slot
 there, is there room for another year, and would the vote die with one of the nodes?
 
 Runs in: the process of a command.
@@ -26,7 +26,7 @@ from opensvc_hb.linux.addresses import read_network
 
 PAGE = "docs/vote.md"
 ANSWER_LIMIT_S = 3.0
-KEPT_MAX_S = 6 * 3600.0  # whoever compacts keeps minutes or an hour of the past
+KEPT_MAX_S = 6 * 3600.0  # an etcd that compacts keeps minutes or an hour of history
 ENDS_SOON_S = 30 * 86400.0
 _BEGINS = b"-----BEGIN CERTIFICATE-----"
 SLOW_SHARE = 0.02  # a write takes three answers, and there are nine in a timeout
@@ -38,14 +38,14 @@ Slots = Mapping[Link, Mapping[str, Any]]  # what etcd answers of each line's key
 
 @dataclass
 class EtcdFindings:
-    """What to mend before a takeover needs etcd, and what is worth knowing; one line each."""
+    """Problems to fix before a takeover needs etcd, and notes; one line each."""
 
     obstacles: List[str] = field(default_factory=list)
     notes: List[str] = field(default_factory=list)
 
 
 def check_etcd(links: Sequence[Link], node: str, access: Access, here: Collection[str]) -> EtcdFindings:
-    """Ask every etcd of the monitor file."""
+    """Check every etcd that the monitor file names."""
     found = EtcdFindings()
     for path in filter(None, (access.ca, access.certificate)):
         found.notes.extend(_ending(path, _end_of_file(path)))
@@ -62,7 +62,7 @@ def check_etcd(links: Sequence[Link], node: str, access: Access, here: Collectio
 def place_notes(
     urls: Sequence[str], links: Sequence[Link], node: str, access: Access, here: Collection[str]
 ) -> List[str]:
-    """Return the price of an etcd that runs on one of the nodes, and who can read the password."""
+    """Return warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
     notes: List[str] = []
     hosts = [urlsplit(url).hostname or "" for url in urls]
     of_peers = {link.address for link in links if link.type is LinkType.UNICAST} | {
@@ -123,7 +123,7 @@ def _check_members(
 
 
 def _end_of_file(path: str) -> float:
-    """Return when the first certificate of a file ends, seconds since 1970."""
+    """Return the earliest expiry of the certificates in a file, in seconds since 1970."""
     from cryptography import x509
 
     ends = []
@@ -150,7 +150,7 @@ def _look(key: str) -> Dict[str, Any]:
 
 
 def _unwritten(url: str, slots: Slots, node: str, found: EtcdFindings) -> None:
-    """Report which node has not written its slot there."""
+    """Report the nodes that have not written their slots to this etcd."""
     missing = [
         k for k, answer in slots.items() if not any(slot.get("value") for slot in answer.get("kvs", ()))
     ]

@@ -1,4 +1,4 @@
-"""How is etcd asked? By its JSON gateway, over one kept connection, within a limit, at whichever URL answers.
+"""The etcd client: uses the JSON gateway over one persistent connection, with a timeout and URL failover.
 
 No answer may come from one member's memory (`serializable`), so an isolated member answers nothing. If a URL
 fails, the next one is asked within the same limit.
@@ -56,7 +56,7 @@ LATE = "does not answer in time"
 
 
 class RefusedError(OSError):
-    """Etcd has understood, and says no: any member would say the same."""
+    """Etcd has refused the request, and any other member would refuse it as well."""
 
     # `said`: its own words.
     def __init__(self, words: str, said: str = "") -> None:
@@ -65,7 +65,7 @@ class RefusedError(OSError):
 
 
 class StrayError(RefusedError):
-    """This URL does not lead to the etcd of the others."""
+    """This URL leads to a different etcd cluster than the other URLs."""
 
 
 class EtcdClient:
@@ -108,13 +108,13 @@ class EtcdClient:
         return str((certificate or {}).get("notAfter", ""))
 
     def close(self) -> None:
-        """End the connection; the next question opens another one."""
+        """Close the connection; the next request opens a new one."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     def ask(self, path: str, question: Mapping[str, Any]) -> Dict[str, Any]:
-        """Return the answer to a question; raises OSError, with one line for people."""
+        """Send a request, trying each URL in turn; raises OSError with a one-line message."""
         deadline = self._clock() + self._within_s
         attempt_s = self._within_s / max(2, len(self._urls))
         is_alone = len(self._urls) == 1
@@ -142,7 +142,7 @@ class EtcdClient:
                     troubles[self.url] = words
             self.close()
             if is_kept and words != LATE:
-                continue  # it was ended since the last answer: by a restart, say
+                continue  # the connection was closed since the last answer, as by a restart
             self._at = (self._at + 1) % len(self._urls)
             failed += 1
             if failed % len(self._urls) == 0:
@@ -152,7 +152,7 @@ class EtcdClient:
                 raise OSError(errno.EIO, "; ".join(f"{url}: {troubles[url]}" for url in sorted(troubles)))
 
     def _ask_here(self, path: str, question: Mapping[str, Any], deadline: float) -> Dict[str, Any]:
-        """Ask the present URL, with a token if there is a user; an expired token is replaced."""
+        """Send a request to the current URL, with a token if there is a user; renew an expired token."""
         if self._connection is None or self._connection.sock is None:
             self._connect(deadline)
             if len(self._named) > 1:
@@ -189,7 +189,7 @@ class EtcdClient:
         self._connection.sock = reached
 
     def _count_members(self, deadline: float) -> None:
-        """Verify that this etcd has a member for each URL, or for most of them; raises StrayError."""
+        """Raise StrayError unless this etcd has a member for each URL, or most URLs lead to it."""
         try:
             answer = self._ask_as_user("cluster/member/list", {}, deadline)
         except RefusedError as error:
@@ -217,7 +217,7 @@ class EtcdClient:
         return 2 * agree > len(self._named)
 
     def _reach(self, host: str, port: int, deadline: float) -> socket.socket:
-        """Return a connection to a host: at the addresses that it had, else at those that it has now."""
+        """Connect to a host, trying each of its addresses; the name is resolved unless it is cached."""
         if host not in self._addresses:
             found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             self._addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in found))
@@ -269,7 +269,7 @@ class EtcdClient:
         raise self._refusal(response.status, content)
 
     def _refusal(self, status: int, content: bytes) -> OSError:
-        """Return what an answer other than 200 means."""
+        """Return the exception for an HTTP status other than 200."""
         try:
             said = json.loads(content)
             text = str(said["message"] if "message" in said else said["error"])  # older ones have both
@@ -284,13 +284,13 @@ class EtcdClient:
         return RefusedError(f"{self.url}: {words}", text)
 
     def _compare(self, header: Mapping[str, Any]) -> None:
-        """Verify that the same etcd answers with a continued history; raises RefusedError."""
+        """Raise RefusedError if the etcd cluster was recently replaced, or its revision went back."""
         if self._memory.saw(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
             self._addresses.clear()  # its name may lead elsewhere by now
         self.must_be_known()
 
     def must_be_known(self) -> None:
-        """Raise RefusedError if another etcd than before has answered recently."""
+        """Raise RefusedError if a different etcd has recently replaced the known one."""
         objection = self._memory.objection(self._distrust_s)
         if objection:
             raise RefusedError(f"{self.url}: {objection}: it counts after a timeout")
@@ -303,7 +303,7 @@ class EtcdClient:
 
 
 class _Response(http.client.HTTPResponse):
-    """An answer of limited size, whose whole has to come in time, and not each of its parts."""
+    """An HTTP response with a size limit, and one deadline for the whole response, not for each read."""
 
     def __init__(self, left_s: Callable[[], float], end: socket.socket, method: Optional[str]) -> None:
         super().__init__(end, method=method)
@@ -312,7 +312,7 @@ class _Response(http.client.HTTPResponse):
 
 
 def _in_words(error: Exception, scheme: str) -> str:
-    """Return for people why no etcd answered."""
+    """Return a readable reason why no etcd answered."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is refused: {error.verify_message}"
     if isinstance(error, ssl.SSLError):

@@ -1,4 +1,4 @@
-"""Is this the etcd that a line has seen before? Remembered even if the line is opened again.
+"""Is this the same etcd that a link used before? The answer survives reopening the link.
 
 An etcd may be installed again, restored from a copy, or replaced, while the other node still uses the old
 one. If another etcd answers than before:
@@ -43,14 +43,14 @@ class Place:
         self._keep = keep
 
     def doubt(self, is_doubted: bool) -> None:
-        """Record whether another node is known to use the same etcd."""
+        """Record whether it is in doubt that another node uses the same etcd."""
         if is_doubted != self.is_doubted:
             self.is_doubted = is_doubted
             self._keep()
 
 
 class Memory:
-    """What a line knows of its etcd."""
+    """What a link remembers about its etcd."""
 
     # `place`: shared with the other lines of the same URLs. `clock`: monotonic seconds.
     def __init__(self, place: Optional[Place] = None, clock: Callable[[], float] = time.monotonic) -> None:
@@ -76,7 +76,7 @@ class Memory:
         self._others: Tuple[int, ...] = ()
 
     def saw(self, cluster: str, revision: int) -> bool:
-        """Record the head of an answer; tell whether it is from another etcd than the last one."""
+        """Record the header of an answer; tell whether the etcd has changed since the last answer."""
         # `revision`: 0 where the answer has none.
         before = self._changes
         if before != self._place.changes:
@@ -91,14 +91,14 @@ class Memory:
         return self._changes != before
 
     def misses(self, writes: int) -> bool:
-        """Tell whether the line's key was written more often before: it was deleted, or is another one's."""
+        """Tell whether the key's write count has dropped: the key was deleted, or the etcd replaced."""
         return writes < self._writes
 
     def was_deleted(self) -> None:
         self._writes = 0
 
     def has_looked(self, revision: int, writes: int = 0) -> None:
-        """Record that the line's key is correct."""
+        """Record the revision at which the link's key was last read or written."""
         # `writes`: made by this line just now.
         self.last_look = (self._revision, revision)
         self._writes += writes
@@ -112,16 +112,16 @@ class Memory:
         self._writes = writes
 
     def objection(self, distrust_s: float) -> str:
-        """Return why the etcd that answers is not trusted for now, "" if it is."""
+        """Return why the current etcd is not trusted yet; "" if it is trusted."""
         return "" if self._clock() >= self._changed_at + distrust_s else self._change
 
     def is_left_over(self, revision: int) -> bool:
-        """Tell whether nobody has written the key since this etcd has replaced another one."""
+        """Tell whether the key has not been written since this etcd replaced the previous one."""
         return revision == self._left
 
     @property
     def is_alone(self) -> bool:
-        """Tell whether this etcd has replaced another one, and no other node is known to write there."""
+        """Tell whether the etcd was replaced, and not all other nodes are known to write to the new one."""
         return self._is_alone
 
     def saw_others(self, revisions: Sequence[int]) -> None:
@@ -140,7 +140,7 @@ class Memory:
 
 
 class Memories:
-    """Those of all lines of a node, kept from one configuration to the next."""
+    """The `Memory` of each etcd link of a node, kept across reloads."""
 
     # `path`: the file for the next daemon, None for none. `clock`: monotonic seconds.
     def __init__(self, path: Optional[Path] = None, clock: Callable[[], float] = time.monotonic) -> None:
@@ -157,14 +157,14 @@ class Memories:
         return self._lines.setdefault(link.id, Memory(place, self._clock))
 
     def _doubted_before(self) -> Sequence[str]:
-        """Return the places that the daemon before this one doubted."""
+        """Return the URLs of each etcd that the previous daemon had in doubt."""
         with contextlib.suppress(OSError):
             known = "" if self._path is None else self._path.read_text(encoding="utf-8", errors="replace")
             return known.splitlines()
         return ()
 
     def _keep(self) -> None:
-        """Write the doubted places for the next daemon, if the disk permits."""
+        """Save the URLs of each etcd in doubt for the next daemon; a failure is only logged."""
         if self._path is None:
             return
         with self._lock:

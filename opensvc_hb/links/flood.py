@@ -1,4 +1,4 @@
-"""When should the kernel refuse datagrams? After many that were no beats of ours.
+"""When should the kernel drop datagrams? After many that were not our heartbeats.
 
 For a quarter of a timeout similar ones are refused unread. Strangers that matter (another key, the C program)
 are refused only if they were reported lately, so that no alarm and no sign of life is lost.
@@ -43,7 +43,7 @@ class FloodGate:
     def refused(
         self, reason: RejectReason, now: float, namesake_at: float, structure_at: Optional[float]
     ) -> None:
-        """Record that a datagram was read in vain."""
+        """Count a rejected datagram; after too many, let the kernel drop such datagrams for a while."""
         # `namesake_at`: when a beat that our key does not open was told of last. `structure_at`: when
         # OpenHA's structure was seen last where it is not understood.
         if reason not in _STOPPED or self.opens_at is not None:
@@ -62,12 +62,12 @@ class FloodGate:
         self.opens_at = now + self._every_s
 
     def look(self, now: float) -> int:
-        """Accept everything again when it is time; return how many datagrams were refused unread."""
+        """Remove the filter when its time is over; return how many datagrams the kernel has dropped."""
         if self.opens_at is None or now < self.opens_at:
             return 0
         self.opens_at, self._since = None, -math.inf
         return self._refuse(None)
 
     def wait_s(self, now: float) -> float:
-        """Return how long nothing needs to be done, seconds."""
+        """Return the seconds until the filter is to be removed; infinite if there is no filter."""
         return math.inf if self.opens_at is None else max(0.0, self.opens_at - now)

@@ -1,10 +1,10 @@
-"""Whom does a beat name, where it has no room for all that its node hears?
+"""Which peers does a heartbeat list, if it has no room for all that its node hears?
 
-With many nodes of long names and several paths a datagram holds what is said of some of them: the others are
-named in the next beat. A node that is not named has heard nothing new of itself, in every release. First
-comes who has something new, then who was not named for longest.
+With many nodes, long names and several links, a datagram has room for only some peers; the others are listed
+in the next beat. In every release, a peer that is not listed takes that as "no news". Peers with news come
+first, then those that were not listed for the longest time.
 
-All links of a node say the same in the same beat: a peer reads what arrives first, and nothing else of it.
+All links of a node list the same peers in a beat, because a peer reads only the copy that arrives first.
 
 Runs in: the threads of the links, under a lock that is held for a moment.
 """
@@ -23,21 +23,21 @@ _News = Tuple[object, ...]
 
 
 class HearingTurns:
-    """Chooses for all links of a node."""
+    """Chooses the peers to list, for all links of a node."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._turns: Dict[int, _Turns] = {}
 
     def named(self, beat: Beat, kind: int, room_bytes: int) -> Tuple[Hearing, ...]:
-        """Return the hearings that fit into a beat, in their order."""
+        """Return the `Hearing` records that fit into this heartbeat, in their original order."""
         # `kind`: of the datagrams: all links with datagrams of one kind take turns together.
         with self._lock:
             return self._turns.setdefault(kind, _Turns()).named(beat, room_bytes)
 
 
 class _Turns:
-    """Whose turn it is on links with the same room."""
+    """The rotation of peers on links with the same datagram size."""
 
     def __init__(self) -> None:
         self._beat = (0, 0)

@@ -48,7 +48,7 @@ _HEADING = (
 
 
 class KeyFileExistsError(HbError):
-    """`write` was not told to replace a key file that is there."""
+    """The key file exists, and `write` was not told to replace it."""
 
     exit_code = ExitCode.REFUSED
 
@@ -58,7 +58,7 @@ class KeyFileExistsError(HbError):
 
 
 class Rotation(enum.Enum):
-    """Where a key file stands on the way from one key to the next; the value is for people."""
+    """The stage of a key rotation; the value is shown to users."""
 
     ONE_KEY = "step 3 of 3: the old key is dropped"
     ADDED = "step 1 of 3: a second key opens; the first still seals"
@@ -74,7 +74,7 @@ class ClusterKey:
 
     @property
     def mark(self) -> bytes:
-        """Bytes that identify this key to nodes that have it, and reveal nothing of it."""
+        """A fingerprint that identifies this key without revealing it."""
         return hashlib.blake2b(self.secret, digest_size=MARK_BYTES, person=b"hb key mark").digest()
 
 
@@ -91,28 +91,28 @@ class Keyring:
 
     @property
     def key_ids(self) -> Tuple[int, ...]:
-        """The ids of the keys, the sealing one first."""
+        """The ids of the keys; the key that encrypts comes first."""
         return tuple(key.id for key in self.keys)
 
     @property
     def marks(self) -> Dict[int, bytes]:
-        """The marks of the keys by their ids, the sealing one first."""
+        """The fingerprints of the keys by id; the key that encrypts comes first."""
         return {key.id: key.mark for key in self.keys}
 
     @property
     def cluster_tag(self) -> bytes:
-        """8 bytes that name the cluster in clear, on the wire and on disk."""
+        """8 unencrypted bytes that identify the cluster on the network and on disk."""
         return hashlib.blake2b(self.cluster_id, digest_size=8, person=b"hb cluster tag").digest()
 
     @property
     def rotation(self) -> Rotation:
-        """Tell which step of a rotation was the last."""
+        """The current stage of the key rotation."""
         if len(self.keys) == 1:
             return Rotation.ONE_KEY
         return Rotation.ADDED if self.keys[0].id < self.keys[1].id else Rotation.SWITCHED
 
     def key(self, key_id: int) -> Optional[ClusterKey]:
-        """Return the key with this id, None when it is not (or no longer) ours."""
+        """Return the key with this id; None if the keyring does not have it."""
         for key in self.keys:
             if key.id == key_id:
                 return key
@@ -120,7 +120,7 @@ class Keyring:
 
 
 def opened_by(said: bytes, marks: Mapping[int, bytes]) -> Optional[Tuple[int, ...]]:
-    """Return the ids of our keys that a node accepts, in its order; None if it does not say."""
+    """Return the ids of our keys that a peer accepts, in the peer's order; None if it reports none."""
     # `said`: its marks, as its beats say them (`Beat.opens`); `marks`: ours, by id.
     ids = {mark: key_id for key_id, mark in marks.items()}
     places = (said[at : at + MARK_BYTES] for at in range(0, len(said), MARK_BYTES))
@@ -208,7 +208,7 @@ def read(path: Path) -> Keyring:
 
 
 def _refuse_strangers(path: Path, facts: os.stat_result) -> None:
-    """Raise unless the file is a file, ours, and closed to everybody else."""
+    """Raise ConfigurationError unless this is a regular file that we own and nobody else can access."""
     if not stat.S_ISREG(facts.st_mode):
         raise ConfigurationError(str(path), 0, "", "is not a regular file")
     mode = stat.S_IMODE(facts.st_mode)
@@ -222,7 +222,7 @@ def _refuse_strangers(path: Path, facts: os.stat_result) -> None:
 
 
 def write(path: Path, keyring: Keyring, *, replace: bool = False) -> None:
-    """Write the key file, mode 0600, whole or not at all; its directory is made if need be."""
+    """Write the key file atomically with mode 0600; a missing directory is created."""
     # `replace`: False refuses to touch a file that is there. Raises KeyFileExistsError: there is one, and
     # `replace` is False. Raises WriteError: the file could not be written.
     if not replace and os.path.lexists(path):

@@ -1,4 +1,4 @@
-"""The lease block: what a slot says of its node's lease, in one block of 512 bytes.
+"""The lease block: 512 bytes in a slot that describe the lease of the slot's node.
 
 Answers: which bytes say this lease, and what do these bytes say? Any bytes give a
 `LeaseBlock` or a `NoLease` with one line. The block is in every write of a slot (block 1, see
@@ -50,14 +50,14 @@ _PERSON = b"opensvc_hb lease"
 
 @dataclass(frozen=True)
 class NoLease:
-    """A block that says nothing of a lease; `reason` is one line, said of the slot."""
+    """A block without a valid lease; `reason` is one line about the slot."""
 
     reason: str
 
 
 @dataclass(frozen=True)
 class ClearLease:
-    """What a lease block says in clear: a claim, not a proof."""
+    """The content of a lease block, not verified."""
 
     key_id: int
     cluster_tag: bytes
@@ -76,7 +76,7 @@ class LeaseSeal:
         self._keys: Dict[int, bytes] = {}
 
     def encode(self, block: LeaseBlock, datagram: bytes) -> bytes:
-        """Return the `BLOCK_BYTES` bytes of a block, to be written beside this datagram."""
+        """Return the lease block (`BLOCK_BYTES` long) to be written together with this datagram."""
         names = (block.node.encode(), block.claims.encode())
         assert block.node == self._node, "a node writes its own slot only"
         assert all(len(name) <= NODE_NAME_MAX_BYTES for name in names), "names of nodes are short"
@@ -98,7 +98,7 @@ class LeaseSeal:
         return said + self._seal(key, said, datagram)
 
     def decode(self, data: bytes, datagram: bytes) -> Union[LeaseBlock, NoLease]:
-        """Return the contents of a block that was read with this datagram. Takes any bytes."""
+        """Verify and decode a lease block that was read with this datagram. Accepts any bytes."""
         clear = read_clear_lease(data)
         if isinstance(clear, NoLease):
             return clear
@@ -135,7 +135,7 @@ class LeaseSeal:
 
 
 def read_clear_lease(data: bytes) -> Union[ClearLease, NoLease]:
-    """Return the unverified contents of a block, without any key, for people."""
+    """Decode a lease block for display, without a key and without verifying it."""
     if data == _ZEROS:
         return NoLease("written by a version without lease")
     if len(data) != BLOCK_BYTES or not data.startswith(LEASE_MAGIC):

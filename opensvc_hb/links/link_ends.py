@@ -54,7 +54,7 @@ class LinkContext(NamedTuple):
 
 
 def shape_of(link: Link, protocol: Protocol, links: Sequence[Link]) -> CarrierFormat:
-    """Return what the carrier of a line must be able to do, by the protocol."""
+    """Return the format that a link's carrier must support under this protocol."""
     if link.type.is_disk:
         others = [other for other in links if other.type.is_disk and other.device == link.device]
         neighbours = tuple(slot_extent(other, protocol, links) for other in others if other != link)
@@ -65,7 +65,7 @@ def shape_of(link: Link, protocol: Protocol, links: Sequence[Link]) -> CarrierFo
 
 
 def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], around: LinkContext) -> Sender:
-    """Return the sending end of a line of ours."""
+    """Return the sender for one of this node's links."""
     put, clock = around.put, around.clock
     is_native = around.protocol is Protocol.NATIVE
     writer = StructureWriter(link, around.host, around.order)
@@ -87,7 +87,7 @@ def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], around: LinkCo
 
 
 def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], around: LinkContext) -> Listener:
-    """Return the listening end of a line of another node."""
+    """Return the listener for a link of another node."""
     put, clock = around.put, around.clock
     opener: Optional[Opener] = None
     if around.protocol is not Protocol.OPENHA:

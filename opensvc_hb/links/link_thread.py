@@ -92,21 +92,21 @@ class LinkThread(ABC):
         )
 
     def ask_first(self, objection: Callable[[], str]) -> None:
-        """Set a function that may forbid to open the path; call this before `start`."""
+        """Set a check that can veto opening the link; call this before `start`."""
         self._objection = objection
 
     def start(self) -> None:
-        """Begin; everything that may fail or hang happens in the thread."""
+        """Start the thread; everything that may fail or hang happens in the thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Ask the thread to end; it gives its carrier back itself."""
+        """Ask the thread to stop; the thread closes its carrier itself."""
         self._stop_at = self._clock()
         self._stopped.set()
         self._wake()
 
     def join(self, timeout_s: float) -> bool:
-        """Wait for the end; tell whether it came (a thread in a hung disk may not end)."""
+        """Wait for the thread; tell whether it has ended (it may be blocked on a hung disk)."""
         self._thread.join(max(0.0, timeout_s))
         return not self._thread.is_alive()
 
@@ -138,7 +138,7 @@ class LinkThread(ABC):
         self._carrier.open(self._role)
 
     def _ensure_open(self) -> bool:
-        """Open the carrier if it is closed and due; tell whether it is open. Reports failures."""
+        """Open a closed carrier when its retry is due, and report failures; tell whether it is open."""
         if not self._is_open and self._clock() >= self._retry_at:
             try:
                 self._open_carrier()
@@ -150,7 +150,7 @@ class LinkThread(ABC):
         return self._is_open
 
     def _fail(self, reason: str, is_deaf: bool = False) -> None:
-        """Close the carrier, count the failure, and report it if it is a new one."""
+        """Close the carrier and count the failure; report the failure if its reason is new."""
         # The first retry comes with the next beat or look, later ones after up to a quarter of the timeout:
         # a path that comes back must be heard well before it is missed.
         self._close_carrier()
@@ -179,7 +179,7 @@ class LinkThread(ABC):
             LOG.warning("%s %s: %s", self._role.value, self.link.id, reason_of(error))
 
     def _note(self) -> str:
-        """Return a remark on the path's present state, "" for none."""
+        """Return a note on the link's current state; "" if there is none."""
         return self._carrier.note
 
     @property
@@ -188,7 +188,7 @@ class LinkThread(ABC):
         return LinkCounters(self.link.id, self._role, *self._told)
 
     def _publish(self) -> None:
-        """Show the present counters to other threads, all at once."""
+        """Publish the current counters to other threads atomically."""
         self._told = (
             self._sent,
             self._received,
@@ -205,12 +205,12 @@ class LinkThread(ABC):
 
 
 def reason_of(error: OSError) -> str:
-    """Return one line for people."""
+    """Return the error as one readable line."""
     return error.strerror or str(error) or type(error).__name__
 
 
 def _name_kernel_thread(name: str) -> None:
-    """Name the thread for `top` and `ps`, 15 bytes at most; a kernel without /proc shows none."""
+    """Name the thread for `top` and `ps`, with at most 15 bytes; without /proc it stays unnamed."""
     try:
         Path(f"/proc/self/task/{threading.get_native_id()}/comm").write_bytes(name.encode()[:15])
     except OSError as error:

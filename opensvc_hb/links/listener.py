@@ -47,13 +47,13 @@ _KEY_DIFFERS = frozenset({RejectReason.FOREIGN_CLUSTER, RejectReason.UNKNOWN_KEY
 
 
 class Reader(Protocol):
-    """Understands datagrams; a codec's reader."""
+    """Decodes datagrams; each codec has its own reader."""
 
     def read(self, data: bytes, /) -> Tuple[Result, ...]:
-        """Return the contents of one datagram; takes any bytes."""
+        """Decode one datagram; accepts any bytes."""
 
     def begin_again(self) -> None:
-        """Forget what was accepted: the next content may be old."""
+        """Forget the accepted heartbeats, because the next datagram may be old."""
 
 
 class Listener(LinkThread):
@@ -69,9 +69,8 @@ class Listener(LinkThread):
         self._rests = False  # the thread has handed over all that it has read, and reads nothing
 
     def ask(self, token: int) -> None:
-        """Hand over all that has arrived, then answer `LinkDrained`."""
-        # Where it has nothing to hand over whoever asks sees that as well, and no thread has to wake for
-        # it.
+        """Deliver everything that has arrived, then report `LinkDrained`."""
+        # If the caller can see that nothing is pending, the link's thread need not wake up.
         if self._has_handed_over():
             self._put(ev.LinkDrained(self.link.id, token))
             return
@@ -80,22 +79,22 @@ class Listener(LinkThread):
 
     @abstractmethod
     def _look_in_s(self) -> float:
-        """Return how long to sleep at most, seconds."""
+        """Return the longest time to sleep, in seconds."""
 
     @abstractmethod
     def _hand_over(self, is_asked: bool) -> None:
-        """Read what is there and make events of the beats; raises OSError."""
+        """Read the waiting data and turn its heartbeats into events; raises OSError."""
         # `is_asked`: all that had arrived is wanted, however much it is.
 
     def _has_handed_over(self) -> bool:
-        """Tell whether nothing has arrived that was not handed over; False where it takes the thread to know.
+        """Tell whether everything received was delivered; False if only the link's thread can know.
 
         Runs in: any thread.
         """
         return False
 
     def _settled(self, tokens: List[int]) -> List[int]:
-        """Wait for what is about to come, if that is wanted; return all questions taken in by then."""
+        """Let a subclass wait for expected data; return the tokens of all `ask` calls so far."""
         return tokens
 
     def _heard_beat(self, beat: Beat) -> None: ...
@@ -105,7 +104,7 @@ class Listener(LinkThread):
         return None
 
     def _slot_view(self) -> Optional[ev.SlotView]:
-        """Return what the newest read of a slot showed."""
+        """Return the result of the latest read of the slot; None if there is none."""
         return None
 
     def _wake(self) -> None:
@@ -130,21 +129,21 @@ class Listener(LinkThread):
                 self._put(ev.LinkDrained(self.link.id, token, self._slot_view()))
 
     def _wait(self, timeout_s: float) -> None:
-        """Sleep until something arrived, somebody asks, or `timeout_s` passed."""
+        """Sleep until data arrives, `ask` is called, or `timeout_s` has passed."""
         poll = select.poll()
         poll.register(self._bell, select.POLLIN)
         arrives = self._arrives() if self._is_open else None
         if arrives is not None:
             poll.register(arrives, select.POLLIN)
         self._rests = True
-        # a time that has passed while this thread stood still is no wait: poll takes less than 0 for ever
+        # the timeout is negative if this thread was stalled, and poll would then wait for ever
         try:
             poll.poll(max(0.0, timeout_s) * 1000)
         finally:
             self._rests = False
 
     def _asked(self) -> List[int]:
-        """Return the questions that were there before anything is read now."""
+        """Take the tokens of the pending `ask` calls; to be called before reading."""
         self._bell.hush()
         tokens = []
         while True:
@@ -173,7 +172,7 @@ class Listener(LinkThread):
         super()._fail(reason, is_deaf)
 
     def _take(self, arrival: Arrival, at: float) -> Tuple[Result, ...]:
-        """Hand over the contents of a datagram, and return them."""
+        """Decode a datagram, send its events to the core, and return the decoded results."""
         if arrival.is_baseline:
             self._reader.begin_again()
         results = self._reader.read(arrival.datagram)
@@ -208,7 +207,7 @@ class Listener(LinkThread):
             self._structure_at = self._clock()
 
     def _tell_refused(self, why: str, datagram: Optional[bytes] = None) -> None:
-        """Tell the core now and then that messages in the node's name are not understood."""
+        """Tell the core, at a limited rate, that messages under the peer's name cannot be decoded."""
         now = self._clock()
         if now < self._refused_at + self.link.timeout_s / REFUSALS_TOLD_PER_TIMEOUT:
             return
@@ -222,7 +221,7 @@ class Listener(LinkThread):
 
 
 def _is_named(datagram: bytes, link: Link) -> bool:
-    """Tell whether a datagram claims to be a beat of the line's node on this line."""
+    """Tell whether a datagram's unverified header names this link and its node."""
     header = read_clear_header(datagram)
     if isinstance(header, Rejected):
         return False
@@ -230,7 +229,7 @@ def _is_named(datagram: bytes, link: Link) -> bool:
 
 
 class SlotListener(Listener):
-    """Looks at the slot of another node at its pace, and out of turn when something new is expected there."""
+    """Reads another node's slot at regular intervals, and earlier when a write is expected."""
 
     def __init__(
         self,
@@ -254,7 +253,7 @@ class SlotListener(Listener):
         self._rests_until = 0.0  # until when nothing new is there unless it is expected
 
     def expect(self, beat: Beat) -> None:
-        """Have the slot read soon: this beat of its node has just been heard on a network."""
+        """Schedule an early read of the slot, because this heartbeat has just arrived on a network."""
         if (beat.incarnation, beat.sequence) > self._newest and not self._expected.is_set():
             self._expected.set()
             self._wake()
@@ -268,7 +267,7 @@ class SlotListener(Listener):
         return max(self._path.reads_every_s, self._rests_until - self._clock())
 
     def _settled(self, tokens: List[int]) -> List[int]:
-        """Wait for an expected write; a question is answered by a read made at once."""
+        """Wait briefly for an expected write, unless an `ask` call needs a read at once."""
         self._late_pause_s *= 2
         if self._late_until is not None and self._clock() >= self._late_until:
             self._late_until = None
@@ -281,7 +280,7 @@ class SlotListener(Listener):
         return tokens
 
     def _asked_within(self, timeout_s: float) -> List[int]:
-        """Wait for a question; `poll` knows no part of a millisecond."""
+        """Wait for an `ask` call on the queue, because `poll` cannot wait less than a millisecond."""
         with contextlib.suppress(queue.Empty):
             return [self._tokens.get(timeout=timeout_s), *self._asked()]
         return self._asked()
@@ -293,7 +292,7 @@ class SlotListener(Listener):
             self._rests_until = self._clock() + REST_LOOKS * self._path.reads_every_s
 
     def _hand_over(self, is_asked: bool) -> None:
-        """Read the slot once; what it shows now answers every question taken in before."""
+        """Read the slot once; this read serves all `ask` calls that were taken before it."""
         read_at = self._clock()
         content = self._path.read()
         seen_at = self._clock()
@@ -326,7 +325,7 @@ class SlotListener(Listener):
         return None if self._watch is None else self._watch.view
 
     def _fail(self, reason: str, is_deaf: bool = False) -> None:
-        """Close the failed path; the first content of the slot after that does not prove life."""
+        """Close the failed link; the next content read from the slot does not prove the peer alive."""
         for watch in (self._structures, self._watch):
             if watch is not None:
                 watch.missed()

@@ -59,7 +59,7 @@ class MachineFacts:
 
 
 def this_machine() -> MachineFacts:
-    """Return the machine we run on, its interfaces as they are now."""
+    """Return the facts of this machine, with its current interfaces."""
     network = read_network()
     interfaces = {
         interface.name: tuple(
@@ -78,7 +78,7 @@ def check_machine(
     protocol: Protocol = Protocol.NATIVE,
     may_be_late: Callable[[Link], bool] = lambda _link: False,
 ) -> Tuple[Tuple[ConfigurationError, ...], Tuple[str, ...]]:
-    """Return what is wrong here, and what is worth saying (`FILE:LINE: column: text`)."""
+    """Check the links against this machine; return errors and notes (`FILE:LINE: column: text`)."""
     # `may_be_late`: tells whether the device or interface of a link may be missing now.
     blocks = {link: slot_blocks(link, protocol, links) for link in links if link.type.is_disk}
     check = _Check(node, path, this_machine() if machine is None else machine, blocks, may_be_late)
@@ -91,7 +91,7 @@ def check_machine(
 
 
 def objection(link: Link, links: Sequence[Link], node: str, protocol: Protocol) -> str:
-    """Return why a disk must not be written for a link, one line; "" when it may, or is not there."""
+    """Return why a link's disk must not be written; "" if it may be, or if the disk is missing."""
     disks = [other for other in links if other.type.is_disk]
     errors, _ = check_machine(
         disks, node, machine=MachineFacts({}, device_facts), protocol=protocol, may_be_late=lambda _link: True
@@ -121,7 +121,7 @@ class _Check:
         self.notes: List[str] = []
 
     def network(self, link: Link) -> None:
-        """Check the interface where this node's end of the link uses it."""
+        """Check the link's interface, if this node's end of the link uses it."""
         # Source: OpenHA's unicast sender leaves the interface to routing; ours does too.
         sends = link.node == self._node
         if sends and link.type is LinkType.UNICAST:
@@ -176,7 +176,7 @@ class _Check:
         self._slots.append((link, facts))
 
     def _in_own_sectors(self, link: Link, facts: DeviceFacts) -> None:
-        """Refuse a slot that shares a sector with an earlier one, and say where there is room."""
+        """Refuse a slot that shares a sector with an earlier slot, and suggest a free offset."""
         start = int(link.address)
         slot = Extent(start, start + self._blocks[link])
         settled = self._settled.setdefault(facts.identity, [])
@@ -188,7 +188,7 @@ class _Check:
         settled.append(Extent(start, start + self._blocks[link]))
 
     def _beside(self, link: Link, facts: DeviceFacts) -> bool:
-        """Compare the slot with those before it on the same device, however that is called."""
+        """Compare the slot with earlier slots on the same device, under any of the device's names."""
         # Returns whether it overlaps none.
         overlaps = False
         for before, before_facts in self._slots:
@@ -219,7 +219,7 @@ class _Check:
         self.errors.append(ConfigurationError(self._path, link.line, where, what))
 
     def _missing(self, link: Link, where: str, what: str) -> None:
-        """Report something missing: for a daemon that is no error, because it may appear later."""
+        """Report a missing device or interface: as a note if it may appear later, else as an error."""
         if self._may_be_late(link):
             self._note(link, where, f"{what}: the link is DOWN until that is fixed")
         else:
@@ -230,8 +230,8 @@ class _Check:
 
 
 def device_facts(path: str) -> Union[DeviceFacts, str]:
-    """Return the facts of a block device or image file, or why it is none (`does not exist`)."""
-    # A device is not opened where the kernel tells all the same: some that hang would hold whoever does.
+    """Return the facts of a block device or image file, or why it is unusable (`does not exist`)."""
+    # The device is not opened if sysfs has the answer: opening a hung device may block.
     try:
         status = os.stat(path)  # noqa: PTH116  # a path as the monitor file has it
         if stat.S_ISREG(status.st_mode):
@@ -250,7 +250,7 @@ def device_facts(path: str) -> Union[DeviceFacts, str]:
 
 
 def _told_sizes(number: str) -> Optional[Tuple[int, int]]:
-    """Return the length of a device and of its sectors, bytes; None without sysfs, as in a container."""
+    """Return a device's size and sector size in bytes; None without sysfs, as in a container."""
     folder = Path(f"/sys/dev/block/{number}")
     disk = folder / ".." if (folder / "partition").exists() else folder
     try:
@@ -284,7 +284,7 @@ def lasting_name(path: str, number: int, folders: Sequence[Path] = LASTING) -> s
 
 
 def _in_use_by(number: str) -> str:
-    """Return who holds a block device: one of our mounts, or another device built on it."""
+    """Return what uses a block device: a mount, or a device built on it; "" if nothing does."""
     for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace").splitlines():
         columns = line.split()
         if len(columns) > 4 and columns[2] == number:
@@ -298,7 +298,7 @@ def _in_use_by(number: str) -> str:
 
 
 def _hears(link: Link, addresses: Sequence[str]) -> bool:
-    """Tell whether the link's address is one of its interface; loopback has all of 127.0.0.0/8."""
+    """Tell whether the link's interface has the link's address; loopback has all of 127.0.0.0/8."""
     return link.address in addresses or (
         link.device == "lo" and ipaddress.ip_address(link.address).is_loopback
     )

@@ -32,7 +32,7 @@ class NetCarrier(DatagramCarrier):
         return True
 
     def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
-        """Send on the interface only, whatever the routing says."""
+        """Send only on the link's interface, regardless of routing."""
         self.bind_to_device(made)
         if self.shape.has_own_port:
             self._bind_to_port(made)
@@ -58,7 +58,10 @@ class NetCarrier(DatagramCarrier):
         self._join(made, interface_index)
 
     def _bind_to_port(self, made: socket.socket) -> None:
-        """Send from the port that we send to, as C does; no receiver asks for it: a failure is a note."""
+        """Use the destination port as source port, as OpenHA does.
+
+        No receiver requires that, so a failure only sets the link's note.
+        """
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         # Nobody reads here: hear no group, and keep next to nothing of what else is sent to the port.
         made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
@@ -70,7 +73,7 @@ class NetCarrier(DatagramCarrier):
             self.note = f"does not send from port {self.link.port}: {error.strerror}"
 
     def refresh(self) -> None:
-        """See that the interface is still there; once a minute, leave the group and join it again."""
+        """Check that the interface still exists; once a minute, leave the group and join it again."""
         super().refresh()
         self._refreshes += 1
         assert self.refresh_every_s is not None, "set by the constructor"
@@ -101,7 +104,7 @@ class NetCarrier(DatagramCarrier):
 
 
 def _set_while_others_run(made: socket.socket, level: int, option: int, value: bytes) -> None:
-    """Set a socket's option as `setsockopt` does, but without the interpreter's lock."""
+    """Set a socket option like `setsockopt`, but release the GIL during the call."""
     # For a group the kernel takes the lock under which all interfaces of the machine are changed. Whoever
     # holds it may have lost its processor on a busy machine, and `socket.setsockopt` would keep every
     # thread of this daemon waiting with it, those that beat too.

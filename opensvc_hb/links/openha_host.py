@@ -41,7 +41,7 @@ class Host:
         threading.Thread(target=self._find, name="hostid", daemon=True).start()
 
     def elapsed(self) -> int:
-        """Return the wall clock as structures have it: whole seconds."""
+        """Return the wall clock in whole seconds, as OpenHA packets carry it."""
         return int(self._wall_s())
 
     def _find(self) -> None:
@@ -57,7 +57,7 @@ def this_host(node: str) -> Host:
 
 
 def hostid(name: str, path: Path = HOSTID_FILE, resolve: Callable[[str], str] = socket.gethostbyname) -> int:
-    """Return what glibc's gethostid() would, as 32 bits without sign; 0 when nothing is known."""
+    """Return what glibc's gethostid() would, as an unsigned 32-bit number; 0 if it is unknown."""
     # `path`: what `sethostid` wrote, if anybody did.
     try:
         stored = path.read_bytes()[:_HOSTID_BYTES]

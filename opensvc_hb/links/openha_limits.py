@@ -1,4 +1,4 @@
-"""What the C program's format allows: checked before a daemon starts, as long as it is chosen.
+"""The limits of OpenHA's format; if that format is configured, they are checked before a daemon starts.
 
 Answers: can the nodes that run the C program live with this monitor file and these services, and
 how much of a disk does a slot take? C checks little of this itself: it writes beyond its tables,
@@ -41,13 +41,13 @@ def slot_blocks(link: Link, protocol: Protocol, links: Sequence[Link]) -> int:
 
 
 def slot_extent(link: Link, protocol: Protocol, links: Sequence[Link]) -> Extent:
-    """Return where the slot of a disk link lies."""
+    """Return the blocks that the slot of a disk link occupies."""
     start = int(link.address)
     return Extent(start, start + slot_blocks(link, protocol, links))
 
 
 def has_native_slot(link: Link, links: Sequence[Link]) -> bool:
-    """Tell whether a native slot fits between the structure of a disk link and the next slot."""
+    """Tell whether a native slot fits between a disk link's OpenHA packet and the next slot."""
     # The monitor file alone decides, so that both ends of the link come to the same answer.
     start = int(link.address)
     return not any(
@@ -60,7 +60,7 @@ def has_native_slot(link: Link, links: Sequence[Link]) -> bool:
 def check_links(
     links: Sequence[Link], protocol: Protocol, path: str
 ) -> Tuple[Tuple[ConfigurationError, ...], Tuple[str, ...]]:
-    """Return what of the monitor file the C program cannot do, and what is worth saying."""
+    """Return errors for lines of the monitor file that OpenHA does not support, and notes."""
     # `protocol`: the one in force; NATIVE asks nothing.
     if protocol is Protocol.NATIVE:
         return (), ()
@@ -85,7 +85,7 @@ def check_links(
 
 
 def check_services(names: Iterable[str], protocol: Protocol, path: str) -> Tuple[ConfigurationError, ...]:
-    """Return what of the services of this node does not fit into the C program's structure."""
+    """Return errors if the services are too many for an OpenHA packet, or their names too long."""
     # `protocol`: the one in force; NATIVE asks nothing.
     if protocol is Protocol.NATIVE:
         return ()
@@ -121,7 +121,7 @@ def _timeout(link: Link, path: str, because: str) -> List[ConfigurationError]:
 
 
 def _spacing(link: Link, before: Sequence[Link], path: str, because: str) -> List[ConfigurationError]:
-    """Return an error for each earlier slot that is too near for a structure, and not for a native slot."""
+    """Return an error for each earlier slot that overlaps this one only in OpenHA's larger format."""
     errors = []
     for other in before:
         if not other.type.is_disk or other.device != link.device:
@@ -154,7 +154,7 @@ def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str
 
 
 def _lines(links: Sequence[Link], path: str, because: str) -> List[ConfigurationError]:
-    """Return an error for each node that would listen on more lines than the C program can."""
+    """Return an error for each node that would listen on more links than OpenHA supports."""
     errors = []
     for node in sorted({link.node for link in links}):
         others = [link for link in links if link.node != node and link.type is not LinkType.ETCD]

@@ -1,7 +1,7 @@
 """The C program's structure: 9,384 bytes, written and read byte for byte.
 
 Answers: what does one of OpenHA's beats say, and which bytes say that? The same structure travels
-in UDP datagrams and lies in disk slots. It has no magic, version or checksum, and whoever reaches
+in UDP datagrams and lies in disk slots. It has no magic, version or checksum, and anybody who reaches
 the port can send one: `decode` refuses whatever no program of ours or theirs would have written,
 and the rest is a claim. Any bytes give a `Structure` or a `Rejected`.
 
@@ -17,7 +17,7 @@ Layout, numbers little-endian:
 Behind the structure a datagram may carry a native beat (protocol `both`): a C listener cuts what
 is longer. In a slot it is followed by zeros up to 19 blocks; C leaves whatever it had in memory.
 
-Pure; called by `codec_openha`, and by whoever decodes a capture.
+Pure; called by `codec_openha`, and to decode a capture.
 Source: measured on OpenHA 0.5.0: captured beats and slots of its four heartbeat types.
 """
 
@@ -60,7 +60,7 @@ assert _TAIL_AT + _TAIL.size == STRUCTURE_BYTES, "the fields fill the structure"
 
 @dataclass(frozen=True)
 class Structure:
-    """What one structure says."""
+    """The content of one OpenHA packet."""
 
     node: str  # the sender's name, as `uname -n` prints it there
     # its services and their states there, in the order of its services file
@@ -106,7 +106,7 @@ def encode_slot(structure: bytes) -> bytes:
 
 
 def decode(data: bytes) -> Union[Structure, Rejected]:
-    """Return the contents of `STRUCTURE_BYTES` bytes, or why they are no structure. Takes any bytes."""
+    """Decode an OpenHA packet (`STRUCTURE_BYTES` long), or return why it is invalid. Accepts any bytes."""
     if len(data) != STRUCTURE_BYTES:
         return refuse_length(len(data))
     node_bytes, up, _, port, address = _HEAD.unpack_from(data)
@@ -143,7 +143,7 @@ def decode(data: bytes) -> Union[Structure, Rejected]:
 
 
 def is_no_accident(data: bytes, node: str) -> bool:
-    """Tell whether a heartbeat has written this: a file system's blocks pass for a structure."""
+    """Tell whether this is a real OpenHA packet; file system blocks may decode as one by accident."""
     # `node`: one whose structure may be there; it has said nothing of `up` if it never had a service.
     found = decode(data)
     if isinstance(found, Rejected) or found.pid <= 0 or not _WRITTEN_FROM < found.elapsed < _WRITTEN_UNTIL:
@@ -153,19 +153,19 @@ def is_no_accident(data: bytes, node: str) -> bool:
 
 
 def refuse_length(length: int) -> Rejected:
-    """Return the refusal of bytes that are too few, or too many, for a structure."""
+    """Return the rejection for data that is too short or too long for an OpenHA packet."""
     if length < STRUCTURE_BYTES:
         return Rejected(RejectReason.TOO_SHORT, f"{length} bytes, OpenHA's structure has {STRUCTURE_BYTES}")
     return Rejected(RejectReason.TOO_LONG, f"{length} bytes, OpenHA's structure has {STRUCTURE_BYTES}")
 
 
 def is_never_written(data: bytes) -> bool:
-    """Tell whether a slot has zeros in place of a structure."""
+    """Tell whether a slot has only zeros in place of an OpenHA packet."""
     return data[:STRUCTURE_BYTES] == _EMPTY
 
 
 def split(data: bytes) -> Tuple[bytes, Optional[bytes]]:
-    """Return a datagram's structure and the native beat after it, None for none."""
+    """Split a datagram into its OpenHA packet and the native heartbeat after it (None if absent)."""
     # Bytes behind a structure that do not begin like a native beat stay with it: it is too long.
     if data[STRUCTURE_BYTES : STRUCTURE_BYTES + len(MAGIC)] == MAGIC:
         return data[:STRUCTURE_BYTES], data[STRUCTURE_BYTES:]
@@ -173,13 +173,13 @@ def split(data: bytes) -> Tuple[bytes, Optional[bytes]]:
 
 
 def native_part(data: bytes) -> bytes:
-    """Return a datagram's native beat: the bytes after a structure, or all of them."""
+    """Return a datagram's native heartbeat: the bytes after an OpenHA packet, or the whole datagram."""
     _, native = split(data)
     return data if native is None else native
 
 
 def _name(field: bytes, what: str) -> Union[str, Rejected]:
-    """Return a name up to its terminator; "" when the field begins with it."""
+    """Decode a zero-terminated name, which may be empty; reject an invalid name."""
     text, terminator, _ = field.partition(b"\0")
     if not terminator:
         return Rejected(RejectReason.UNTERMINATED, f"{what} has no end within its {len(field)} bytes")

@@ -1,7 +1,7 @@
 """Does another machine use this node's name? Its own lines are listened to while this node is silent.
 
-On a multicast line that is whatever our key sealed in our name, and not this daemon; in our slot whatever
-changes there. A unicast line leads to the other node, so nothing of it arrives here. Old content of a slot
+On a multicast line the evidence is a beat with our key and name that this daemon did not send; in our slot it
+is any change. A unicast line leads to the other node, so nothing of it arrives here. Old content of a slot
 counts only if it promises that a daemon will be back, because its services still run.
 
 Runs in: the thread of one line.
@@ -29,7 +29,7 @@ READS_MAX = 100  # then it is seen whether this thread should end
 def own_listener(
     carrier: Union[Carrier, SlotCarrier], around: LinkContext, sessions: FrozenSet[bytes]
 ) -> Optional[Listener]:
-    """Return a listener to a line of our own; None if none of our beats could arrive there."""
+    """Return a listener for one of our own links; None if a duplicate node cannot be heard there."""
     reader = NativeReader(Opener(around.keyring, carrier.link, {}, ""))
     if isinstance(carrier, SlotCarrier):
         return OwnSlotListener(carrier, reader, around.put, around.clock)
@@ -39,7 +39,7 @@ def own_listener(
 
 
 def _telling(put: PutEvent, promise_s: Callable[[], float]) -> PutEvent:
-    """Return what reports that this line is listened to, instead of UP and DOWN."""
+    """Wrap `put` so that `LinkWorks` and `LinkFailed` are reported as `OwnLineHeard`."""
 
     def tell(event: Event) -> None:
         if isinstance(event, LinkFailed):
@@ -89,7 +89,7 @@ class OwnNetworkListener(Listener):
 
 
 class OwnSlotListener(Listener):
-    """Looks at a slot of ours, into which this daemon writes nothing yet."""
+    """Reads one of our own slots before this daemon writes to it."""
 
     def __init__(self, carrier: SlotCarrier, reader: Reader, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, reader, _telling(put, lambda: self._promise_s), clock)
@@ -111,7 +111,7 @@ class OwnSlotListener(Listener):
         self._seen = content
 
     def _promised_s(self, content: bytes) -> float:
-        """Return within how many seconds the daemon that wrote this promised to return; 0 for none."""
+        """Return the restart time that the slot's last writer announced, in seconds; 0 if none."""
         slot = decode_slot(content[-SLOT_BYTES:], self._path.cluster_tag)
         if not isinstance(slot, SlotBeat):
             return 0.0
@@ -119,6 +119,6 @@ class OwnSlotListener(Listener):
         return max((beat.restarting_for_s for beat in said), default=0.0)
 
     def _fail(self, reason: str, is_deaf: bool = False) -> None:
-        """Close the failed path; the first content of the slot after that counts as old."""
+        """Close the failed link; the next content read from the slot counts as old."""
         self._seen = None
         super()._fail(reason, is_deaf)

@@ -49,7 +49,7 @@ class PacketCarrier(Carrier):
         self.looks_every_s = LOOK_SHARE * net.link.timeout_s
 
     def open(self, role: LinkRole) -> None:
-        """Join the line's group, so that switches send it here, and listen; raises OSError."""
+        """Join the multicast group, so that switches forward it here, and listen; raises OSError."""
         self.close()
         self._net.open(role)
         self.refresh()
@@ -74,7 +74,7 @@ class PacketCarrier(Carrier):
         return Arrival(packet[header_bytes + _UDP_HEADER_BYTES :])
 
     def write(self, datagram: bytes) -> None:
-        """Do nothing: this end only listens."""
+        """Raise AssertionError: this carrier only listens."""
         raise AssertionError("it only listens")
 
     def close(self) -> None:
@@ -85,13 +85,13 @@ class PacketCarrier(Carrier):
             self._socket = None
 
     def fileno(self) -> Optional[int]:
-        """Return the socket's descriptor; asked by other threads, too, while this one may close it."""
+        """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
         made = self._socket
         number = -1 if made is None else made.fileno()
         return None if number < 0 else number
 
     def refresh(self) -> None:
-        """Raise OSError while the interface is missing, down, or without a cable: nothing can be heard."""
+        """Raise OSError if the interface is missing, down, or has no carrier."""
         self._net.refresh()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asked:
             request = struct.pack("16sH14x", self.link.device.encode(), 0)

@@ -15,7 +15,7 @@ from opensvc_hb.links.slot import BLOCK_BYTES
 
 
 class Extent(NamedTuple):
-    """Blocks of 512 bytes: the first one, and the one behind the last."""
+    """A range of 512-byte blocks; the end is exclusive."""
 
     start: int
     end: int
@@ -28,7 +28,7 @@ def whole_sectors(slot: Extent, sector_bytes: int) -> Extent:
 
 
 def sharing(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> Optional[Extent]:
-    """Return the first of other slots that shares a sector with this one; None for none."""
+    """Return the first of `others` that shares a sector with `slot`; None if none does."""
     own = whole_sectors(slot, sector_bytes)
     for other in others:
         theirs = whole_sectors(other, sector_bytes)
@@ -38,7 +38,7 @@ def sharing(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> Option
 
 
 def next_offset(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> int:
-    """Return the first offset, from that of the slot on, at which it shares no sector."""
+    """Return the lowest offset, at or after the slot's own, where the slot would share no sector."""
     length = slot.end - slot.start
     while (other := sharing(slot, others, sector_bytes)) is not None:
         start = whole_sectors(other, sector_bytes).end
@@ -47,7 +47,7 @@ def next_offset(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> in
 
 
 def sharing_text(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> str:
-    """Return which other slot shares a sector, and where there is room; "" if none does."""
+    """Return a message that names the slot sharing a sector, and a free offset; "" if none shares."""
     other = sharing(slot, others, sector_bytes)
     if other is None:
         return ""

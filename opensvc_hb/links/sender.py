@@ -1,4 +1,4 @@
-"""The sender loop: the newest beat goes out on one link of ours, and nobody waits for it.
+"""The sender loop: sends the newest heartbeat on one of our links, without blocking the caller.
 
 A new beat replaces one that was not sent yet. So a hung disk delays no other link, and when it works again it
 gets the present state.
@@ -40,7 +40,7 @@ class Offer:
 
 
 class Mailbox:
-    """One place: a newer offer replaces the one that waits. One thread takes, others put."""
+    """Holds one offer; a newer offer replaces the waiting one. One thread takes, other threads put."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -49,7 +49,7 @@ class Mailbox:
         self._is_closed = False
 
     def put(self, offer: Offer) -> None:
-        """Replace what waits. Never blocks for longer than a moment."""
+        """Replace the waiting offer. Never blocks for longer than a moment."""
         # A table asked for by an offer that never left is still asked for.
         with self._lock:
             replaced = self._waiting
@@ -92,15 +92,15 @@ class Sender(LinkThread):
 
     @abstractmethod
     def _write(self, offer: Offer, began_at: float) -> bool:
-        """Send what this offer asks for; tell whether it was sent. Raises OSError or BeatTooLargeError."""
+        """Send the offer; tell whether it was sent. Raises OSError or BeatTooLargeError."""
         # `began_at`: clock seconds, from before anything that may have blocked.
 
     def _sends_again_in_s(self) -> Optional[float]:
-        """Return when `_overdue` is to be asked if nothing is offered before; None for never."""
+        """Return the seconds until `_overdue` is to be called if no offer comes; None for never."""
         return None
 
     def _overdue(self) -> Optional[Offer]:
-        """Return what must be sent although nothing new was offered."""
+        """Return an offer that must be sent although no new one has come; None if there is none."""
         return None
 
     def _wake(self) -> None:
@@ -119,7 +119,7 @@ class Sender(LinkThread):
                 self._send(taken)
 
     def _say_last(self, offer: Optional[Offer]) -> None:
-        """Send the beat that was offered just before the end, because it may be the daemon's last one."""
+        """Send the heartbeat offered just before `stop`, because it may be the daemon's last one."""
         # Not when the thread hung meanwhile: by then it is no word of the present any more.
         if offer is not None and self._clock() - self._stop_at < LAST_WORD_WITHIN_S:
             self._send(offer)
@@ -151,7 +151,7 @@ class Sealing(Protocol):
 
 
 class DatagramSender(Sender):
-    """Sends datagrams: a beat's leave together."""
+    """Sends datagrams; all datagrams of one heartbeat are sent together."""
 
     def __init__(self, carrier: Carrier, sealer: Sealing, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, put, clock)
@@ -160,7 +160,7 @@ class DatagramSender(Sender):
 
     @property
     def session(self) -> bytes:
-        """The id of this sender in its datagrams; b"" if they are not only native beats."""
+        """The session id in this sender's datagrams; b"" if it sends OpenHA packets."""
         return self._sealer.session if isinstance(self._sealer, Sealer) else b""
 
     def _write(self, offer: Offer, began_at: float) -> bool:

@@ -1,4 +1,4 @@
-"""The disk slot: how a sealed beat lies in its 10 blocks of 512 bytes.
+"""The disk slot: the layout of an encrypted heartbeat in 10 blocks of 512 bytes.
 
 Answers: what is in these 5,120 bytes? Nothing (never written), something foreign, a slot of
 another cluster, a torn write, or a datagram that `codec_native` may open. Knows nothing of
@@ -15,7 +15,7 @@ Layout, version 1, numbers big-endian:
                 whatever stands there (earlier versions of ours left zeros)
     blocks 2-9  the datagram, then zeros
 
-Pure; called by the disk carriers and by whoever decodes a captured slot.
+Pure; called by the disk carriers and to decode a captured slot.
 Source: the tutorial's monitor file puts slots 10 blocks apart, which OpenHA's 9,384-byte
 structure overflows.
 """
@@ -75,7 +75,7 @@ def encode_slot(datagram: bytes, cluster_tag: bytes, lease: bytes) -> bytes:
 
 
 def decode_slot(data: bytes, cluster_tag: Optional[bytes]) -> Union[SlotBeat, SlotProblem]:
-    """Return the slot's datagram, or why there is none. Takes any bytes."""
+    """Return the slot's datagram, or why there is none. Accepts any bytes."""
     # `cluster_tag`: the tag of our cluster; None accepts every cluster's slot.
     if data == _ZEROS:
         return SlotProblem.NEVER_WRITTEN

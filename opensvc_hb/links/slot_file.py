@@ -47,15 +47,15 @@ class SlotFile(SlotCarrier):
 
     @abstractmethod
     def open_device(self, role: LinkRole) -> None:
-        """Open the device, for reading, or for both; may set the note."""
+        """Open the device, read-only for a listener and read-write for a sender; may set the note."""
 
     @abstractmethod
     def read_blocks(self, extent: Extent) -> bytes:
-        """Return these blocks as they are on the disk now, or fewer at its end."""
+        """Read these blocks from the disk, bypassing caches; fewer are returned at the end of the disk."""
 
     @abstractmethod
     def write_slot(self, content: bytes) -> int:
-        """Put `slot_bytes` bytes on the disk; return how many are there."""
+        """Write `slot_bytes` bytes to the disk; return how many were written."""
 
     def read(self) -> bytes:
         content = self.read_blocks(self.extent)
@@ -68,7 +68,7 @@ class SlotFile(SlotCarrier):
         return content
 
     def write(self, content: bytes) -> None:
-        """Write the slot; returns when it is where other nodes read it."""
+        """Write the slot, and return only when other nodes can read the new content."""
         written = self.write_slot(content)
         if written != self.slot_bytes:
             raise OSError(errno.EIO, f"{self.link.device}: {written} of {self.slot_bytes} bytes written")

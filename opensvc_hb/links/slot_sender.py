@@ -36,7 +36,7 @@ _WRITES_PER_S = 1_000_000
 
 @dataclass(frozen=True)
 class _Piece:
-    """The piece of a table that stands in the slot, or is to be written first."""
+    """The piece of a table that is in the slot now, or is the first to be written."""
 
     # table, digest: the table, which later beats stand for as long as they have its digest
     table: Table
@@ -48,7 +48,7 @@ class _Piece:
 
 
 def write_and_read_back(path: SlotCarrier, content: bytes) -> None:
-    """Write a slot and see that it is there; raises OSError when it is not."""
+    """Write a slot and read it back; raises OSError if the content differs."""
     path.write(content)
     if path.read() != content:
         raise OSError(
@@ -93,7 +93,7 @@ class SlotSender(Sender):
         self._number = (0, 0)
 
     def give_up(self) -> None:
-        """Empty the slot, so that it proves nothing. Runs in: any thread, before `stop`."""
+        """Have the slot erased on closing, so it proves nothing. Runs in: any thread, before `stop`."""
         self._is_given_up = True
 
     def _say_last(self, offer: Optional[Offer]) -> None:
@@ -106,7 +106,7 @@ class SlotSender(Sender):
             LOG.warning("%s: the slot was not emptied: %s", self.link.id, reason_of(error))
 
     def _sends_again_in_s(self) -> Optional[float]:
-        """Wait until the piece has stood long enough; a path that failed waits for a beat."""
+        """Return the seconds until the table's next piece is due; None if there is none, or no open link."""
         piece = self._piece
         if piece is None or piece.since is None or piece.next_start == 0 or not self._is_open:
             return None
@@ -126,7 +126,7 @@ class SlotSender(Sender):
         return self._held or super()._note()
 
     def _is_below(self, beat: Beat) -> bool:
-        """Tell whether the slot held a later beat of ours when it was opened; the core learns of it."""
+        """Tell whether the slot held a newer heartbeat of ours when opened; if so, notify the core."""
         # Raises OSError where it is another disk than this thread wrote to.
         if self._found is None:
             content = self._path.read()
@@ -142,7 +142,7 @@ class SlotSender(Sender):
         return is_below
 
     def _look_for_others(self) -> None:
-        """Tell the core if another machine of our name wrote a beat here that is as new as ours."""
+        """Report a duplicate node name if another writer left a heartbeat at least as new as ours."""
         # An older one is a write of ours that was under way for long.
         if self._wrote is None:
             return
@@ -179,7 +179,7 @@ class SlotSender(Sender):
         return True
 
     def _piece_due(self, offer: Offer, now: float) -> Optional[_Piece]:
-        """Return the piece of a table that belongs into the write of this beat, None for none."""
+        """Return the piece of the table to write with this heartbeat; None if there is none."""
         # Once begun, a table is written to its end although later beats ask for no table: its pieces go on
         # with their heads as long as these stand for the same table.
         beat, piece = offer.beat, self._piece
@@ -195,7 +195,7 @@ class SlotSender(Sender):
         return _Piece(piece.table, piece.digest) if again else None
 
     def _datagram(self, beat: Beat) -> Tuple[bytes, int]:
-        """Return the sealed beat, with the piece that is due, and where the next piece starts."""
+        """Return the encrypted heartbeat with the due piece of the table, and the next piece's offset."""
         piece, limit_bytes = self._piece, self._path.limit_bytes
         if piece is None:
             return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes)[0], 0
@@ -219,7 +219,7 @@ class SlotSender(Sender):
 
 
 class StructureSlotSender(Sender):
-    """Writes a slot of ours that holds the C program's structure alone: no lease, no acknowledgement."""
+    """Writes one of our slots that holds only an OpenHA packet: no lease, no acknowledgement."""
 
     # `content`: makes a beat's slot, whole.
     def __init__(

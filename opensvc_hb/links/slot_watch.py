@@ -1,4 +1,4 @@
-"""What a listener makes of the reads of one slot: beats, and how long it has not changed.
+"""Evaluates the reads of one slot: its heartbeats, and how long it has been unchanged.
 
 Answers: does this read bring a datagram to be opened, and what may be said of the slot as a
 record of its node's lease? A slot's first content is a baseline: it may be the last word of a
@@ -9,10 +9,10 @@ never written, foreign, torn, without a valid lease block, or with one that is n
 accepted before, is seen for the first time by every read that shows it. So is whatever comes
 after a read that failed: nobody knows what stood there meanwhile.
 
-A first sight is a floor only for what was above it: what is below it, while nothing above it was
-seen, is a first sight again. Else a node whose store is lost, and whose own slot is torn, would be
-refused for ever by one that never heard it, and so cannot tell it what it refuses. As every first
-sight that is no beat, and the slot's age counts from it. The floor that core gave stays.
+The first content read is only a provisional floor: until newer content is seen, older content becomes the new
+baseline. Otherwise a node with a lost store and a torn slot would be refused for ever by a peer that never
+heard it, and so cannot tell it which numbers it refuses. Like every baseline, that content is not a beat, and
+the slot's age counts from it. The floor that the core gave stays.
 
 Pure; belongs to the thread of one `SlotListener`.
 Source: OpenHA's disk listener takes a stale slot for a live peer at boot, and a slot never
@@ -36,7 +36,7 @@ _DIGEST_BYTES = 16
 
 @dataclass(frozen=True)
 class _Content:
-    """What the slot holds since it changed last."""
+    """The slot's content since its last change."""
 
     data: bytes
     digest: bytes
@@ -67,7 +67,7 @@ class SlotWatch:
 
     @property
     def note(self) -> str:
-        """Return a remark on the slot's content; "" for none."""
+        """Return a note on the slot's content; "" if there is none."""
         return "" if self._content is None else self._content.problem
 
     def saw(self, data: bytes, read_at: float, seen_at: float) -> Optional[Arrival]:
@@ -102,7 +102,7 @@ class SlotWatch:
         self.view = None
 
     def _judge(self, data: bytes, is_baseline: bool) -> Tuple[_Content, Optional[Arrival]]:
-        """Return the kind of new content, and its datagram."""
+        """Decode and verify new content of the slot; return the result, and the datagram if any."""
         digest = hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
         slot = decode_slot(data, self._cluster_tag)
         if isinstance(slot, SlotProblem):
@@ -118,7 +118,7 @@ class SlotWatch:
         return content, Arrival(slot.datagram, is_baseline)
 
     def _begins_again(self, lease: LeaseBlock) -> bool:
-        """Tell whether this is older than the first content seen, after which nothing came."""
+        """Tell whether the lease is older than the first one read, and no newer one was read since."""
         if self._accepted is None or not self._is_first_sight or lease.incarnation < self._floor:
             return False
         return (lease.incarnation, lease.sequence, lease.writes) < self._accepted

@@ -1,11 +1,11 @@
 """Which datagrams need not even wake us? A program of the kernel's (classic BPF) refuses them on arrival.
 
-It is attached under a flood alone. Otherwise whatever arrives is read, counted and told of by its reason,
+The filter is attached only during a flood. Otherwise every datagram is read, counted and reported by reason,
 since a stray datagram is a hint: of a wrong line, another version, another cluster on the same port.
 
 A beat that names our cluster is never refused here, in whichever release it was made, nor is any datagram
 with a structure of OpenHA's where those are understood. Two kinds of strangers are evidence that the other
-node lives (`Stranger`): they are refused only for a moment after one of them was told of.
+node lives (`Stranger`): they are refused only for a moment after one of them was reported.
 
 Source: linux/filter.h; for a UDP socket the program sees the datagram from its UDP header on.
 """
@@ -49,7 +49,7 @@ Instruction = Tuple[int, int, int, int]
 def program(
     cluster_tag: bytes, link_tag: int, node: str, refused: Stranger, has_structures: bool
 ) -> List[Instruction]:
-    """Return the filter of one line of another node."""
+    """Return the BPF filter for one link of another node."""
     # `refused`: what is not let in beside plain junk.
     structure = 0 if Stranger.STRUCTURE in refused and not has_structures else _WHOLE
     namesake = 0 if Stranger.NAMESAKE in refused else _WHOLE
@@ -81,7 +81,7 @@ def _load_and_skip(at: int, wanted: bytes, skipped: int) -> List[Instruction]:
 
 
 def _refuse_unless(at: int, wanted: bytes) -> List[Instruction]:
-    """Refuse a datagram that has other bytes there."""
+    """Return instructions that drop a datagram unless it has the bytes `wanted` at offset `at`."""
     found: List[Instruction] = []
     while wanted:
         size = next(size for size in _LOADS if size <= len(wanted))
@@ -96,7 +96,7 @@ def _refuse_unless(at: int, wanted: bytes) -> List[Instruction]:
 
 
 def attach(made: socket.socket, instructions: List[Instruction]) -> None:
-    """Let the kernel refuse what the program refuses, instead of an earlier one; raises OSError."""
+    """Attach a BPF filter to the socket, replacing any earlier filter; raises OSError."""
     code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*each) for each in instructions))
     made.setsockopt(
         socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), ctypes.addressof(code))
@@ -110,5 +110,5 @@ def detach(made: socket.socket) -> None:
 
 
 def unread(made: socket.socket) -> int:
-    """Return how many datagrams this socket was not given, modulo 2^32: refused, or no room for them."""
+    """Return how many datagrams the kernel has dropped (by filter or full buffer), modulo 2^32."""
     return int(_MEMINFO.unpack(made.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))[-1])

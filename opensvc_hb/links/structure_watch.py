@@ -1,4 +1,4 @@
-"""What a listener makes of the reads of a slot that holds the C program's structure.
+"""Evaluates the reads of a slot that holds an OpenHA packet.
 
 Answers: does this read show a sign of life? Only `elapsed`, the writer's clock, tells one write from
 the next, so that a structure counts when `elapsed` is another than at the read before. The first
@@ -61,5 +61,5 @@ class StructureWatch:
         return claim if is_new and not is_baseline else None
 
     def missed(self) -> None:
-        """Note that a read failed: the first content after it may be old."""
+        """Record that a read failed; the next content read may be old."""
         self._read_at = None

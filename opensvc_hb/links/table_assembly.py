@@ -29,7 +29,7 @@ class TableAssembly:
         self.have_bytes = 0
 
     def add(self, start: int, piece: bytes) -> bool:
-        """Keep a piece; tell whether it brought bytes that were missing."""
+        """Store a piece; tell whether it contained bytes that were missing."""
         # Pieces may overlap: heads of different lengths were in front of them.
         # Raises MalformedError: the piece lies outside of the table.
         end = start + len(piece)

@@ -1,17 +1,16 @@
-"""What a table of services looks like as bytes, and how a thousand of them stay cheap.
+"""The byte format of a table of services, designed to stay cheap with a thousand services.
 
 A table is compressed as a whole, so that the same table always gives the same bytes and can travel
 in pieces, the pieces of one table with the heads of different beats. Its numbers are of variable
 length (7 bits a byte, lowest first), its names are written as what differs from the name before,
 both because a thousand services should fit few datagrams.
 
-What the services are to be, and a mark of each one's file, stand behind the entries, in notes: see
-`wish_notes`.
+The services' targets and the digests of their files follow the entries, as notes: see `wish_notes`.
 
-All links of a node send the same table, and a peer's table comes in over all of them; from one table
-to the next few entries change. So the links share one `TableEncoder`, and those that listen to one
-node share one `TableDecoder`: each table is made once, and of an entry that stayed what it was neither
-bytes nor object are made again.
+All links of a node send the same table, and a peer's table comes in over all of them; from one table to the
+next few entries change. So the links share one `TableEncoder`, and those that listen to one node share one
+`TableDecoder`: each table is encoded or decoded once, and the bytes and objects of unchanged entries are
+reused.
 
 Independent of keys, datagrams and slots; called by `codec_native`.
 
@@ -56,14 +55,14 @@ _Key = Tuple[bytes, bytes, bytes, str, str, int, str]
 
 
 def decode_table(data: bytes) -> Table:
-    """Return the table that a `TableEncoder` has encoded; raises `MalformedError` for bytes that say none."""
+    """Decode a table that a `TableEncoder` has encoded; raises `MalformedError` for invalid bytes."""
     return TableDecoder().decode(data)
 
 
 class TableEncoder:
-    """Makes the bytes of this node's tables; remembers the last one.
+    """Encodes this node's tables, and caches the last one.
 
-    `turns` has what else all links must say alike.
+    `turns` chooses the peers to list, which must also be the same on all links.
     """
 
     def __init__(self) -> None:
@@ -95,7 +94,7 @@ class TableDecoder:
         self._notes = NotesDecoder()
 
     def decode(self, data: bytes) -> Table:
-        """Return the table that these bytes say; never expands beyond `TABLE_MAX_BYTES`."""
+        """Decode a table; the data is never decompressed beyond `TABLE_MAX_BYTES`."""
         # Raises MalformedError: they say none.
         with self._lock:
             if data != self._data:
@@ -109,7 +108,7 @@ def _compressed(parts: Sequence[bytes]) -> bytes:
 
 
 def _parts(table: Table, last: Table, last_parts: List[bytes]) -> List[bytes]:
-    """Return each entry's bytes; those of the last table where neither it nor the name before changed."""
+    """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
     parts: List[bytes] = []
     before = ""
     at = 0
@@ -154,7 +153,7 @@ def _decompressed(data: bytes) -> bytes:
 
 
 def _entries(plain: bytes, known: Mapping[_Key, Entry], decoder: NotesDecoder) -> List[Tuple[_Key, Entry]]:
-    """Return the entries of a table, in order; one that is among `known` is that one."""
+    """Decode the entries of a table, in order; entries found in `known` are reused."""
     read: List[Tuple[bytes, bytes]] = []
     notes: Mapping[int, bytes] = {}
     before = b""
@@ -193,7 +192,7 @@ def _entries(plain: bytes, known: Mapping[_Key, Entry], decoder: NotesDecoder) -
 def _entry(
     name: bytes, behind: bytes, wish: bytes, mark: str, unable: str, file_at: int, handed_to: str
 ) -> Entry:
-    """Return the entry of these bytes: flags, then three numbers, and its notes."""
+    """Decode one entry from its bytes (flags, then three numbers) and its notes."""
     service = text_of(name, SERVICE_NAME_MAX_BYTES)
     flags = behind[0]
     try:

@@ -27,7 +27,7 @@ class UnicastCarrier(DatagramCarrier):
         return role is LinkRole.LISTENER
 
     def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
-        """Do nothing: routing finds the way."""
+        """Do nothing: routing chooses the interface."""
 
     def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
         """Bind to the line's address, which may not exist yet at boot."""

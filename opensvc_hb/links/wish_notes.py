@@ -1,15 +1,13 @@
-"""How the services' wishes and the marks of their files travel with a table: notes, behind all entries.
+"""Notes, which follow the entries of a table: the services' targets, and the digests of their files.
 
-A wish has texts of any length, for which an entry of format version 1 has no place. A note is an entry, too:
-it has a flag that marks it, its name is a piece of text, as no service has it, and its first two numbers are
-the place of its service in the table and the count of the wish. Notes with the place behind the last service
-have the marks of all files, one behind the other; those one further say why services cannot be started
-there, a line each behind the service's place; the next ones when the files were written, then where services
-were switched to. A node of release
-0.1.0 takes notes for services that it does not know, and leaves them alone; a later one does so with places
-that it does not know.
+A target (`wish`) has texts of any length, for which an entry of format version 1 has no room. A note is an
+entry with a special flag: its name is a piece of text that is no service's name, and its first two numbers
+are its service's position in the table and the target's count. The four positions after the last service
+carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
+position), when the files were written, and where services were switched to. Release 0.1.0 ignores notes as
+unknown services; later releases ignore unknown positions.
 
-They change seldom: both ways remember the last ones. Called by `table_bytes`, under its locks.
+Notes rarely change: encoder and decoder cache the last ones. Called by `table_bytes`, under its locks.
 """
 
 from __future__ import annotations
@@ -48,7 +46,7 @@ class NotesEncoder:
         self._handed_notes: List[bytes] = []
 
     def encode(self, table: Table) -> List[bytes]:
-        """Return the notes of a table: each wish, and the marks, in as many pieces as it takes."""
+        """Encode a table's notes (targets, file digests and more), split into pieces as needed."""
         wishes = [entry.wish for entry in table]
         if wishes != self._wishes:
             self._notes = [note for place, wish in enumerate(wishes) if wish for note in _notes(place, wish)]
@@ -92,7 +90,7 @@ class NotesDecoder:
 
 
 def wish_of(said: bytes) -> Optional[TargetOrder]:
-    """Return the target in a note; None for none, and for a word of a later release."""
+    """Return the target in a note; None if there is none, or only a later release knows it."""
     if not said:
         return None
     count, at = number_at(said, 0)
@@ -106,7 +104,7 @@ def wish_of(said: bytes) -> Optional[TargetOrder]:
 
 
 def marks_of(said: bytes, count: int) -> List[str]:
-    """Return the marks of this many services' files; "" for each unknown one."""
+    """Return the file digests of `count` services; "" for each unknown digest."""
     text = said[1:].decode("utf-8", "replace")  # behind the count, 0
     if len(text) != count * FILE_MARK_CHARS:
         return [""] * count
@@ -115,13 +113,13 @@ def marks_of(said: bytes, count: int) -> List[str]:
 
 
 def lines_of(said: bytes) -> Dict[int, str]:
-    """Return texts by the services' positions: why one cannot be started, or where it went."""
+    """Return texts by service position: why the service cannot start, or which node it was handed to."""
     lines = (line.partition(" ") for line in said[1:].decode("utf-8", "replace").split("\n"))
     return {int(place): why for place, _, why in lines if place.isdecimal()}
 
 
 def times_of(said: bytes, count: int) -> List[int]:
-    """Return when this many services' files were written; 0 for each unknown time."""
+    """Return the modification times of the files of `count` services; 0 for each unknown time."""
     times = [0] * count
     for line in said[1:].decode("utf-8", "replace").split("\n"):
         place, _, at = line.partition(" ")

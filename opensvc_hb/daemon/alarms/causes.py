@@ -1,6 +1,6 @@
-"""What made an action fail, as somebody reads it in the night: the resource first, then its own words.
+"""Why an action failed, worded for the operator on call: first the resource, then its message.
 
-The journal and the logs have the line of the agent's log, whose words others search for. Pure.
+The journal and the logs keep the agent's original log line, so that it can be searched for. Pure.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _LAUNCHER = re.compile(
 
 
 def cause_of(detail: str, svcname: str) -> str:
-    """Return what an instance of a service knows of the failure of its last action, for people."""
+    """Turn the detail of a failed action into a readable cause, with the resource first."""
     complaint = _COMPLAINT.fullmatch(detail)
     said = complaint["said"] if complaint else detail
     logged = _LOGGED.fullmatch(said)

@@ -1,7 +1,7 @@
-"""What does somebody type about a service that needs them? A command for each row of the tables that alarms.
+"""Which command should an operator type for a service in trouble? One for each rule that raises an alarm.
 
-Nobody is told to confirm a node dead that may live: the command has its condition with it, and is left out
-where something says that the node lives.
+Nobody is told to confirm a node dead that may be alive: the command is shown with its condition, and is
+omitted if there is any sign that the node is alive.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ _SAYS_WHAT_TO_DO = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9",
 
 
 def only_if_dead(matter: str, *peers: str) -> TextWithCommand:
-    """Return a problem with the command for somebody who knows that these nodes are off."""
+    """Append the command that confirms these nodes dead, with its condition, to a problem's text."""
     condition, command = _ONLY_IF_DEAD
     named = peers[0] if len(peers) == 1 else f"each of {' and '.join(peers)}"
     typed = " && ".join(command.format(peer=peer) for peer in peers)
@@ -73,7 +73,7 @@ def only_if_dead(matter: str, *peers: str) -> TextWithCommand:
 
 
 def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> str:
-    """Return a row's sentence with its cause, if known, and the command to type."""
+    """Return a rule's sentence with the cause, if known, and the command to type."""
     service, peers = state.config.services[name], rivals(state, state.instances[name])
     if rule.id == CLAIM_REFUSED:
         for peer in peers:
@@ -109,7 +109,7 @@ def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> str:
 
 
 def _of_a_device(peer: Peer, refused: str, sentence: str) -> str:
-    """Return what a device's answer means if it does not prove the silent node off."""
+    """Return the alarm text for a fence device that has not proven the silent node to be off."""
     node = peer.node
     if peer.fence is not None and peer.fence.is_on:
         return TextWithCommand(
@@ -119,7 +119,7 @@ def _of_a_device(peer: Peer, refused: str, sentence: str) -> str:
 
 
 def _of_a_lease(peer: Peer, refused: str, sentence: str) -> str:
-    """Return what it means that a silent node's lease could not be acquired for this reason."""
+    """Return the alarm text for a silent node whose lease could not be acquired."""
     node = peer.node
     if peer.claim is not None and peer.claim.lives:
         return TextWithCommand(
@@ -134,6 +134,6 @@ def _of_a_lease(peer: Peer, refused: str, sentence: str) -> str:
 
 
 def _with_reason(sentence: str, reason: str) -> str:
-    """Return a sentence with the reason between the problem and the advice."""
+    """Insert the reason into a sentence, between the problem and the advice."""
     matter, colon, remedy = sentence.partition(":")
     return f"{matter} ({reason}){colon}{remedy}"

@@ -1,4 +1,4 @@
-"""What can this daemon itself not do: store, journal, guardian, files, or run at all?"""
+"""Alarms about the daemon itself: its store, journal, guardian and files, and stalls."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ def holding_back(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def stalled(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report that this node was stalled recently."""
     state, now = sight.state, sight.now
     if state.stalled_at is not None and now - state.stalled_at < STALL_SHOWN_S:
         what = f"this node was stalled for {state.stalled_s:.1f} s, {now - state.stalled_at:.0f} s ago"
@@ -35,13 +34,13 @@ def stalled(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def reset(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report that the guardian has reset this node, because nobody else knows why it was off."""
+    """Report that the guardian has reset this node, because nothing else explains the outage."""
     if sight.notices.reset and sight.now - sight.state.started_at < RESET_SHOWN_S:
         yield Alarm(TextWithCommand(f"{sight.notices.reset}; what happened before:", "hbmgr events"))
 
 
 def files(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report files that cannot be read or written, but delay nothing."""
+    """Report files that cannot be read or written; these problems delay nothing."""
     notices = sight.notices
     yield from map(Alarm, notices.services)
     if notices.journal:

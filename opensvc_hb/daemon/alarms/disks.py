@@ -1,4 +1,4 @@
-"""Which services had reserved disks that another node has, or of which nobody can tell?"""
+"""Which services have lost their disk reservations to another node, or may have lost them?"""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
 
 
 def stopped_for_disks(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report services that were stopped because their disks were taken, and stay away."""
+    """Report services that were stopped, and stay stopped, because another node took their disks."""
     for name, instance in sorted(sight.state.instances.items()):
         if instance.freeze is not None and instance.freeze.who == WATCH:
             peers = [peer for peer in rivals(sight.state, instance) if not is_dead(instance, peer)]

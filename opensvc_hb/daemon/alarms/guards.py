@@ -24,7 +24,7 @@ def without_power_device(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def at_another_etcd(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report a node that is heard, but has never written to the etcd that this node uses."""
+    """Report a live node that has never written to the etcd that this node uses."""
     for link in sight.state.config.links:
         peer, counters = sight.state.peers.get(link.node), sight.counters.get(link.id)
         if link.type is not LinkType.ETCD or peer is None or counters is None:

@@ -1,4 +1,4 @@
-"""Do two machines have one name? Told on both of them, and on the other node."""
+"""Do two machines have the same node name? Reported on both machines, and on their peers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _END = "systemctl stop opensvc-hb"
 
 
 def duplicate_names(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report another machine with this node's name, and two machines with another node's."""
+    """Report a duplicate node name, whether it is this node's name or a peer's."""
     state, name = sight.state, sight.state.config.node
     if state.look is not None and state.look.trace_at is not None:
         what = f"another machine uses the name {name} ({state.look.trace}), so nothing starts here"

@@ -24,7 +24,7 @@ def without_a_path(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def ailing(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report why services may fail to start here, and on other nodes by their own reports."""
+    """Report why services may fail to start here, and which peers report such trouble."""
     notices = sight.notices
     if notices.room:
         yield Alarm(f"programs cannot write their files here, and services may fail to start: {notices.room}")
@@ -45,5 +45,5 @@ def ailing(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def openha_runs_here(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report OpenHA's program on this very node: it may start a service a second time."""
+    """Report OpenHA on this node, because it may start a service a second time."""
     yield from map(Alarm, sight.notices.openha)

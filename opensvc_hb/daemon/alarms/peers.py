@@ -20,13 +20,13 @@ _START = "systemctl start opensvc-hb"
 
 
 def speaks_openha(link: Link, counters: Optional[LinkCounters], now: float) -> bool:
-    """Tell whether the C program is heard on a link, and not understood: `protocol = native`."""
+    """Tell whether OpenHA packets arrive on a link although `protocol = native` cannot read them."""
     at = counters.structure_at if counters else None
     return at is not None and now < at + link.timeout_s
 
 
 def not_understood(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report each node that runs the C program, if we understand native beats only."""
+    """Report each node that runs OpenHA while this node has `protocol = native`."""
     links = sight.state.config.links
     # With the C program there is no lease: who has one has to say that it may go.
     insists = " --force" if sight.state.config.lease_links else ""
@@ -63,7 +63,7 @@ def unheard(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def _stands_on_a_slot(state: NodeState, peer: Peer) -> Iterator[Alarm]:
-    """Report that services here depend on this node's slot alone, because a node left cleanly."""
+    """Report that services here depend only on this node's slot, because a peer has left cleanly."""
     runs = any(instance.state is State.STARTED for instance in state.instances.values())
     if runs and is_leased(state) and not peer.confirmed_dead:
         device = state.config.lease_links[state.config.node].device
@@ -73,13 +73,13 @@ def _stands_on_a_slot(state: NodeState, peer: Peer) -> Iterator[Alarm]:
 
 
 def _is_down(peer: Peer, link: PeerLink, now: float) -> bool:
-    """Tell whether a link is silent although something was due."""
+    """Tell whether a link is down, not counting one that still waits for its first heartbeat."""
     was_due = link.heard_at is not None or now >= peer.heard_from_at + link.timeout_s
     return not link.up and (was_due or bool(link.error))
 
 
 def _blocked(sight: AlarmInput, peer: Peer, down: Sequence[str]) -> str:
-    """Name the ports on which nothing ever came from a living node: probably a firewall."""
+    """Return a hint about a firewall, naming the ports on which a live node was never heard."""
     never = {i for i in down if peer.links[i].heard_at is None and not peer.links[i].error}
     ports = [
         str(each.port) for each in sight.state.config.links if each.id in never and not each.type.is_slot

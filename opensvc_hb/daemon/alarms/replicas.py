@@ -1,7 +1,7 @@
-"""Which replicated disks lack something, have somebody wait, or were written to on both nodes?
+"""Which replicated disks are unusable here, block writes, or were written to on both nodes?
 
-Of two copies that have both changed a person gives one up. The commands for that are printed by
-`hbmgr replica split-brain`, first those that save what only that one has; none is ever run by itself.
+If both replicas have changed, an operator must discard one. `hbmgr replica split-brain` prints the commands,
+beginning with those that save the data of the discarded replica; none is ever run automatically.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ If nobody forced anything, they were only disconnected: "drbdadm adjust {res}" o
 
 
 def replicas(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report replicated disks that need a person, or cannot be used here."""
+    """Report replicated disks that need an operator, or cannot be used here."""
     state = sight.state
     for name in state.config.replicated:
         instance = state.instances.get(name)
@@ -49,7 +49,7 @@ def replicas(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def ways_out(state: NodeState) -> List[str]:
-    """Return the commands for each disk of which both copies have changed."""
+    """Return the recovery commands for each replicated disk with a split brain."""
     found = []
     for name in state.config.replicated:
         instance = state.instances.get(name)

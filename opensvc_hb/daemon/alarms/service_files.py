@@ -1,7 +1,7 @@
 """Would the other node take over what this one has? Does it have the service's file, and the same version?
 
-The nodes tell each other a mark of each file, and when it was written: which of two is newer says whose
-changes a copy would undo. A node of release 0.1.0 tells no mark, and nothing is said of it.
+The nodes exchange a digest and the modification time of each file: the time shows whose changes a copy would
+overwrite. A node of release 0.1.0 sends no digest, and causes no alarm.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def same_file(state: NodeState, instance: Instance, peer: Peer) -> Optional[bool
 
 
 def copy_words(state: NodeState, instance: Instance) -> Dict[str, Optional[str]]:
-    """Return, for each other node of a service, whether its file is the `same`, `other`, `none`; or None."""
+    """Compare a service's file with each peer's: `same`, `other`, `none`, or None if unknown."""
     words: Dict[str, Optional[str]] = {}
     for node in state.config.services[instance.service].nodes:
         peer = state.peers.get(node)
@@ -66,7 +66,7 @@ def copy_words(state: NodeState, instance: Instance) -> Dict[str, Optional[str]]
 
 
 def newer_copies(state: NodeState, instance: Instance) -> List[str]:
-    """Return the nodes with another, newer version of a service's file."""
+    """Return the nodes that have a newer version of a service's file."""
     ours = state.config.services[instance.service].file_at
     others = [node for node, word in copy_words(state, instance).items() if word == "other"]
     return [node for node in others if ours < state.peers[node].table[instance.service].file_at]
@@ -83,7 +83,7 @@ def absent(state: NodeState, peer: Peer) -> Tuple[str, ...]:
 
 
 def is_different(state: NodeState, peer: Peer) -> bool:
-    """Tell whether another node was heard to have another configuration."""
+    """Tell whether a peer's heartbeats report a configuration that differs from ours."""
     return peer.heard and bool(peer.config_digest) and peer.config_digest != state.config.digest
 
 
@@ -147,7 +147,7 @@ def _wall(at_s: int) -> str:
 
 
 def _send(instance: Instance, service: Service, node: str, file: str) -> str:
-    """Return the command that sends a file: the agent does it where the service is up."""
+    """Return the command that copies a service's file: the agent's if the service runs here, else scp."""
     if instance.state in _RUNS:
         return _SYNC.format(service.svcname)
     return f"scp -p /etc/opensvc/{file} {node}:/etc/opensvc/"

@@ -26,7 +26,7 @@ _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
 
 
 def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report what each service's rule, freeze and monitored resources call for."""
+    """Report the alarms of each service's rule, its freeze, and its monitored resources."""
     state = sight.state
     for name, rule in sight.rules.items():
         instance = state.instances[name]
@@ -63,14 +63,14 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def _is_tried(instance: Instance, rule: Rule, now: float) -> bool:
-    """Tell whether a failed start is retried, or is running again, so that its alarm stays the same."""
+    """Tell whether a failed start awaits a retry or is being retried; both show the same alarm."""
     failure = instance.failure
     tries = instance.state in (State.START_READY, State.STARTING) and failure is not None
     return rule.id == TRIED_AGAIN or (tries and failure is not None and is_lately(failure, now))
 
 
 def _of_tries(state: NodeState, instance: Instance, now: float) -> str:
-    """Return what failed, how often, and when it is tried next."""
+    """Return the alarm text for a failed start: its cause, the attempts so far, and the next retry."""
     failure, name = instance.failure, instance.service
     assert failure is not None, "it is tried again"
     cause = cause_of(instance.detail, state.config.services[name].svcname) if instance.detail else ""
@@ -83,7 +83,7 @@ def _of_tries(state: NodeState, instance: Instance, now: float) -> str:
 
 
 def _of_before(state: NodeState, instance: Instance) -> str:
-    """Return that the last start here has failed, for a service that another node runs now."""
+    """Return the alarm text for a service that failed to start here, and now runs on another node."""
     name = instance.service
     cause = cause_of(instance.detail, state.config.services[name].svcname) if instance.detail else ""
     what = f"its last start here failed{f' ({cause})' if cause else ''}, and is tried again when it is needed"
@@ -91,7 +91,7 @@ def _of_before(state: NodeState, instance: Instance) -> str:
 
 
 def untold(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report services of which it is unknown whether they run here."""
+    """Report services whose status on this node is unknown."""
     for name, instance in sight.state.instances.items():
         may_run = instance.verified and instance.resources is Avail.UNKNOWN and instance.state in _MAY_RUN
         if may_run and sight.now >= instance.since + SETTLES_S:
@@ -102,7 +102,7 @@ def untold(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def up_though_stopped(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report services that somebody started by hand: the other node will start them too."""
+    """Report services that were started manually here, because another node will also start them."""
     for name, instance in sight.state.instances.items():
         is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED
         if is_stopped and instance.resources in _UP and sight.now >= instance.since + SETTLES_S:
@@ -116,7 +116,7 @@ def up_though_stopped(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def endangered(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report what resources complain of on this machine, such as a disk that the system mounts."""
+    """Report problems that resources find on this machine, such as a disk that the system mounts."""
     for name, texts in sorted(sight.notices.resources.items()):
         yield from (Alarm(text, name) for text in texts)
 
@@ -129,7 +129,7 @@ def lacking(sight: AlarmInput) -> Iterator[Alarm]:
 
 
 def without_a_file(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report services that ran here and have no file any more."""
+    """Report services that ran here and whose file is now missing or unreadable."""
     state = sight.state
     for name, was in sorted(state.abandoned.items()):
         what = (

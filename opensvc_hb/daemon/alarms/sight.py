@@ -1,4 +1,4 @@
-"""What does an alarm look at, and what is one?
+"""The input of alarms, and the `Alarm` record.
 
 Pure: frozen records of the core, the links and the shell.
 """
@@ -16,12 +16,11 @@ from opensvc_hb.links.base import LinkCounters
 
 
 class TextWithCommand(str):
-    """A text that ends with what to type: that is told apart, too, so that people copy it whole."""
+    """A text that ends with a command; the command is also kept separately, so that it is copied whole."""
 
     command: str
 
     def __new__(cls, matter: str, command: str) -> TextWithCommand:
-        """Make the text; a string cannot be changed afterwards."""
         typed = super().__new__(cls, f"{matter} {command}")
         typed.command = command
         return typed
@@ -43,12 +42,12 @@ class Alarm(NamedTuple):
 
     @property
     def command(self) -> str:
-        """What to type, "" for nothing."""
+        """The command to type; "" if there is none."""
         return getattr(self.text, "command", "")
 
 
 class FenceLook(NamedTuple):
-    """What the devices that switch a node off said when they were asked last."""
+    """The latest answers of a node's fence devices."""
 
     text: str  # what they said, one line
     at: float  # when, seconds since boot
@@ -58,7 +57,7 @@ class FenceLook(NamedTuple):
 
 @dataclass(frozen=True)
 class Notices:
-    """What the shell itself has to say, beside the core."""
+    """Problems that the daemon reports in addition to those of the core."""
 
     store: str = ""  # why states are not stored, "" when they are
     spared: str = ""  # why states are kept in memory alone, "" when they are on the disk
@@ -101,7 +100,7 @@ class AlarmInput:
 
     @cached_property
     def rules(self) -> Dict[str, Rule]:
-        """The rule that holds each service here, by name, for those whose state is known."""
+        """The rule that applies to each service here, by name; only for services with a known state."""
         return {
             name: holding_rule(self.state, instance, self.now)
             for name, instance in sorted(self.state.instances.items())

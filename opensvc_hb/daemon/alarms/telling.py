@@ -1,4 +1,4 @@
-"""Is somebody told who does not look at this status?"""
+"""Alarms about notifications and metrics that do not reach their recipients."""
 
 from __future__ import annotations
 

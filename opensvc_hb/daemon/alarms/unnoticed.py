@@ -1,4 +1,4 @@
-"""Did a node run on although the other one had taken over? Told on both, for a while, and after a reset."""
+"""Did a node keep running after its peer had taken over? Reported on both for a while, also after a reset."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Iterator
 from opensvc_hb.core.pill import DID_NOT_NOTICE
 from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput
 
-SHOWN_S = 3600.0  # long enough for whoever is called for it
+SHOWN_S = 3600.0  # long enough for the operator on call
 
 
 def takeovers(sight: AlarmInput) -> Iterator[Alarm]:
-    """Report a takeover that the node with the services did not notice."""
+    """Report a takeover that the previously active node did not notice."""
     had = sight.state.had
     if had is None or sight.now - had.at >= SHOWN_S:
         return

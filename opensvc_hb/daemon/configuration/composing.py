@@ -1,6 +1,6 @@
-"""What do the cluster's files and the services that the agent declares make together? What core takes.
+"""Combines the cluster's files and the agent's services into the configuration for the core.
 
-Runs in: where `files` does.
+Runs in: the same threads as `files`.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def combine(
     forget_s: Callable[[str], float] = lambda _name: math.inf,
     is_final: bool = False,
 ) -> Loaded:
-    """Join cluster files and declared services with what is in force."""
+    """Combine the cluster's files and the declared services with the current configuration."""
     # `before`: what is in force; None as the daemon begins. `is_final`: an operator takes the services'
     # files as they stand.
     in_force = before.config.services if before is not None else {}
@@ -116,12 +116,12 @@ def _wrong_lines(files: ClusterFiles, svcname: str) -> Tuple[ConfigurationError,
 
 
 def too_much(root: Root, files: ClusterFiles, config: Config) -> Tuple[ConfigurationError, ...]:
-    """Return which services the protocol in force cannot transmit."""
+    """Return errors for services that the configured protocol cannot transmit."""
     return check_services(config.services, files.settings.protocol, str(root.hb / "hb.conf"))
 
 
 def compose(node: str, files: ClusterFiles, services: Tuple[Service, ...]) -> Config:
-    """Return the configuration as core takes it. Services with an unknown node are left out."""
+    """Return the configuration for the core. Services with an unknown node are left out."""
     known: Dict[str, Service] = {
         s.name: s if s.file or len(files.nodes) <= 2 else replace(s, file=_line_mark(s))
         for s in services
@@ -144,7 +144,7 @@ def _line_mark(service: Service) -> str:
 
 
 def _digest(files: ClusterFiles, known: Mapping[str, Service]) -> bytes:
-    """Return the digest of what all nodes must agree on: with what of hb.conf is unusual."""
+    """Return the digest that all nodes must agree on; it includes protocol, fencing and `lease = no`."""
     digest = shared_digest(files.nodes, files.links, known)
     if files.settings.protocol is not Protocol.NATIVE:
         protocol = f"protocol {files.settings.protocol.value}\n".encode()

@@ -1,6 +1,6 @@
 """What do the files in `etc/opensvc/hb` say together? Read and checked, every error at once.
 
-Refused before anything starts: whatever they say wrong, and whatever of them this machine cannot do.
+Invalid settings, and settings that this machine cannot support, are refused before anything starts.
 
 Runs in: commands, the main thread until the daemon runs, then the configuration thread.
 """
@@ -101,7 +101,7 @@ def read_cluster_files(
 def _without_lease(
     path: str, nodes: Tuple[str, ...], links: Tuple[Link, ...], lease: LeasePolicy
 ) -> List[ConfigurationError]:
-    """Return an error for each node without a slot for its lease, where hb.conf demands one."""
+    """If hb.conf requires a lease, return an error for each node that has no slot for it."""
     if lease is not LeasePolicy.YES or len(nodes) < 2:
         return []
     have = {link.node for link in links if link.type.is_slot}
@@ -110,7 +110,7 @@ def _without_lease(
 
 
 def _lease_in_vain(path: str, settings: Settings) -> List[ConfigurationError]:
-    """Return an error if hb.conf demands a lease and a protocol without one."""
+    """Return an error if hb.conf requires a lease, but sets a protocol that has none."""
     if settings.policies.lease is not LeasePolicy.YES or settings.protocol is Protocol.NATIVE:
         return []
     what = f"yes needs protocol = native: with {settings.protocol.value} no node holds a lease; set auto"

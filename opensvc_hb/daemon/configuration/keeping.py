@@ -37,7 +37,7 @@ class Files:
 
 @dataclass(frozen=True)
 class KeptServices:
-    """The services in our care."""
+    """The services that are managed."""
 
     services: Tuple[Service, ...]
     problems: Tuple[str, ...] = ()  # one line for each that its file does not declare as it is
@@ -53,7 +53,7 @@ def keep(
     gone: Mapping[str, float] = MappingProxyType({}),
     forget_s: Callable[[str], float] = lambda _name: math.inf,
 ) -> KeptServices:
-    """Join what is in force with what the files declare now."""
+    """Merge the currently managed services with those that the files declare now."""
     # `forget_s`: how long after its file is gone a service is forgotten; infinite if it may run here.
     by_svcname = {service.svcname: service for service in before.values()}
     services: Dict[str, Service] = {}
@@ -92,7 +92,7 @@ def keep(
 
 
 def _joined(known: Service, service: Service, cluster: Sequence[str], problems: List[str]) -> Service:
-    """Return a service as its file declares it now, except for what must stay as it was."""
+    """Return a service as now declared, but keep its old name and nodes if a change is unsafe."""
     if known.name != service.name:
         what = f"its name in the heartbeat is {service.name} now, and stays {known.name}"
         problems.append(f"{service.svcname}: {what}; {_TOLD}")

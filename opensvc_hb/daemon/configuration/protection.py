@@ -17,7 +17,7 @@ from opensvc_hb.links.keyring import Keyring
 def losses(
     before: Config, after: Config, keys_before: Keyring, keys_after: Keyring, without_key: Sequence[str] = ()
 ) -> Tuple[str, ...]:
-    """Return what is lost from one configuration to the next, one line each."""
+    """Return one line for each protection that the new configuration would remove."""
     # Nodes `without_key` live, and do not open what the first key afterwards seals.
     found: List[str] = []
     gone = [node for node in before.nodes if node not in after.nodes]

@@ -1,7 +1,7 @@
 """The configuration is read again: when asked, when a file changes, and while something of it is missing.
 
-A change that is wrong changes nothing: the last good configuration stays, and the error is shown. So does one
-that would take protection away, until an operator says that it is meant.
+After an invalid change the last good configuration stays, and the error is shown. The same holds for a change
+that would remove protection, until an operator confirms it.
 
 Runs in: the configuration thread; `declare_now` in the main thread, too.
 """
@@ -52,7 +52,7 @@ def declare_now(runner: Runner) -> DeclareAnswer:
 
 
 def keep_ran(root: Root, config: Config, has_run: Callable[[str], bool]) -> None:
-    """Keep which of the services have run, with the files that they may be started from."""
+    """Save which services have run, and the files that they may be started from."""
     services = config.services
     free = {
         name: service_history.Ran(one.svcname, one.file, _suffix(root, one.svcname))
@@ -63,13 +63,13 @@ def keep_ran(root: Root, config: Config, has_run: Callable[[str], bool]) -> None
 
 
 def _suffix(root: Root, svcname: str) -> str:
-    """Return the ending of a service's file; "" if there is none, or two."""
+    """Return the suffix of a service's file; "" if there is no file, or both .env and .conf exist."""
     found = [suffix for suffix in (".env", ".conf") if (root.etc / f"{svcname}{suffix}").exists()]
     return found[0] if len(found) == 1 else ""
 
 
 class LostProtectionError(HbError):
-    """The files are right, and would take protection away: that needs an operator's word."""
+    """The files are valid, but would remove protection, so an operator must confirm the change."""
 
     def __init__(self, lost: Tuple[str, ...]) -> None:
         self.lost = lost
@@ -78,11 +78,11 @@ class LostProtectionError(HbError):
 
 
 class RefusedFenceError(HbError):
-    """A fence agent is missing, or would not take what hb.conf says: found now, and not at a takeover."""
+    """A fence agent is missing, or rejects its settings in hb.conf; detected now, not at a takeover."""
 
 
 class _Request(NamedTuple):
-    """Somebody wants everything read again."""
+    """A request to reload the configuration."""
 
     done: Callable[[Loaded], None]
     is_final: bool
@@ -134,7 +134,7 @@ class Configuration:
         is_final: bool = False,
         forget: Tuple[str, ...] = (),
     ) -> None:
-        """Have everything read again; safe in a signal handler."""
+        """Request a reload of the whole configuration; safe in a signal handler."""
         # `is_final`: take what the files say although protection is lost, or services are forgotten.
         # `forget`: these services, by name in the heartbeat, were removed, and are not waited for.
         self._requests.put(_Request(done, is_final, forget))
@@ -144,12 +144,12 @@ class Configuration:
         return look_of(self._root.etc) != self._loaded.seen
 
     def catch_up(self) -> None:
-        """Read the files again if they changed while nobody watched them."""
+        """Reload if the services' files changed while they were not being watched."""
         if self.is_behind():
             self.reload()
 
     def close(self) -> None:
-        """End the thread after what it does now, and the links that are in use."""
+        """Stop the thread after its current work, and close the links."""
         self._requests.put(None)
         if self._thread.is_alive():
             self._thread.join(5.0)
@@ -172,7 +172,7 @@ class Configuration:
                 request.done(replace(self._loaded, problems=("failed, see the daemon's log",), refused=True))
 
     def _next_look_s(self) -> Optional[float]:
-        """Return when the files are read again although nobody asks; None for never."""
+        """Return the seconds until the next automatic reload; None for never."""
         if not self._loaded.answered or self._loaded.files.settings.late:
             return DECLARE_RETRY_S
         is_settled = self._loaded.is_whole or (self._has_read_again and not self._loaded.gone)

@@ -31,7 +31,7 @@ Record = TypeVar("Record")
 
 @dataclass(frozen=True)
 class Settings:
-    """All that hb.conf can say; seconds where a unit is meant."""
+    """All settings of hb.conf; durations are in seconds."""
 
     policies: Policies = field(default_factory=Policies)
     status_interval_s: float = 55.0
@@ -39,7 +39,7 @@ class Settings:
     monitor_interval_s: float = 10.0
     max_parallel: Optional[int] = None  # the most actions at a time, None for no bound
     control_group: Optional[str] = None  # group that may look over the control socket, None for root alone
-    control_admin_group: Optional[str] = None  # group that may act, too; None for whoever may look
+    control_admin_group: Optional[str] = None  # group that may act, too; None: `control_group` may act
     reset: ResetKind = ResetKind.AUTO  # how the guardian resets this node
     watchdog: str = ""  # its device, "" for none
     protocol: Protocol = Protocol.NATIVE  # what beats look like on the wire
@@ -78,7 +78,7 @@ READ_AT_START: Mapping[str, Callable[[Settings], object]] = {
 
 
 def waiting_for_restart(now: Settings, at_start: Settings) -> Tuple[str, ...]:
-    """Return changed keywords that are applied at the daemon's next start."""
+    """Return the changed keywords that take effect only when the daemon restarts."""
     return tuple(word for word, value in READ_AT_START.items() if value(now) != value(at_start))
 
 
@@ -121,7 +121,7 @@ def _count(text: str) -> Optional[int]:
 
 
 class _StrangerError(ValueError):
-    """There is no such group or user, or nobody who knows it can be reached."""
+    """The group or user does not exist, or the name service cannot be reached."""
 
 
 def _group(text: str) -> Optional[str]:
@@ -297,7 +297,7 @@ OPTIONS: Tuple[Option, ...] = (
 def read_settings(directory: Path, under_root: bool = False, takes_late: bool = False) -> Settings:
     """Read hb.conf and conf.d/*.conf of a directory."""
     # `under_root`: the node has a root directory of its own (OSVC_ROOT), and shares its machine.
-    # `takes_late`: a group or a certificate that cannot be had now is no error, but `late`. Raises
+    # `takes_late`: a group or a certificate that is unavailable now is no error, but `late`. Raises
     # ConfigurationErrors: every error of all files, with file, line and keyword.
     values: Dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
     values[etcd_access.SECTION] = NO_ACCESS
@@ -331,7 +331,7 @@ def _read_file(
     errors: List[ConfigurationError],
     late: List[ConfigurationError],
 ) -> Tuple[str, ...]:
-    """Read the settings of a file; returns its contradictions."""
+    """Read the settings of one file into `values`; return the file's contradictions."""
     known = {o.name: o for o in OPTIONS}
     try:
         configuration = read(path, words=Words(frozenset(known)))
@@ -377,7 +377,7 @@ def _read_file(
 
 
 def _check_program(name: str, written: str) -> None:
-    """Refuse arguments after the name of a program that gets none."""
+    """Refuse arguments after the `notify` program, which is called without any."""
     # Raises ValueError: with the remedy.
     text, _, is_quoted = meant(written, Kind.PATH)
     if name == "notify" and len(text.split()) > 1 and not is_quoted:
@@ -386,7 +386,7 @@ def _check_program(name: str, written: str) -> None:
 
 
 def _check_reset(name: str, value: Any, under_root: bool) -> None:
-    """Refuse what would reset a machine that is not all this node's, or a machine's process 1."""
+    """Refuse settings that would reset a shared machine, or end the host's process 1."""
     # Raises ValueError: with the reason.
     if name == "reset" and value is ResetKind.PROCESS1 and not under_root:
         raise ValueError("process1 is for nodes with a root directory of their own (OSVC_ROOT)")
@@ -402,8 +402,8 @@ def _check_reset(name: str, value: Any, under_root: bool) -> None:
 
 
 def _resets_at_once(kind: ResetKind, watchdog: str) -> bool:
-    """Tell whether a node that was taken over from, and did not notice, is reset before it ends anything."""
-    # Whoever names a watchdog has agreed to resets; process 1 is named for nothing else. The daemon cannot
+    """Tell whether a node that missed its own takeover is reset at once, without stopping services."""
+    # Configuring a watchdog implies consent to resets, and so does `reset = process1`. The daemon cannot
     # do it by the watchdog alone, whose device is the guardian's.
     return kind is ResetKind.PROCESS1 or (kind is ResetKind.AUTO and bool(watchdog))
 
@@ -414,7 +414,7 @@ def _settings(values: Mapping[str, Any]) -> Settings:
 
 
 def _filled(kind: Callable[..., Record], values: Mapping[str, Any], **others: object) -> Record:
-    """Make a record whose fields are called like keywords, those in seconds with their unit."""
+    """Build a record from the keywords that match its fields; a field's suffix `_s` is ignored."""
     names = inspect.signature(kind).parameters
     known = {name: values[name.removesuffix("_s")] for name in names if name.removesuffix("_s") in values}
     return kind(**{**known, **others})

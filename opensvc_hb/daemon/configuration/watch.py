@@ -33,7 +33,7 @@ Look = FrozenSet[Tuple[str, int, int]]
 
 
 def look_of(directory: Path) -> Look:
-    """Return the state of a directory's files; an unreadable directory counts as empty."""
+    """Return name, size and mtime of a directory's files; an unreadable directory counts as empty."""
     found = set()
     with contextlib.suppress(OSError), os.scandir(directory) as entries:
         for entry in entries:

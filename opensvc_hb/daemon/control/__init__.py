@@ -1,1 +1,1 @@
-"""Who asks this daemon what, and what is it told? The control socket."""
+"""The control socket: requests to this daemon, and their answers."""

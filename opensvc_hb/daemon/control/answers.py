@@ -1,4 +1,4 @@
-"""What a command asks over the control socket, and what it is told.
+"""The requests of the control socket, and their answers.
 
 Questions are answered from the state that the monitor published last; what an operator orders
 goes into the monitor's inbox, and its answer comes back when core gives it.
@@ -38,7 +38,7 @@ from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.linux.names import user_name
 from opensvc_hb.printable import printable
 
-JOURNAL = "journal"  # whoever is about to read the journal asks this, and is answered when all is written
+JOURNAL = "journal"  # sent before reading the journal; answered when all entries are written
 
 # Verbs after which this node may start what runs on a node that it does not understand.
 _LETS_START = frozenset({Verb.UNFREEZE, Verb.START, Verb.ON})
@@ -73,7 +73,7 @@ def whole_status(sources: Sources, state: NodeState) -> Dict[str, Any]:
 
 
 class _Refused(Exception):
-    """Nothing is done, and whoever asked is told why."""
+    """The request is refused, and the client is told why."""
 
     def __init__(self, code: ExitCode, why: str) -> None:
         super().__init__(why)
@@ -91,7 +91,7 @@ class Answers:
         self._numbers = itertools.count(1)
 
     def use(self, rights: Rights) -> None:
-        """Answer only these groups from now on, also on open connections."""
+        """Apply these access rights from now on, including to open connections."""
         self._rights = rights
 
     def handle(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
@@ -135,7 +135,7 @@ class Answers:
         return {"ok": True, "status": whole_status(self._sources, state)}
 
     def _instances(self, state: NodeState, request: Mapping[str, object]) -> Dict[str, Any]:
-        """`{"request": "instances", "services": [..]}`; without `services`, all of them."""
+        """Answer `{"request": "instances", "services": [..]}`; without `services`, for all services."""
         asked = request.get("services")
         names: Iterable[str] = state.instances
         if isinstance(asked, list):
@@ -151,7 +151,7 @@ class Answers:
         return {"ok": True, "nodes": nodes, **instance_document(state, instance)}
 
     def _ran(self, state: NodeState, request: Mapping[str, object]) -> Dict[str, Any]:
-        """`{"request": "ran", "service": S}`: see `Sources.ran_elsewhere`."""
+        """Answer `{"request": "ran", "service": S}`; see `Sources.ran_elsewhere`."""
         name = _hb_names(state.config.services).get(str(request.get("service", "")))
         return {"ok": True, "elsewhere_until": None if name is None else self._sources.ran_elsewhere(name)}
 
@@ -163,10 +163,10 @@ class Answers:
         return {"ok": True, "services": services}
 
     def _replica(self, state: NodeState, request: Mapping[str, object]) -> Dict[str, Any]:
-        """`{"request": "replica", "resource": R}`: may a disk of DRBD's be written to without the other copy?
+        """Answer `{"request": "replica", "resource": R}`: may this DRBD disk be written without its peer?
 
-        `status` is what the handler `fence-peer` ends with; None: not known yet, ask again. With no resource
-        `ways_out` tells what to do about those of which both copies were written to.
+        `status` is the exit status for the `fence-peer` handler; None means "not known yet, ask again".
+        Without a resource, `ways_out` lists the recovery commands for disks with a split brain.
         """
         resource = str(request.get("resource", ""))
         if not resource:
@@ -182,10 +182,10 @@ class Answers:
     # -- orders --------------------------------------------------------------------------
 
     def _command(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
-        """`{"request": "command", "verb": V, "services": [..] | null for all, ...}`, an order for services.
+        """Handle `{"request": "command", "verb": V, "services": [..] | null for all, ...}`.
 
-        Beside these: "force", "reason", "wait", "to". Without `"wait": false` it is answered at the end of
-        what it causes. `to` names the node of a switch.
+        Optional keys: "force", "reason", "wait", and "to", the target node of a switch. Unless "wait" is
+        false, the answer is sent when the command has finished.
         """
         state = self._state()
         try:
@@ -222,7 +222,7 @@ class Answers:
         peer: PeerCredentials,
         reply: ReplyTo,
     ) -> None:
-        """Order something for services, given those that there are. Runs in: configuration thread, too."""
+        """Pass a command for the named services to the core. May also run in the configuration thread."""
         known_names = _hb_names(services)
         strangers = [name for name in names if name not in known_names]
         if strangers and len(names) > 1:
@@ -248,8 +248,8 @@ class Answers:
             self._inbox.put(Asked(event, collector.add))
 
     def _monitor(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
-        """`{"request": "monitor", "service": S, "avail": A, "resources": [[rid, answer, detail] ..]}`."""
-        # The resources that are down have been restarted in vain by whoever asks.
+        """Handle `{"request": "monitor", "service": S, "avail": A, "resources": [[rid, answer, detail]]}`."""
+        # The client has already tried in vain to restart the resources that are down.
         name = _instance_named(self._state(), request).service
         told = request.get("resources")
         try:
@@ -289,18 +289,18 @@ class Answers:
         self._sources.reload(lambda loaded: reply(_read_again(loaded)), force, names)
 
     def _split_brain(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
-        """`{"request": "split-brain", "resource": R}`: DRBD has found that both copies were written to."""
+        """Handle `{"request": "split-brain", "resource": R}`: DRBD has detected a split brain."""
         resource = printable(str(request.get("resource", "")), NAME_LETTERS)
         self._note(f"word of a split brain, both copies of {resource} were written to,", peer)
         reply({"ok": True})
 
     def _note(self, order: str, peer: PeerCredentials) -> None:
-        """Have the journal record who gave an order, if its own event does not name the user."""
+        """Record in the journal who gave a command whose own event does not name the user."""
         self._inbox.put(ev.OrderGiven(order, user_name(peer.uid)))
 
 
 class _Collector:
-    """Joins the replies of one request into one answer. `add` runs in the monitor thread alone."""
+    """Joins the replies of one request into one answer. `add` runs only in the monitor thread."""
 
     def __init__(self, wanted: int, reply: ReplyTo) -> None:
         self._wanted = wanted
@@ -314,7 +314,7 @@ class _Collector:
             self.close()
 
     def close(self) -> None:
-        """Send the answer: done, the only failure, or partly done."""
+        """Send the combined answer: done, partly done, or the highest error code if all failed."""
         texts = [text for _, text in self._got]
         codes = {code for code, _ in self._got}
         failed = codes - {ExitCode.DONE}
@@ -369,14 +369,14 @@ _ORDERS: Mapping[str, Callable[[Answers, Mapping[str, object], PeerCredentials, 
 
 
 def some_of(names: Sequence[str]) -> str:
-    """Return the first of many names, and how many more there are."""
+    """Return the first few names, and the number of the remaining ones."""
     shown = ", ".join(printable(name, NAME_LETTERS) for name in names[:NAMES_SHOWN])
     more = len(names) - NAMES_SHOWN
     return f"{shown} and {more} more" if more > 0 else shown
 
 
 def _instance_named(state: NodeState, request: Mapping[str, object]) -> Instance:
-    """Return what this node has of the service that a request names."""
+    """Return this node's instance of the service that a request names."""
     asked = str(request.get("service"))
     name = _hb_names(state.config.services).get(asked)
     if name is None or name not in state.instances:
@@ -385,7 +385,7 @@ def _instance_named(state: NodeState, request: Mapping[str, object]) -> Instance
 
 
 def _hb_names(services: Mapping[str, Service]) -> Mapping[str, str]:
-    """Return the hb name by either name of each service; where both are there, the hb name counts."""
+    """Map each svcname and hb name to the service's hb name; in a conflict the hb name wins."""
     return {
         **{service.svcname: name for name, service in services.items()},
         **{name: name for name in services},

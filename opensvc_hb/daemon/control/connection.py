@@ -33,7 +33,7 @@ PIECES_DEPTH = 3
 
 @dataclass(frozen=True)
 class PeerCredentials:
-    """Who is at the other end, as the kernel knows it; `groups` beside `gid`."""
+    """The client's identity according to the kernel; `groups` are its supplementary groups."""
 
     pid: int
     uid: int
@@ -42,12 +42,12 @@ class PeerCredentials:
 
 
 def refusal(code: ExitCode, error: str) -> Dict[str, object]:
-    """Return the answer that something was not done, and why."""
+    """Return an error answer with this exit code and message."""
     return {"ok": False, "code": int(code), "error": error}
 
 
 def read_request(line: bytes) -> Union[Mapping[str, object], str]:
-    """Return the request of a line, or one sentence on why it is none. Any bytes will do."""
+    """Return the request in a line, or a sentence on why it is invalid. Accepts any bytes."""
     try:
         fields = json.loads(line)
     except (ValueError, RecursionError):
@@ -62,7 +62,7 @@ def read_request(line: bytes) -> Union[Mapping[str, object], str]:
 
 
 def encode_answer(answer: Mapping[str, object]) -> bytes:
-    """Return the line of an answer, its version added; one that is no JSON is logged and refused."""
+    """Encode an answer and the version as a JSON line; if that fails, log it and encode an error."""
     try:
         return _in_pieces({"version": VERSION, **answer}, PIECES_DEPTH).encode() + b"\n"
     except (TypeError, ValueError):
@@ -73,7 +73,7 @@ def encode_answer(answer: Mapping[str, object]) -> bytes:
 
 
 def _in_pieces(content: object, depth: int) -> str:
-    """Return content as JSON, written piece by piece down to a depth."""
+    """Return `content` as JSON; dictionaries are encoded item by item, down to `depth` levels."""
     if depth == 0 or not isinstance(content, dict) or not all(isinstance(key, str) for key in content):
         return json.dumps(content)
     pieces = (f"{json.dumps(key)}: {_in_pieces(value, depth - 1)}" for key, value in content.items())
@@ -92,7 +92,7 @@ class ClientConnection:
         self._answers: TimedQueue[Tuple[int, Optional[Mapping[str, object]]]] = TimedQueue()
 
     def read_line(self, bytes_max: int, idle_s: float, slow_s: float) -> Optional[bytes]:
-        """Return the next line without its end; None if the client writes no more."""
+        """Return the next line without its newline; None if the client has stopped writing."""
         # Raises OSError if nothing comes for `idle_s`, or the rest of a line takes longer than `slow_s`.
         until = time.monotonic() + (slow_s if self._unread else idle_s)
         while (end := self._unread.find(b"\n")) < 0 and len(self._unread) <= bytes_max:
@@ -118,14 +118,14 @@ class ClientConnection:
         return lambda answer: self._answers.put((number, answer))
 
     def take_answer(self) -> Optional[Mapping[str, object]]:
-        """Wait for the first answer to the newest request; None if none is waited for any more."""
+        """Wait for the first answer to the newest request; None if `end` is called first."""
         while True:
             number, answer = self._answers.get()
             if number == self._requests or answer is None:
                 return answer
 
     def end(self, how: int = socket.SHUT_RD) -> None:
-        """Have the client's thread end, after an answer that was given already."""
+        """Shut the socket down and end the client's thread; an answer already queued is taken first."""
         self._answers.put((0, None))
         with contextlib.suppress(OSError):  # it is gone
             self.socket.shutdown(how)
@@ -141,7 +141,7 @@ class ClientConnection:
 
 
 def credentials_of(accepted: socket.socket) -> PeerCredentials:
-    """Return who connected (source: unix(7), SO_PEERCRED: pid, uid, gid; SO_PEERGROUPS: the other groups)."""
+    """Return the client's pid, uid, gid and groups. Source: unix(7), SO_PEERCRED and SO_PEERGROUPS."""
     # Of a user in more than 256 groups only the first is known.
     data = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     groups = b""

@@ -1,7 +1,7 @@
 """What does the daemon know? The documents that commands ask for, as JSON-ready values.
 
 Pure: the core's frozen state and the links' counters in, plain dictionaries out. The state
-names are ours (FROZEN_START); whoever speaks OpenHA's words maps them.
+names are ours (FROZEN_START); the OpenHA commands map them.
 
 Runs in: control thread, on the state that the monitor thread published last.
 """
@@ -75,7 +75,7 @@ def status_document(
 
 
 def _is_for_another(state: NodeState, link: Link) -> bool:
-    """Tell whether a line of another node goes to a third one's address: nothing ever came here."""
+    """Tell whether a peer's link is addressed to a third node, and was never heard here."""
     peer = state.peers.get(link.node)
     known = peer.links.get(link.id) if peer is not None else None
     return state.config.is_for_one(link) and known is not None and known.heard_at is None and not known.error
@@ -86,7 +86,7 @@ def _age(at: Optional[float], now: float) -> Optional[float]:
 
 
 def _lease(state: NodeState, now: float) -> Optional[Dict[str, Any]]:
-    """Return this node's lease; None where there is no disk to hold one on."""
+    """Return this node's lease; None if the cluster uses no lease."""
     # `left_s` is what is left of `lasts_s` seconds until what runs here begins to end; None for not known.
     # `needed`: something runs here that needs it.
     if not is_leased(state):
@@ -166,7 +166,7 @@ def _sender_pid(state: NodeState, link: Link) -> int:
 
 
 def _sender(state: NodeState, link: Link, counters: Optional[LinkCounters], now: float) -> Dict[str, Any]:
-    """Return the state of our own sending, and who hears it."""
+    """Return the status of one of our sending links, and the peers that do not hear it."""
     at = counters.last_at if counters else None
     tag = link_tag(link.id)
     alive = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
@@ -195,7 +195,7 @@ def _listener(state: NodeState, link: Link, now: float) -> Dict[str, Any]:
 def service_document(
     state: NodeState, instance: Instance, rule: Optional[Rule], now: float
 ) -> Dict[str, Any]:
-    """Return one service: both sides' states, and the row that holds it; None while the agent is asked."""
+    """Return a service's state on each node and its rule; `rule` is None until the first probe ends."""
     service = state.config.services[instance.service]
     because = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
     instances: Dict[str, Any] = {}
@@ -219,7 +219,7 @@ def service_document(
 
 
 def wish_document(wish: Optional[TargetOrder]) -> Optional[Dict[str, str]]:
-    """Return a service's target and who gave it; None if there is none."""
+    """Return a service's target state and who set it; None if there is none."""
     if wish is None:
         return None
     return {
@@ -232,7 +232,7 @@ def wish_document(wish: Optional[TargetOrder]) -> Optional[Dict[str, str]]:
 
 
 def _monitored(state: NodeState, instance: Instance, now: float) -> List[Dict[str, Any]]:
-    """Return each monitored resource of a service that runs here, with the row that it meets."""
+    """Return each monitored resource of a service that runs here, with the rule that applies."""
     return [
         {
             "rid": resource.rid,
@@ -245,7 +245,7 @@ def _monitored(state: NodeState, instance: Instance, now: float) -> List[Dict[st
 
 
 def shown_state(state: NodeState, instance: Instance, node: str) -> State:
-    """Return the state of a service on one of its nodes, as everyone is shown it."""
+    """Return the state that is displayed for a service on one of its nodes."""
     if node == state.config.node:
         return instance.state
     return State[_theirs(state.peers.get(node), instance.service)["state"]]
@@ -274,7 +274,7 @@ def _own(state: NodeState, instance: Instance, now: float) -> Dict[str, Any]:
 
 
 def _theirs(peer: Optional[Peer], name: str) -> Dict[str, Any]:
-    """Return a peer's instance: UNKNOWN as soon as the peer is not heard, as OpenHA shows it."""
+    """Return a peer's instance; as in OpenHA, its state is UNKNOWN as soon as the peer is silent."""
     entry = peer.table.get(name) if peer is not None else None
     known = peer is not None and peer.liveness in (
         Liveness.ALIVE,
@@ -308,7 +308,7 @@ def instance_document(state: NodeState, instance: Instance) -> Dict[str, Any]:
 
 
 def _cards(state: NodeState, service: str) -> Dict[str, Dict[str, Any]]:
-    """Return the other nodes of a service by their hardware addresses."""
+    """Return the peers by MAC address, and whether each has released the service or is stopping it."""
     # `gone`: it is proven not to run the service any more, whatever answers for its addresses there.
     # `leaves`: it lives, and stops the service now.
     return {
@@ -325,7 +325,7 @@ def _cards(state: NodeState, service: str) -> Dict[str, Dict[str, Any]]:
 
 
 def _instance_notes(state: NodeState) -> List[str]:
-    """Return warnings for people who look at a service on this node."""
+    """Return the warnings to show with the status of a service on this node."""
     if not guards(state.config):
         return [UNGUARDED]
     silent = [peer.node for peer in state.peers.values() if peer.liveness is Liveness.UNKNOWN]

@@ -1,4 +1,4 @@
-"""Who may look at this node's heartbeat, and who may give it orders?
+"""Who may read this daemon's status, and who may give it commands?
 
 Root may do both. `hb.conf` names a group for each: `control_group` looks, `control_admin_group` looks and
 acts. Where the second is not named, members of the first act too, as in the first release. The user of
@@ -47,7 +47,7 @@ class Rights:
 
     @property
     def groups(self) -> Tuple[int, ...]:
-        """The groups that may look; the first one may also act."""
+        """The ids of the groups with read access; the group that may give commands comes first."""
         named = (self.acts, self.looks, self.web)
         return tuple(dict.fromkeys(group for group in named if group is not None and group != NO_GROUP))
 
@@ -56,7 +56,7 @@ class Rights:
         return peer.uid in (0, os.geteuid()) or bool({peer.gid, *peer.groups} & set(self.groups))
 
     def may_act(self, peer: PeerCredentials) -> bool:
-        """Tell whether a connected client may give orders."""
+        """Tell whether a connected client may give commands."""
         if peer.uid in (0, os.geteuid()):
             return True
         acting = self.looks if self.acts is None else self.acts
@@ -67,7 +67,7 @@ ROOT_ALONE = Rights()
 
 
 def rights_of(control_group: Optional[str], control_admin_group: Optional[str]) -> Rights:
-    """Return the rights that two names of groups give; a group that is not known has no member."""
+    """Return the rights for these two group names; an unknown group has no members."""
     return Rights(_number_of(control_group), _number_of(control_admin_group), _number_of(WEB_USER))
 
 
@@ -81,7 +81,7 @@ def _number_of(group: Optional[str]) -> Optional[int]:
 
 
 def share(file: Path, groups: Tuple[int, ...], permission: int) -> None:
-    """Open a file to its owner and to the members of these groups, and to nobody else; raises OSError."""
+    """Restrict access to a file to its owner and these groups; raises OSError."""
     # `groups`: the first becomes the file's own; none leaves it to the group of its owner. `permission`: of
     # the groups, `READ` or `READ_AND_WRITE`; 0 for none.
     os.chown(file, -1, groups[0] if groups else os.getegid())

@@ -60,7 +60,7 @@ Handler = Callable[[Mapping[str, object], PeerCredentials, Reply], None]
 
 @dataclass(frozen=True)
 class Limits:
-    """What one client may take."""
+    """The limits for each client."""
 
     line_bytes: int = 1024 * 1024  # length of a request
     connections: int = 256  # at a time; the longest idle one makes place for one more
@@ -94,13 +94,13 @@ class ControlServer:
         os.register_at_fork(after_in_child=lambda: _close_in_child(myself()))
 
     def start(self, opens: bool = True) -> None:
-        """Start the thread; it begins to answer, or waits until `open` is called."""
+        """Start the thread; unless `opens` is set, it does not answer until `open` is called."""
         if opens:
             self.open()
         self._thread.start()
 
     def open(self) -> None:
-        """Begin to answer; who has asked before has waited."""
+        """Begin to answer, including clients that connected earlier and are waiting."""
         self._is_open.set()
 
     def use(self, rights: Rights) -> None:
@@ -110,7 +110,7 @@ class ControlServer:
             share(self._path, rights.groups, READ_AND_WRITE if rights.groups else 0)
 
     def stop(self, limit_s: float = 2.0) -> None:
-        """Deliver the present answers, for at most `limit_s` seconds, and close."""
+        """Deliver the pending answers, for at most `limit_s` seconds, and close the socket."""
         if self._thread.ident is None:
             self._path.unlink(missing_ok=True)
             self._listener.close()
@@ -123,7 +123,7 @@ class ControlServer:
         self._thread.join(limit_s + 1.0)
 
     def close_descriptors(self) -> None:
-        """Close every descriptor of ours in this process, and nothing more."""
+        """Close this process's descriptors of the server, without shutting the connections down."""
         for client in list(self._clients):
             client.socket.close()
         self._listener.close()
@@ -133,7 +133,7 @@ class ControlServer:
         return self._thread.is_alive()
 
     def _listen(self) -> socket.socket:
-        """Return the listening socket, with its owner and mode right before it has its name."""
+        """Return the listening socket; its owner and mode are set before it gets its final name."""
         temporary = self._path.with_name(f".{self._path.name}.new")
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -190,7 +190,7 @@ class ControlServer:
             client.socket.close()
 
     def _has_room(self) -> bool:
-        """Tell whether there is room for one more client; a gone or idle one may be disconnected for it."""
+        """Tell whether another client fits; a closed or idle connection is dropped to make room."""
         clients = list(self._clients)
         if len(clients) < self._limits.connections:
             return True
@@ -238,7 +238,7 @@ class ControlServer:
             client.socket.close()
 
     def _request(self, line: bytes, peer: PeerCredentials, reply: Reply) -> None:
-        """Have one request handled; whatever is wrong with it becomes its answer."""
+        """Handle one request; any error is sent to the client as the answer."""
         if len(line) > self._limits.line_bytes:
             reply(refusal(ExitCode.USAGE, f"a request has at most {self._limits.line_bytes} bytes"))
             return
@@ -256,6 +256,6 @@ class ControlServer:
 
 
 def _close_in_child(server: Optional[ControlServer]) -> None:
-    """Close, in a forked child, what only the daemon may hold."""
+    """In a forked child, close the sockets that only the daemon may hold."""
     if server is not None:
         server.close_descriptors()

@@ -1,1 +1,1 @@
-"""Who is told what happens here: a command of the site, the system's journal, Prometheus."""
+"""Notifications about events on this node: to a site's command, to journald, and to Prometheus."""

@@ -19,7 +19,7 @@ SERVICE_LOG = "service."  # loggers of this name, with the service's behind it, 
 
 
 def log_entry(record: JournalRecord, svcname: str = "") -> None:
-    """Log an entry; `svcname`: the name of the service's file, which may have another in the heartbeat."""
+    """Log a journal entry; `svcname` is the name of the service's file, which may not be its hb name."""
     level = logging.WARNING if record.kind in ("alarm", "stall") else logging.INFO
     subject = f"{record.service}: " if record.service else ""
     rule = f" [{record.rule}]" if record.rule else ""
@@ -31,7 +31,7 @@ def log_entry(record: JournalRecord, svcname: str = "") -> None:
 
 
 def fields_of(record: logging.LogRecord) -> List[Tuple[str, str]]:
-    """Return the fields of a line of the log, beside its text and level."""
+    """Return the journald fields of a log record, other than its text and level."""
     fields: List[Tuple[str, str]] = list(getattr(record, "fields", ()))
     if record.name.startswith(SERVICE_LOG):
         fields.append(("OPENSVC_SVC", record.name[len(SERVICE_LOG) :]))

@@ -1,4 +1,4 @@
-"""What is worth telling somebody who does not look at a screen?
+"""Which events deserve a notification?
 
 Each change of a service's state, as the event journal has it; the begin and the end of a takeover among
 them; each alarm of `hbmgr status` as it begins and as it ends. An event carries one sentence that can be
@@ -53,7 +53,7 @@ def event_of(
 
 
 class Happenings:
-    """Makes events of journal records. One thread asks."""
+    """Turns journal records into events. Used by one thread."""
 
     def __init__(self) -> None:
         self._historian = Historian(kept=_KEPT)
@@ -87,9 +87,9 @@ class Happenings:
 
 
 class AlarmChanges:
-    """Finds what has become an alarm, and what is none any more. One thread asks.
+    """Detects new and cleared alarms. Used by one thread.
 
-    An alarm counts when two looks in a row show it. Seconds that pass within its text make no new one.
+    An alarm counts after two checks in a row. A changed number of seconds in its text is not a new alarm.
     """
 
     def __init__(self, node: str) -> None:
@@ -99,7 +99,7 @@ class AlarmChanges:
         self.is_in_doubt = False  # something was seen once: another look is due soon
 
     def look(self, alarms: Sequence[Mapping[str, str]], at_s: float, wall: str) -> List[Event]:
-        """Return the alarms that have begun, then those that are over."""
+        """Return events for the new alarms, then for the cleared alarms."""
         now = {(alarm["service"], _SECONDS.sub("", alarm["text"])): alarm for alarm in alarms}
         begun = {key: alarm for key, alarm in now.items() if key in self._seen and key not in self._told}
         ended = {key: alarm for key, alarm in self._told.items() if key not in now}

@@ -1,7 +1,7 @@
 """How does a line reach the system's journal with fields of its own?
 
 By a datagram to journald's socket: `NAME=value` lines, a value of several lines with its length in front.
-What journald does not take at this moment, or at all, is left to the caller, who has another way.
+If journald does not accept an entry at once, the caller logs it another way.
 
 Runs in: any thread that logs.
 
@@ -18,7 +18,7 @@ SOCKET = "/run/systemd/journal/socket"
 
 
 def encode_fields(fields: Iterable[Tuple[str, str]]) -> bytes:
-    """Return the datagram of one entry; a name may come several times."""
+    """Return the datagram of one entry; a field name may be repeated."""
     parts = []
     for name, value in fields:
         encoded = value.encode("utf-8", "backslashreplace")
@@ -30,7 +30,7 @@ def encode_fields(fields: Iterable[Tuple[str, str]]) -> bytes:
 
 
 class Journald:
-    """The way to one journald; it may come and go."""
+    """Sends to journald, which may be unavailable at times."""
 
     # `address`: path of its socket.
     def __init__(self, address: str = SOCKET) -> None:

@@ -1,7 +1,7 @@
-"""Who watches the status when nobody looks? It tells of alarms, and keeps the file of metrics fresh.
+"""Watches the status in the background: sends notifications of alarms, and updates the metrics file.
 
-The thread looks every `PERIOD_S`, and a moment after something has happened. An alarm is told when two looks
-show it, so that what a start or a takeover brings along for a second wakes nobody.
+The thread looks every `PERIOD_S`, and a moment after something has happened. An alarm is sent only after two
+checks show it, so that a brief alarm during a start or a takeover wakes nobody.
 
 Runs in: observer thread; `wake` and `use` in any.
 """
@@ -29,7 +29,7 @@ SETTLE_S = 2.0  # from a change to the look at what has come of it
 
 
 class Observer:
-    """Looks at the status for others."""
+    """Checks the status regularly, for notifications and metrics."""
 
     def __init__(
         self,
@@ -53,11 +53,10 @@ class Observer:
         self.problem = ""  # why the file of metrics is not written, "" when it is, or when there is none
 
     def start(self) -> None:
-        """Begin to look."""
         self._thread.start()
 
     def use(self, directory: Optional[Path]) -> None:
-        """Write the metrics to this file from now on, and delete the previous one."""
+        """Write the metrics file to this directory from now on, and delete the previous file."""
         with self._changed:
             before, self._directory = self._directory, directory
             if before is not None and before != directory:
@@ -66,14 +65,14 @@ class Observer:
             self._changed.notify()
 
     def wake(self) -> None:
-        """Report that something has happened. Never waits."""
+        """Request an early status check, because something has happened. Never blocks."""
         if not self._has_news:
             with self._changed:
                 self._has_news = True
                 self._changed.notify()
 
     def close(self) -> None:
-        """End the thread; the file stays, and becomes outdated."""
+        """Stop the thread; the metrics file is left in place and becomes stale."""
         with self._changed:
             self._stopping = True
             self._changed.notify()
@@ -95,7 +94,7 @@ class Observer:
         return self._directory is not None or self._teller.command is not None
 
     def _wait(self) -> bool:
-        """Wait until the next check is due; return False at the end."""
+        """Wait until the next check is due; return False if the thread is to stop."""
         with self._changed:
             pause_s = self._settle_s if self._alarms.is_in_doubt else PERIOD_S
             if not self._is_wanted():  # `use` wakes it

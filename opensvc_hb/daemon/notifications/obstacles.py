@@ -1,4 +1,4 @@
-"""What would keep this node from telling anybody? Asked by `hbmgr check`, before it matters."""
+"""What would keep this node from sending notifications? `hbmgr check` asks in advance."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from opensvc_hb.daemon.configuration.settings import Settings
 
 
 def obstacles_to_telling(settings: Settings) -> List[str]:
-    """Return one line for each, with the remedy; nothing is run."""
+    """Return a line with a remedy for each unusable `notify` or `metrics_directory`; runs no command."""
     found: List[str] = []
     command, directory = settings.notify, settings.metrics_directory
     if command is not None and not command.is_file():

@@ -1,4 +1,4 @@
-"""Everybody who is told what happens here, beside the event journal: one door for the daemon.
+"""The daemon's single interface to all recipients of events other than the event journal.
 
 An entry of the event journal goes to the daemon's log and, where hb.conf names a command, to that; the
 observer adds alarms, and keeps the file of metrics.
@@ -20,7 +20,7 @@ from opensvc_hb.daemon.notifications.queue import Notify, Teller
 
 
 class Audience:
-    """Tells them."""
+    """Passes events to the log, the `notify` command and the metrics."""
 
     def __init__(
         self,
@@ -42,12 +42,12 @@ class Audience:
         self._observer.start()
 
     def use(self, settings: Settings) -> None:
-        """Apply the present hb.conf."""
+        """Apply the current settings of hb.conf."""
         self._teller.use(settings.notify, settings.notify_user)
         self._observer.use(settings.metrics_directory)
 
     def hear(self, record: JournalRecord) -> None:
-        """Take an entry of the event journal. Never waits."""
+        """Log a journal record, and send its notification if it has one. Never blocks."""
         svcname = self._svcname_of(record.service) if record.service else ""
         log_entry(record, svcname)
         event = self._happenings.of_record(record, svcname)
@@ -57,7 +57,7 @@ class Audience:
         self._observer.wake()
 
     def figures(self) -> Optional[Dict[str, Any]]:
-        """Return statistics of the notifications; None if there are none."""
+        """Return statistics of the notifications; None if no `notify` command is configured."""
         command, told = self._teller.command, self._teller.figures()
         if command is None:
             return None
@@ -69,6 +69,6 @@ class Audience:
         return self._observer.problem
 
     def close(self) -> None:
-        """Hand over what waits, and end."""
+        """Pass the queued notifications to the runner, and stop."""
         self._observer.close()
         self._teller.close()

@@ -1,7 +1,7 @@
-"""What happens here is told to the site's command: `notify` in hb.conf.
+"""Sends events to the site's command: `notify` in hb.conf.
 
 `tell` puts an event into a bounded queue and returns. The runner, which has a few events ahead, runs the
-command for one after the other (`runner/notices`). What finds no room is dropped, the oldest first, and
+command for one after the other (`runner/notices`). If the queue is full, the oldest events are dropped and
 counted: the next event says how many there were, and so does `hbmgr status`.
 
 Runs in: any thread; the command's end is heard in the runner thread.
@@ -35,7 +35,7 @@ Notify = Callable[[Request, Callable[[Finished], None]], None]  # `Runner.notify
 
 @dataclass(frozen=True)
 class Told:
-    """How telling goes, since the daemon began."""
+    """Statistics of the notifications since the daemon started."""
 
     told: int = 0  # events for which the command ended well
     failed: int = 0  # those given up
@@ -44,7 +44,7 @@ class Told:
 
 
 class Teller:
-    """The events that the command has not got."""
+    """The queue of events that the command has not received yet."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class Teller:
         return self._figures
 
     def close(self) -> None:
-        """Give the runner all that waits: it tells that although the daemon has ended."""
+        """Pass all queued events to the runner, which delivers them even after the daemon has exited."""
         with self._lock:
             self._stopping = True
             self._hand_over()
@@ -122,7 +122,7 @@ class Teller:
         self._notify(notice, partial(self._ended, event, attempt))
 
     def _ended(self, event: Event, attempt: int, finished: Finished) -> None:
-        """Runs in: the runner thread."""
+        """Count the result of a delivery attempt, and retry a failed one. Runs in: the runner thread."""
         is_told = finished.outcome is ActionResult.DONE
         with self._lock:
             is_over = is_told or attempt > len(self._pauses_s) or self._stopping or self._command is None

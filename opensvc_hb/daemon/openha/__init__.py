@@ -1,1 +1,1 @@
-"""What is there of OpenHA beside this daemon? Its program, and the state files that its scripts read."""
+"""Coexistence with OpenHA: its programs on this node, and the state files that its scripts read."""

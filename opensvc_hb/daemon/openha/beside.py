@@ -42,7 +42,7 @@ LOOK_S = 10.0  # a look at all processes is good for so long
 
 
 def running_programs(proc: Path = Path("/proc")) -> Tuple[Tuple[int, str], ...]:
-    """Return pid and name of OpenHA's daemons on this node; those of containers are not its own."""
+    """Return pid and name of OpenHA's daemons on this node, excluding those in its containers."""
     found = []
     for entry in proc.iterdir():
         if not entry.name.isdigit():
@@ -73,7 +73,7 @@ def can_run(directory: Path) -> bool:
 
 
 def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[str]:
-    """Return where OpenHA runs on this node, or would after a boot, with what to do."""
+    """Return a warning with a remedy if OpenHA runs on this node, or would start at boot."""
     # `we_run`: so does our daemon; where it does not, OpenHA cares for the services, and is to go on.
     if programs and not we_run:
         return ["OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"]
@@ -98,7 +98,7 @@ def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[
 
 
 class Lookout:
-    """Remembers the last look, since whoever shows the status asks again and again, and logs what is new."""
+    """Caches the last check for OpenHA, because the status is requested often, and logs new findings."""
 
     def __init__(
         self,

@@ -30,7 +30,7 @@ def content_of(state: State) -> bytes:
 
 
 def write_state(path: Path, state: State) -> None:
-    """Write the two bytes of a state file in place; a missing directory is made."""
+    """Overwrite a state file's two bytes in place; a missing directory is created."""
     flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
     try:
         descriptor = os.open(path, flags, FILE_MODE)
@@ -46,7 +46,7 @@ def write_state(path: Path, state: State) -> None:
 
 
 def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> Tuple[bool, Tuple[Path, ...]]:
-    """Make the files of a new service, FROZEN_STOP on each node; those that are there stay as they are."""
+    """Create a new service's state files, with FROZEN_STOP for each node; existing files are kept."""
     # whether the service's directory was made, and the files that were.
     # Raises OSError: one could not be made.
     directory = state_file(tree, service, "").parent
@@ -59,7 +59,7 @@ def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> Tupl
 
 
 def remove_state_files(tree: Path, service: str) -> None:
-    """Remove the state files of a service, and their directory where it is empty then; raises OSError."""
+    """Remove the state files of a service and their directory; raises OSError."""
     directory = state_file(tree, service, "").parent
     for path in directory.glob("STATE.*"):
         path.unlink(missing_ok=True)

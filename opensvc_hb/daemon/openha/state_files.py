@@ -23,7 +23,7 @@ from opensvc_hb.linux.processes import boottime
 log = logging.getLogger("state-files")
 
 THREAD_NAME = "state-files"
-REPEAT_S = 60.0  # everything is written anew so often: somebody may have removed or overwritten a file
+REPEAT_S = 60.0  # all files are rewritten this often: somebody may have removed or overwritten a file
 RETRY_S = 5.0  # after a failure, the same
 CLOSE_S = 2.0
 
@@ -41,7 +41,7 @@ def states_to_write(state: NodeState) -> Mapping[Key, State]:
 
 
 class StateFiles:
-    """The thread that keeps the files of one tree in step, from `start` to `close`."""
+    """The thread that keeps the state files up to date, from `start` to `close`."""
 
     # `clock`: seconds of CLOCK_BOOTTIME.
     def __init__(self, tree: Optional[Path], clock: Callable[[], float] = boottime) -> None:
@@ -61,14 +61,14 @@ class StateFiles:
 
     @property
     def problem(self) -> str:
-        """Why a file cannot be written, "" when all can."""
+        """Why a state file cannot be written; "" if all can be written."""
         return self._problem
 
     def start(self) -> None:
         self._thread.start()
 
     def offer(self, state: NodeState) -> None:
-        """Have the newest state written, if it differs from the last one."""
+        """Queue the newest state for writing, if it differs from the previous state."""
         if self._tree is None:
             return
         with self._something:
@@ -93,7 +93,7 @@ class StateFiles:
                 self._writing.release()
 
     def close(self) -> None:
-        """Write what was offered last, and end; a file system that hangs is not waited for."""
+        """Write the last queued state and stop the thread; do not wait for a hung file system."""
         with self._something:
             self._closing = True
             self._something.notify()
@@ -109,7 +109,7 @@ class StateFiles:
             self._problem = "the thread failed, see the daemon's log"
 
     def _turn(self) -> bool:
-        """Wait for something to write, and write it; tell whether that was the last time."""
+        """Wait until a write is due, and write; return True if the thread is to stop."""
         with self._something:
             self._something.wait_for(lambda: self._is_changed or self._closing, self._wait_s())
             self._is_changed = False
@@ -119,13 +119,13 @@ class StateFiles:
         return closing
 
     def _wait_s(self) -> Optional[float]:
-        """Return when the next write is due without a change, seconds; None for never."""
+        """Return the seconds until the files are rewritten even without a change; None for never."""
         if self._tree is None or self._state is None:
             return None
         return max(0.0, self._repeat_at - self._clock())
 
     def _write(self, tree: Path, states: Mapping[Key, State]) -> None:
-        """Write what differs from what was written; everything when its time has come."""
+        """Write the changed states; at regular intervals, rewrite all of them."""
         with self._writing:
             if self._tree != tree:
                 return
@@ -161,7 +161,7 @@ class StateFiles:
 
 
 def _is_same(before: NodeState, after: NodeState) -> bool:
-    """Tell whether two states say the same here, by identity: a turn that changes nothing keeps it all."""
+    """Tell whether two node states give the same files; unchanged parts are identical objects."""
     return (
         before.instances is after.instances
         and before.config is after.config

@@ -47,14 +47,14 @@ class Copy:
 
 @dataclass(frozen=True)
 class Unreadable:
-    """A copy that does not count, and why."""
+    """An invalid copy, with the reason."""
 
     reason: str
     never_written: bool = False
 
 
 def copy_bytes_for(services: int) -> int:
-    """Return the size of one copy, a whole number of blocks, for so many services and as many again."""
+    """Return the bytes of one copy: whole blocks, with room for twice this many services."""
     wanted = BYTES_FOR_PEERS + BYTES_PER_SERVICE * max(SERVICES_MIN, 2 * services)
     return -(-wanted // BLOCK_BYTES) * BLOCK_BYTES
 
@@ -95,7 +95,7 @@ def _wish_as_json(wish: TargetOrder, text_length: Optional[int]) -> Dict[str, An
 
 
 def _wish_from(fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:
-    """Return a stored target; None for none, and for a value of a later release."""
+    """Return a stored target; None if there is none, or only a later release knows its value."""
     if fields is None or fields["word"] not in _WORDS:
         return None
     texts = [fields.get(name, "") for name in ("who", "reason", "wall")]
@@ -103,9 +103,9 @@ def _wish_from(fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:
 
 
 class RecordTexts:
-    """Services' records as JSON, kept from one write to the next: of a thousand, few change between.
+    """Caches the services' records as JSON, because few of them change between two writes.
 
-    Never used by two threads.
+    Not thread-safe.
     """
 
     def __init__(self) -> None:
@@ -114,7 +114,7 @@ class RecordTexts:
         self._texts: List[str] = []
 
     def of(self, instances: Mapping[str, StoredInstance]) -> str:
-        """Return the records as one JSON object, their texts whole."""
+        """Return the records as one JSON object, without shortening their texts."""
         names, new = list(instances), list(instances.values())
         changed: Iterable[int] = range(len(names))
         if names == self._names:
@@ -206,7 +206,7 @@ def _stored_from(payload: bytes) -> Stored:
 def encode_copy(
     stored: Stored, generation: int, copy_bytes: int, texts: Optional[RecordTexts] = None
 ) -> Optional[bytes]:
-    """Return the bytes of one copy, at most `copy_bytes`; None when the states alone do not fit."""
+    """Encode one copy in at most `copy_bytes`; None if it does not fit even with shortened texts."""
     # `texts` is what is kept between the writes to one store.
     texts = RecordTexts() if texts is None else texts
     for text_length in PEOPLE_TEXT_LENGTHS:
@@ -220,7 +220,7 @@ def encode_copy(
 
 
 def decode_copy(data: bytes) -> Union[Copy, Unreadable]:
-    """Return the copy at the start of `data`, or why there is none. Any bytes will do."""
+    """Return the copy at the start of `data`, or why there is none. Accepts any bytes."""
     head = data[: HEADER.size + CHECKSUM_BYTES]
     if len(head) < HEADER.size + CHECKSUM_BYTES:
         return Unreadable("cut short")

@@ -32,7 +32,7 @@ RETRY_S = 10.0  # a disk that failed is tried again so much later: each attempt 
 
 
 def look(path: Path, spare: Path) -> Stored:
-    """Return the newest record of a store and its spare, an empty one for none; nothing is changed."""
+    """Return the newest record in a store or its spare, or an empty record; changes no file."""
     copies: List[Copy] = []
     for file in (path, spare):
         with contextlib.suppress(OSError):
@@ -81,11 +81,11 @@ class SpareStore:
             self._stored, self._generation = found.stored, found.generation
 
     def read(self) -> Stored:
-        """Return the newest record: read at the beginning, or written since."""
+        """Return the newest record, whether it was read at startup or written since."""
         return self._stored
 
     def write(self, stored: Stored) -> None:
-        """Store a record, on the disk if that can be."""
+        """Store a record on the disk, or in the spare file if the disk cannot be written."""
         # Raises StoreError: it may not be announced.
         covered = all(is_covered(kept, stored) for kept in self._on_disk)
         problem = self.spared
@@ -105,7 +105,7 @@ class SpareStore:
         self._stored = stored
 
     def reserve(self, services: int) -> None:
-        """Make room for so many services; raises StoreError where the file keeps its size."""
+        """Enlarge the store for this many services; raises StoreError if that fails."""
         self._services = services
         if self._disk is not None:
             self._disk.reserve(services)
@@ -116,7 +116,7 @@ class SpareStore:
             self._disk.close()
 
     def _open(self) -> str:
-        """Open the store on the disk; return why that cannot be, "" when it is open."""
+        """Open the store on the disk; return the error text, "" on success."""
         try:
             self._disk = Store.open(self.path, self._services, self._sync)
         except StoreError as error:
@@ -124,7 +124,7 @@ class SpareStore:
         return ""
 
     def _write_to_disk(self, stored: Stored) -> str:
-        """Write a record to the disk; return why it was not taken, "" when it was."""
+        """Write a record to the disk; return the error text, "" on success."""
         self._retry_at = self._clock() + RETRY_S
         if self._disk is None:
             problem = self._open()
@@ -143,7 +143,7 @@ class SpareStore:
         return ""
 
     def _read_only(self) -> None:
-        """Read a store that cannot be opened to write. Its newest copy may be in the kernel's cache alone."""
+        """Read a store that cannot be opened for writing; its newest copy may be only in the page cache."""
         copies: List[Copy] = []
         with contextlib.suppress(OSError):
             copies = sorted(copies_of(self.path.read_bytes()), key=lambda copy: copy.generation)
@@ -154,7 +154,7 @@ class SpareStore:
         self._on_disk = [copy.stored for copy in copies] or [Stored()]
 
     def _write_spare(self, stored: Stored) -> None:
-        """Raises StoreError."""
+        """Write a record to the spare file; raises StoreError."""
         self._generation += 1
         encoded = encode_copy(stored, self._generation, copy_bytes_for(len(stored.instances)))
         assert encoded is not None, "a copy is as large as it must be"

@@ -74,20 +74,20 @@ class Store:
         return store
 
     def read(self) -> Stored:
-        """Return the newest valid record: read at `open`, or written since."""
+        """Return the newest valid record, whether it was read by `open` or written since."""
         return self._stored
 
     @property
     def generation(self) -> int:
-        """The number of the newest write, also of one that failed."""
+        """The generation number of the latest write, even if that write failed."""
         return self._generation
 
     def follow(self, generation: int) -> None:
-        """Number the next write above one that went to the spare file."""
+        """Make the next write's generation higher than that of a write to the spare file."""
         self._generation = max(self._generation, generation)
 
     def write(self, stored: Stored) -> None:
-        """Make `stored` survive a power cut, in place; may take as long as the disk does."""
+        """Write `stored` in place and sync it, so that it survives a power cut; blocks on a slow disk."""
         # Raises StoreError: it may not be announced. The record before it still counts, and still would
         # after a power cut.
         encoded = encode_copy(stored, self._generation + 1, self._copy_bytes, self._texts)
@@ -135,7 +135,7 @@ class Store:
         self.close()
 
     def _prepare(self, capacity_services: int) -> None:
-        """Find or make the file, and leave it whole and large enough if that can be."""
+        """Open or create the file; repair it if it is damaged, and enlarge it if needed and possible."""
         content = self._read_file()
         if content is None:
             self.fresh = True
@@ -197,7 +197,7 @@ class Store:
             offset += len(part)
 
     def _replace(self, copy_bytes: int, stored: Optional[Stored]) -> None:
-        """Put a whole new file in place, every block of it written; `stored` in its first copy."""
+        """Replace the file by a new, fully allocated file with `stored` as its first copy."""
         encoded: Optional[bytes] = b""
         generation = self._generation
         if stored is not None:
@@ -224,7 +224,7 @@ class Store:
             raise StoreError(self.path, f"may not survive a power cut: {problem}") from problem
 
     def _adopt_file(self, copy_bytes: int) -> bool:
-        """Open the file at `path` if it is the new one, with two copies of this size."""
+        """Switch to the file at `path` if it is a new file of the expected size; tell whether it is."""
         try:
             descriptor = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
         except OSError:
@@ -237,5 +237,5 @@ class Store:
         return True
 
     def _holds(self, descriptor: int) -> bool:
-        """Tell whether `descriptor` is the file that we have open."""
+        """Tell whether `descriptor` refers to the file that this store has open."""
         return self._descriptor >= 0 and os.path.samestat(os.fstat(descriptor), os.fstat(self._descriptor))

@@ -57,7 +57,7 @@ class StoreThread:
 
     @property
     def problem(self) -> str:
-        """Why states are not stored, one line; "" when they are, or will be in a moment."""
+        """Why states cannot be stored, in one line; "" if writes succeed without a long delay."""
         with self._changed:
             since = self._writing_since
             took_s = 0.0 if since is None else self._clock() - since
@@ -71,12 +71,12 @@ class StoreThread:
         return f"{self._store.path}: {self._store.spared}" if self._store.spared else ""
 
     def answer(self) -> Tuple[int, int]:
-        """Return the highest number that is stored, and that of the newest write if it failed, else 0."""
+        """Return the number of the last stored record, and that of the latest write if it failed, else 0."""
         with self._changed:
             return self._written
 
     def write(self, number: int, stored: Stored) -> None:
-        """Have a record stored; wait only a moment."""
+        """Queue a record for writing, and wait briefly for the write."""
         with self._changed:
             self._next = (number, stored)
             self._changed.notify_all()
@@ -87,7 +87,7 @@ class StoreThread:
             self._is_awaited = False
 
     def write_again(self, stored: Stored) -> None:
-        """Write the stored record again, without waiting: a disk that accepts no writes shows then."""
+        """Queue the stored record for writing again, to detect a disk that no longer accepts writes."""
         with self._changed:
             if self._next is None and self._writing_since is None:
                 self._next = (self._written[0], stored)
@@ -100,7 +100,7 @@ class StoreThread:
             self._changed.notify_all()
 
     def close(self, limit_s: float = 2.0) -> None:
-        """Write what waits and close the file; do not wait for a hung disk."""
+        """Write the queued record and close the file; do not wait for a hung disk."""
         with self._changed:
             self._is_closing = True
             self._changed.notify_all()
@@ -134,7 +134,7 @@ class StoreThread:
                 self._tell(StatesStored())
 
     def _write(self, stored: Stored) -> str:
-        """Write a record; return why it could not be, "" when it is stored."""
+        """Write a record; return the error text, "" on success."""
         try:
             self._store.write(stored)
         except StoreError as error:
