@@ -1,7 +1,7 @@
 """How does an action go through the resources of a service: in which order, and what if one fails?
 
-The first half only looks, the second acts. As with the agents, a start that fails stops again what it
-started, and an optional resource that fails holds nothing up.
+The first phase only checks, the second acts. As with the agents, a failed start is rolled back, and the
+failure of an optional resource does not stop the action.
 
 Called by `actions`, under the service's lock.
 """
@@ -69,7 +69,7 @@ class Acting:
         self._kinds = {kind for m in service.members for kind in (m.group, m.resource.type_name)}
 
     def nobody_objects(self, action: str) -> bool:
-        """Ask all resources, and through them the network, whether anything prevents a start."""
+        """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
         members = [member for step in self._start_steps() for member in step]
         for member in members if action in VETOED_ACTIONS else ():
             reason = self._hand.veto(member)
@@ -80,9 +80,9 @@ class Acting:
         return True
 
     def look(self, action: str) -> None:
-        """Before a start, ask the first resource whether it is up, and look for what runs already.
+        """Before a start, probe the first resource, and find applications that are already running.
 
-        A later resource may lie on a file system that is not mounted yet.
+        Later resources are not probed, because they may be on a file system that is not mounted yet.
         """
         if action != START or self.options.dry_run:
             return
@@ -118,7 +118,7 @@ class Acting:
         return 0
 
     def _boot(self) -> int:
-        """Start standby resources only, if the service has an hb resource or this is no autostart node."""
+        """Start the service on an autostart node without hb; otherwise start only standby resources."""
         if self.service.node not in [name.lower() for name in self.service.autostart_nodes]:
             return self.do("startstandby")
         if self.service.of_group("hb"):
@@ -170,7 +170,7 @@ class Acting:
         return started_mark.is_marked(root, name) or bool(start_footprint.things_here(str(root.run), name))
 
     def _end_strays(self) -> None:
-        """End processes of the service that run before anything is brought up."""
+        """Stop applications that were running before their data are mounted, so they start again."""
         strays, self._strays = self._strays, ()
         end_users_of_hidden_data(self._idle)
         if strays:
@@ -185,16 +185,16 @@ class Acting:
             note_idle(strays)
 
     def _stop_by(self, action: str) -> Optional[float]:
-        """Return until when stopped programs may take to end; None for a moment only."""
+        """Return the deadline for stopped programs to exit; None if they get only a moment."""
         if self.options.at_once:
             return None
         limit = "start_timeout" if action == START else "stop_timeout"
         return boottime() + STOP_SHARE * float(self.service.defaults[limit])
 
     def _group(self, action: str, verb: str, group: str, run: List[ServiceResource]) -> None:
-        """Act on a family: set by set in alphanumeric order, reversed for stop.
+        """Act on a family, set by set in alphanumeric order, reversed for a stop.
 
-        If a launcher fails to stop, the rest is stopped all the same.
+        If a launcher fails to stop, the remaining resources are still stopped.
         """
         go_on = group == "app" and verb == STOP
         failed = False
@@ -212,14 +212,14 @@ class Acting:
         return [step for group in self._present(START_ORDER) for step in self._steps("start", START, group)]
 
     def _steps(self, action: str, verb: str, group: str) -> List[Sequence[ServiceResource]]:
-        """Yield the resources of a family in the order of a verb, one by one or in groups."""
+        """Return a family's resources as ordered steps; the resources of one step run concurrently."""
         steps = self._known_steps.get((action, verb, group))
         if steps is None:
             steps = self._known_steps[action, verb, group] = []
             members = self._selected(action, verb, group)
             for name in sorted({member.set_name for member in members}, reverse=verb == STOP):
                 in_set = in_order([m for m in members if m.set_name == name], verb)
-                # two nodes that want the same disks meet at the first, and not each at its own
+                # reserve in order, so that competing nodes collide on the first disk and do not get one each
                 together = name in self.service.parallel_sets and name != RESERVATIONS
                 steps.extend([in_set] if together else _rows_of(in_set, verb))
         return steps
@@ -235,7 +235,7 @@ class Acting:
                 self._hand.act(verb, member, run)
 
     def _present(self, groups: Sequence[str]) -> List[str]:
-        """Return the families or types that the service has, in the necessary order."""
+        """Return the families or types that the service has, in dependency order."""
         return [group for group in order_for(groups, self._kinds) if group in self._kinds]
 
     def _selected(self, action: str, verb: str, group: str) -> List[ServiceResource]:
@@ -253,7 +253,7 @@ class Acting:
         ]
 
     def _row(self, verb: str, members: Sequence[ServiceResource], run: List[ServiceResource]) -> None:
-        """Begin each one, then wait for all; an error counts when all have ended."""
+        """Begin all resources, then wait for each; a failure is raised after all have finished."""
         for member in members:
             self._hand.begin(member)
         failed = False
@@ -268,7 +268,7 @@ class Acting:
     def _parallel_set(
         self, verb: str, members: Sequence[ServiceResource], run: List[ServiceResource]
     ) -> None:
-        """Act on all resources at once, a child process each; an error counts when all have ended."""
+        """Act on all resources in parallel child processes; a failure is raised after all have ended."""
 
         def task(member: ServiceResource) -> Callable[[], Any]:
             def act() -> Any:
@@ -307,7 +307,7 @@ class Acting:
             raise StoppedError
 
     def _roll_back(self, run: List[ServiceResource]) -> bool:
-        """Stop what this run has started, in reverse order; tell whether nothing is left."""
+        """Stop the resources that this run started, in reverse order; tell whether nothing is left."""
         if not run:
             self.log.info("skip rollback start: no resource activated")
             return True
@@ -324,9 +324,9 @@ class Acting:
 
 
 def _rows_of(members: Sequence[ServiceResource], verb: str) -> List[Sequence[ServiceResource]]:
-    """Return members in order, together where none needs another: these start at the same time.
+    """Group consecutive resources that are independent of each other, so they start concurrently.
 
-    The triggers of a resource may rest on the resources before it.
+    A resource with triggers stays alone, because its triggers may depend on the preceding resources.
     """
     rows: List[Sequence[ServiceResource]] = []
     grounds: List[str] = []
@@ -347,9 +347,9 @@ def _is_of(member: ServiceResource, group: str) -> bool:
 
 
 def in_order(members: Sequence[ServiceResource], verb: str) -> List[ServiceResource]:
-    """Return the members of one set, given in display order, in the order of a verb.
+    """Sort the resources of one set, given in display order, for a start or a stop.
 
-    For a stop it is reversed, but launchers go by their own stop number. Resources that the file no longer
+    A stop reverses the order, but launchers follow their own stop number. Resources that the file no longer
     names come last among equals, so they are stopped first.
     """
     if verb == START:

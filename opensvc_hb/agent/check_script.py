@@ -1,8 +1,8 @@
 """OpenHA's check script: called with `start` before each start of a service, which it can refuse.
 
-A line of the `services` file names it. It is called at no other time, and no start that it is part of is
-made ready ahead: it may be what switches the other node off. Runs in: the runner process and the workers it
-forks.
+A line of the `services` file names it. It is called at no other time, and a start with a check script is
+never prepared in advance: the script may power the other node off. Runs in: the runner process and the
+workers it forks.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ RunScript = Callable[[str, str, Path, Callable[[str], None]], ScriptEnd]  # as `
 
 
 def check_of_agent_service(root: Root, node: str, svcname: str, fences: bool) -> str:
-    """Return the check script of a service, unless the daemon `fences` in place of its `SVC.stonith`."""
+    """Return a service's check script; "" if it has none, or the daemon `fences` instead of it."""
     line = find_agent_service(services_path(root), svcname, lambda: _in_heartbeat(root, node, svcname))
     return "" if line is None else check_of_line(line, fences)
 

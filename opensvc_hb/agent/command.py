@@ -31,14 +31,14 @@ def tool_environment(base: Mapping[str, str], added: Optional[Mapping[str, str]]
 def run(
     argv: Sequence[str], timeout_s: float = 60.0, environment: Optional[Mapping[str, str]] = None
 ) -> CommandResult:
-    """Run one command, with these variables added to ours; raises ActionError if it cannot, or is late."""
+    """Run a command with extra variables; raises ActionError if it cannot start or times out."""
     return begin(argv, timeout_s, environment)()
 
 
 def begin(
     argv: Sequence[str], timeout_s: float = 60.0, environment: Optional[Mapping[str, str]] = None
 ) -> Callable[[], CommandResult]:
-    """Begin a command as `run` does; the returned function waits for its end and must be called."""
+    """Start a command as `run` does; the caller must call the returned function, which waits for it."""
     import subprocess
 
     try:

@@ -15,7 +15,7 @@ Ask = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 
 def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = ANSWER_S) -> Mapping[str, Any]:
-    """If the daemon does not run, the answer is `{"ok": False, "running": False, "error": TEXT}`."""
+    """Send a request; without a daemon, return `{"ok": False, "running": False, "error": TEXT}`."""
     if not root.socket.exists():
         return {"ok": False, "running": False, "error": f"{root.socket} does not exist"}
     from opensvc_hb.client import request as send

@@ -80,7 +80,7 @@ def declare(loader: Loader) -> Declarations:
 
 
 def _with_resources(declaration: Declaration, service: Optional[Service], wrong: List[str]) -> Declaration:
-    """Add what the resources hold and monitor; `wrong` collects their errors."""
+    """Add the resources' holdings and monitoring to a declaration; `wrong` collects their errors."""
     obstacle = "" if service is not None else wrong[0] if wrong else "its file cannot be read"
     return replace(
         declaration,
@@ -100,7 +100,7 @@ def _standing(ran: Mapping[str, Ran], one: Declaration) -> Standing:
 def _one_for_each_name(
     loader: Loader, found: Mapping[str, Declaration], ran: Mapping[str, Ran]
 ) -> Tuple[Declaration, ...]:
-    """If several services have one name in the heartbeat, return the one that has run, or may run here."""
+    """Keep one service per heartbeat name, preferring the one that has run, or may be running, here."""
     by_name: Dict[str, Declaration] = {}
     for one in found.values():
         known = by_name.setdefault(one.name, one)
@@ -115,7 +115,7 @@ def _one_for_each_name(
 def _started_otherwise(
     loader: Loader, readings: Sequence[ResolvedConfig], driven: Sequence[Claimant], ran: Mapping[str, Ran]
 ) -> Iterator[Claimant]:
-    """Yield services outside the heartbeat that may want the same address, disk or name."""
+    """Yield non-heartbeat services that may use the same address, disk or name as a heartbeat service."""
     wanted = {claim.value for one in driven for claim in one.claims}
     for reading in readings:
         yield from _claimant_of(loader, reading, wanted, None, ran)
@@ -128,7 +128,7 @@ def _claimant_of(
     part: Optional[Declaration],
     ran: Mapping[str, Ran],
 ) -> Iterator[Claimant]:
-    """Yield a service if it may want one of these values."""
+    """Yield a service's claims if its file may use one of the `wanted` values on this node."""
     file = reading.file
     values = [entry.value for section in file.sections for entry in file.entries(section)]
     if reading.node not in reading.nodes or not any(v in wanted or set("{\"'#;") & set(v) for v in values):
@@ -149,13 +149,13 @@ def _claimant(
 
 
 def clash_of(loader: Loader, service: Service) -> str:
-    """Return why a service must not be started by hand: another one here uses the same things."""
+    """Return why a manual start conflicts with another service's resources here; "" if it does not."""
     clash = _clash_of(loader, service)
     return "" if clash is None else clash.text
 
 
 def is_copy(loader: Loader, service: Service) -> bool:
-    """Tell whether a running service here uses the same things as this one."""
+    """Tell whether this service duplicates the resources of another one that takes precedence here."""
     clash = _clash_of(loader, service)
     return clash is not None and clash.refused == (service.name,)
 
@@ -197,10 +197,10 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: Tuple[str, ...]) 
 
 
 def _strange_heartbeat(loader: Loader, reading: ResolvedConfig) -> List[str]:
-    """Return what is wrong with a file with an hb section that drives nothing here."""
+    """Return the errors of an invalid file that lists this node and has an inactive hb section."""
     if not any(section.partition("#")[0] == "hb" for section in reading.file.sections):
         return []
     judged = loader.judge(reading.svcname, reading.file)
     wrong = [str(error) for error in judged.errors]
-    # it can be read as a whole, or is other nodes': that its hb section drives nothing is meant so
+    # if the file is valid, or is for other nodes, its inactive hb section is intended
     return wrong if judged.service is None and reading.node in (*reading.nodes, *reading.drpnodes) else []

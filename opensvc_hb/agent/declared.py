@@ -34,14 +34,14 @@ _BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_K
 
 @dataclass(frozen=True)
 class Declaration(Service):
-    """A service that the heartbeat drives, and what it holds while it runs; nothing if its file is bad."""
+    """A heartbeat service and the objects it holds while running; none are listed if its file is invalid."""
 
     holds: Tuple[Holding, ...] = ()
 
 
 @dataclass(frozen=True)
 class Declarations:
-    """Every declaration of this node, and one line for all that is wrong with a file.
+    """Every declaration of this node, and one line for each error in the files.
 
     `disabled` names the services whose files say that the heartbeat does not drive them.
 
@@ -55,7 +55,7 @@ class Declarations:
 
 
 def declared(reading: ResolvedConfig) -> Optional[Declaration]:
-    """Read only what the heartbeat needs, also with a wrong time limit; None if it is not this node's."""
+    """Return the heartbeat's settings, even if a timeout is invalid; None if no hb drives it here."""
     if reading.node not in reading.nodes:
         return None
     for section in reading.file.sections:
@@ -81,7 +81,7 @@ def declared(reading: ResolvedConfig) -> Optional[Declaration]:
 
 
 def file_mark(reading: ResolvedConfig) -> str:
-    """Return a short text that is equal on two nodes if the service's file has the same meaning."""
+    """Return a short digest of the file's settings, for comparing the file between nodes."""
     said = [
         [name, [[e.key, e.value] for e in entries.values() if (name, e.key) != (DEFAULT, "id")]]
         for name, entries in reading.file.sections.items()
@@ -120,7 +120,7 @@ def _drives(reading: ResolvedConfig, section: str) -> bool:
 
 
 def _value(reading: ResolvedConfig, section: str, keyword: Keyword) -> Any:
-    """Return a keyword's value; None also for an invalid one, which the checks report."""
+    """Return a keyword's value; None if it is absent or invalid (validation reports the latter)."""
     try:
         text = reading.value(section, keyword)
         return None if text is None else keyword.convert(text)

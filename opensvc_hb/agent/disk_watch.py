@@ -1,13 +1,12 @@
-"""Are the reserved disks of what runs here still this node's? Is a replicated one whole, and connected?
+"""Does this node still hold its services' disk reservations? Are replicas up to date and connected?
 
-Asked again and again, beside the daemon.
-
-A disk that hangs holds up whoever asks it, and nothing ends that: so the daemon has this process ask, with a
-thread for each service. It reads what to watch, a JSON object a line, the newest counts: `{"every_s": 1.0,
-"services": [["web", 12, "started"]]}`, each with its epoch, and how it is: `starting` (its disks may be
-another node's yet), `started`, or `away` (another node has taken them, and may give them back). It writes one
-for each change, and again and again as long as disks have changed hands: `{"svcname": "web", "epoch": 12,
-"how": "started", "is_news": true, "what": "..."}`. It ends with its standard input.
+A query to a hung disk blocks and cannot be interrupted, so the daemon leaves the polling to this process,
+which has a thread for each service. Each input line is a JSON object that replaces the list to watch:
+`{"every_s": 1.0, "services": [["web", 12, "started"]]}`. A service has its epoch and a mode: `starting` (its
+disks may still be another node's), `started`, or `away` (another node has taken them, and may release them).
+The process writes a line for each change, and repeats it as long as the disks have another owner:
+`{"svcname": "web", "epoch": 12, "how": "started", "is_news": true, "what": "..."}`.
+The process ends when its standard input is closed.
 
 Replicated disks are watched wherever their service runs, `copy`, or `old` where this node's copy is
 to be marked so as soon as it is not connected. Then `what` is a JSON object, the fields of `ReplicaTold`.
@@ -47,7 +46,7 @@ COPY, OLD = "copy", "old"
 
 
 def looks_of(loader: Loader, svcname: str, how: str) -> List[Look]:
-    """Return a check for each reservation of this instance, or one for all that other nodes have."""
+    """Return the checks of a service's disks for the mode `how`: replicas or SCSI reservations."""
     if how in (COPY, OLD):
         return [look_at_copies([member.resource for member in loader.service(svcname).replicas], how == OLD)]
     reserving: List[Any] = [member.resource for member in loader.running(svcname).reservations]
@@ -58,7 +57,7 @@ def looks_of(loader: Loader, svcname: str, how: str) -> List[Look]:
 
 
 def look_at_copies(disks: Sequence[Any], are_old: bool) -> Look:
-    """Return a check of replicated disks, which remembers when both copies were connected."""
+    """Return a check of replicated disks that remembers when all replicas were last connected."""
     connected_at: Optional[float] = None
 
     def look() -> Tuple[bool, str]:
@@ -108,7 +107,7 @@ class Watched:
         self._hurry.set()
 
     def end(self) -> None:
-        """End the check; a hung one is left alone."""
+        """Ask the thread to end, without waiting for it, since its check may be hung."""
         self._is_over = True
         self._hurry.set()
 
@@ -150,7 +149,7 @@ class Watch:
         self._watched: Dict[Key, Watched] = {}
 
     def use(self, wanted: Mapping[str, Any]) -> None:
-        """Watch only these services from now on; a restarted service counts as another one."""
+        """Watch only these services from now on; a restarted service counts as a new one."""
         every_s = float(wanted["every_s"])
         services = [(str(name), int(epoch), str(how)) for name, epoch, how in wanted["services"]]
         for key in [key for key in self._watched if key not in services]:

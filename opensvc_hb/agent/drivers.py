@@ -80,10 +80,10 @@ def fault_text(error: BaseException) -> str:
 
 
 def call_site_code(module: str, call: Callable[[], T]) -> T:
-    """Do what a site's driver does while services are read: all of them wait for it.
+    """Call driver code while services are loaded; a site's code is first tried in a child process.
 
-    A child does it first. What hangs there, or ends that process (os._exit, a library that crashes), is not
-    done here. Beside threads a child may hang by itself.
+    All services wait for this call, so code that hangs or kills the child (os._exit, a crashing library) is
+    not run here. The trial is skipped if other threads exist, because the fork itself could hang.
     """
     if module.startswith(SITE_PACKAGE) and threading.active_count() == 1:
         _rehearse(call, getattr(sys.modules.get(module), "__file__", "at its import"))
@@ -120,7 +120,7 @@ def is_ours(resource: Resource) -> bool:
 
 
 class Missing(NamedTuple):
-    """No driver serves the section, for a `reason`; one that `is_broken` is there, and cannot be used."""
+    """No driver serves the section, for a `reason`; `is_broken` means that one exists but is unusable."""
 
     reason: str
     is_broken: bool = False
@@ -140,7 +140,7 @@ def chooser_of(driver: DriverChoice) -> str:
 
 
 class DriverFinder:
-    """Finds drivers, a site's own before ours, importing no more than needed; what it found it keeps."""
+    """Finds and caches drivers, a site's own before ours, and imports only those that are needed."""
 
     def __init__(self, site: Optional[Path] = None) -> None:
         self._folders: List[Tuple[str, Path]] = []
@@ -157,7 +157,7 @@ class DriverFinder:
     def choose(self, family: str, type_text: str, written: Collection[str] = ()) -> DriverChoice:
         """Return the driver for a section of this family and `type` ("" if absent).
 
-        None is needed where one driver names no types, or a keyword, such as `unit`, tells which it is.
+        `type` is optional if a driver declares no types, or a keyword such as `unit` selects the driver.
         """
         group = group_of(family)
         type_name = type_text.strip().lower()
@@ -195,7 +195,7 @@ class DriverFinder:
         return Missing(f"no driver for {family}{f' type {type_text}' if type_text else ''}")
 
     def internal(self, group: str, stem: str) -> Type[Resource]:
-        """Return a driver of ours that no section chooses, such as the implicit sync's."""
+        """Return a built-in driver that no section selects, such as the driver of the implicit sync."""
         driver = self._load(PACKAGE, group, stem)
         if isinstance(driver, type):
             return driver
@@ -226,7 +226,7 @@ class DriverFinder:
         return sorted(names)
 
     def _stems_of(self, folder: Path) -> FrozenSet[str]:
-        """The drivers of a folder are listed again when the folder has changed."""
+        """Return the names of the drivers in a folder, cached until the folder changes."""
         try:
             changed_ns = folder.stat().st_mtime_ns
         except OSError:
@@ -273,7 +273,7 @@ def _import_driver(name: str, path: Path) -> Union[Type[Resource], Missing, None
 
 
 def _flaw(driver: Type[Resource]) -> str:
-    """Return which declaration of a driver would break the search for other drivers."""
+    """Return an error if a driver's malformed attributes would break the driver search, else ""."""
     for name in ("types", "sections"):
         texts = getattr(driver, name)
         if not isinstance(texts, tuple) or not all(isinstance(text, str) for text in texts):
@@ -284,7 +284,7 @@ def _flaw(driver: Type[Resource]) -> str:
 
 
 def _register(name: str, folder: Path) -> None:
-    """Make a folder a package of this process, under a name of its own."""
+    """Register a folder in `sys.modules` as a package with this name."""
     start = folder / "__init__.py"
     if start.exists():
         spec = importlib.util.spec_from_file_location(name, start, submodule_search_locations=[str(folder)])

@@ -1,10 +1,10 @@
 """What runs already, before the data that it runs on are here?
 
-A package upgrade starts the database that it has installed, on the node that does not run the service. Taken
-for the service's own it would write below the mount point from the takeover on: so it is ended before
-anything is mounted, and started again. What was down before, and says "up" as soon as its file system is
-here, may go by a pid file that another node has left: it is started as well. Called by `acting`, under the
-service's lock, and by `status`.
+A package upgrade starts the database that it has installed, on the node that does not run the service. If
+adopted by the service, that database would keep writing below the mount point after a takeover. So it is
+stopped before anything is mounted, and started again. An application that was down, and reports "up" once its
+file system is mounted, may be reading another node's stale pid file, so it is started anyway. Called by
+`acting`, under the service's lock, and by `status`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def stands_on_data(members: Sequence[ServiceResource]) -> bool:
 
 
 def find_strays(members: Sequence[ServiceResource]) -> Tuple[ServiceResource, ...]:
-    """Return processes of a service whose data are not mounted here; note the idle resources."""
+    """Return the resources that run although their data are not mounted; mark the applications idle."""
     above = [member for member in members if member.group in ABOVE]
     if not above or not stands_on_data(members):
         return ()
@@ -58,7 +58,7 @@ def end_users_of_hidden_data(members: Sequence[ServiceResource]) -> None:
 
 
 def on_hidden_data(member: ServiceResource) -> str:
-    """Return the processes that work below an empty mount point, and what follows from that."""
+    """Return a warning about processes that use files below an unmounted mount point; "" for none."""
     users = users_of(_mount_points(member))
     if not users:
         return ""
@@ -73,7 +73,7 @@ def _mount_points(member: ServiceResource) -> Tuple[str, ...]:
 
 
 def note_idle(members: Sequence[ServiceResource]) -> None:
-    """Inform resources of a stopped service that they are idle."""
+    """Record in each resource that it is idle now, by setting its `idle_since`."""
     begun = groups()
     for member in members:
         member.resource.idle_since = begun

@@ -1,7 +1,7 @@
-"""Does a launcher have another daemon run its application? Then a resource of its own does that better.
+"""Does a launcher have another daemon run its application? Then a dedicated resource is safer.
 
-What systemd or docker runs for a launcher nobody else sees, or keeps from starting at a boot. Where the
-lease ends before such a stop does, the node is reset. Only what a script says in so many words is found.
+We cannot see a program that systemd or docker runs for a launcher, or keep it from starting at boot. If the
+lease expires before its stop ends, the node is reset. Only literal commands in a script are detected.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def entrusting_launchers(service: Service, file: Configuration) -> Iterator[Noti
 
 
 def better_than(text: str) -> str:
-    """Return what a script starts through other daemons, and which resource does it better."""
+    """If a script starts a program through another daemon, return advice on the resource to use."""
     for line in text.splitlines():
         if line.lstrip().startswith("#"):
             continue
@@ -78,7 +78,7 @@ def better_than(text: str) -> str:
 
 
 def _text_of(program: str) -> str:
-    """Return the text of a script, "" for a program of another kind, or none."""
+    """Return the text of a script; "" if the file is unreadable or does not begin with `#!`."""
     try:
         with Path(program).open("rb") as file:
             data = file.read(_BYTES_MAX)

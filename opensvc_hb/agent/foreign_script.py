@@ -3,7 +3,7 @@
 The path is executed as it stands, with one argument, `start` or `stop`; exit 0 is success. What it writes
 goes to a file, and from there to the service's log: a daemon that it leaves behind holds no pipe of ours.
 
-What is otherwise than there: signals are not ignored in the script; the working directory is /; standard
+Unlike in OpenHA, signals are not ignored in the script; the working directory is /; standard
 input is empty; the time limit of the whole action holds.
 """
 
@@ -44,7 +44,7 @@ def run_script(
 def run_program(
     argv: Sequence[str], output_path: Path, say: Callable[[str], None], look_s: float = LOOK_S
 ) -> ScriptEnd:
-    """What the program writes is kept at `output_path` until the next run; `say` gets each line of it."""
+    """Run a program, pass each output line to `say`, and keep the output until the next run."""
     script = argv[0]
     output, _ = open_program_output(output_path, os.O_RDWR | os.O_EXCL | os.O_APPEND, say, "its output")
     try:

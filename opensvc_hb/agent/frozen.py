@@ -54,14 +54,14 @@ def is_frozen(root: Root, svcname: str) -> bool:
 
 
 def freeze(root: Root, svcname: str) -> None:
-    """The flag is on disk when this returns."""
+    """Create the service's freeze flag, and sync it to disk before returning."""
     root.var.mkdir(parents=True, exist_ok=True)
     service_flag(root, svcname).touch()
     sync_directory(root.var)
 
 
 def thaw(root: Root, svcname: str) -> None:
-    """Remove the service's flag; the node's own, if set, remains."""
+    """Remove the service's freeze flag; the node's flag, if set, remains."""
     service_flag(root, svcname).unlink(missing_ok=True)
     if root.var.is_dir():
         sync_directory(root.var)

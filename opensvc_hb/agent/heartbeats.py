@@ -1,4 +1,4 @@
-"""What does the daemon say of many instances? It is asked for all at once, and believed for a moment.
+"""What does the daemon say of many instances? One request covers all, and is cached briefly.
 
 Else each hb resource would cost a question, a connection and a wake-up of the daemon.
 """
@@ -15,7 +15,7 @@ BELIEVED_S = 1.0
 
 
 class Heartbeats:
-    """The daemon's word on the instances of this node, of these `svcnames`, or of all for None."""
+    """The daemon's answer on this node's instances: those of `svcnames`, or all if that is None."""
 
     def __init__(
         self,
@@ -38,7 +38,7 @@ class Heartbeats:
         return self._ask_daemon(request)
 
     def of(self, name: str) -> Mapping[str, Any]:
-        """Return the daemon's information on a service, by its name in the heartbeat or its own."""
+        """Return the daemon's information on a service, given its heartbeat name or service name."""
         now = self._clock()
         if self._asked_at is None or now - self._asked_at > BELIEVED_S:
             self._answer = self._ask_daemon(self._request)

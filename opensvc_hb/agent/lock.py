@@ -40,7 +40,7 @@ _LINE_BYTES_MAX = 256
 
 @dataclass(frozen=True)
 class Holder:
-    """Who holds a lock, by what is written in it: the pid, 0 when unknown, and the action."""
+    """The holder that the lock file names: its pid (0 if unknown) and its action."""
 
     pid: int = 0
     action: str = ""
@@ -64,14 +64,14 @@ class LockHeldError(HbError):
 
 
 class _AlarmError(Exception):
-    """The time to wait has passed."""
+    """The wait for the lock timed out."""
 
 
 @contextlib.contextmanager
 def service_lock(root: Root, svcname: str, wait_s: float = WAIT_S, action: str = "") -> Iterator[int]:
     """Hold the service's lock; yield its descriptor, which a forked child may close.
 
-    Every `action` but those of `YIELDING` ends one of these. Raises LockHeldError after `wait_s`.
+    A holder in `YIELDING` is terminated unless `action` is in it too. Raises LockHeldError after `wait_s`.
     """
     path = f"{root.locks}/{svcname}"
     began = time.monotonic()
@@ -94,7 +94,7 @@ LastUse = Optional[Tuple[int, int, int, bytes]]
 
 
 def last_use(root: Root, svcname: str) -> LastUse:
-    """Return a value that differs after each action on the service."""
+    """Return a value that changes with each action on the service."""
     try:
         descriptor = os.open(f"{root.locks}/{svcname}", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
@@ -120,7 +120,7 @@ def is_used_by_copy(root: Root, svcname: str) -> bool:
 
 
 def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Optional[int]:
-    """Take the service's lock at once, if no action has had it `since`; return its descriptor."""
+    """Take the lock without waiting and return its descriptor; None if it is held or was used `since`."""
     try:
         descriptor = open_lock_in_new_folder(f"{root.locks}/{svcname}")
     except OSError:
@@ -141,7 +141,7 @@ def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Option
 
 
 def _take_earlier(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:
-    """Also take the lock of release 0.1.0, if there is one; a copy only waits for it."""
+    """Also take the lock of release 0.1.0, if it exists; a sync action only waits until it is free."""
     descriptor = open_existing(path)
     if descriptor is None:
         return None
@@ -156,13 +156,13 @@ def _take_earlier(path: str, svcname: str, wait_s: float, action: str) -> Option
 
 
 def _take(descriptor: int, path: str, svcname: str, wait_s: float, action: str) -> None:
-    """Raises LockHeldError."""
+    """Take the lock within `wait_s`, or raise LockHeldError."""
     if not lock_now(descriptor) and not _lock_soon(descriptor, path, wait_s, action):
         raise LockHeldError(svcname, _holder(descriptor), wait_s)
 
 
 def _write_holder(descriptor: int, action: str) -> None:
-    """Write who holds the lock, in a line of constant length: a cut file may have to reach the disk."""
+    """Write the lock's holder as a fixed-length line, because truncating may wait for the disk."""
     line = f"{os.getpid():<{_PID_WIDTH}} {action[:_ACTION_WIDTH]:<{_ACTION_WIDTH}}\n"
     try:
         os.pwrite(descriptor, line.encode("ascii", "replace"), 0)
@@ -183,7 +183,7 @@ def _holder_in(line: bytes) -> Holder:
 
 
 def _lock_soon(descriptor: int, path: str, wait_s: float, action: str) -> bool:
-    """Wait for the lock, and ask a holder that yields to end; twice, because it may only just begin."""
+    """Wait for the lock, and ask a `YIELDING` holder to end; ask twice, as it may only be starting."""
     if action in YIELDING:
         return _lock_within(descriptor, wait_s)
     asked = _ask_to_yield(path, _holder(descriptor))
@@ -195,7 +195,7 @@ def _lock_soon(descriptor: int, path: str, wait_s: float, action: str) -> bool:
 
 
 def _ask_to_yield(path: str, holder: Holder) -> bool:
-    """End an action that yields, if the pid is still of a process that has the lock's file open."""
+    """Send SIGTERM to a `YIELDING` holder if its pid still has the lock file open; tell if it was sent."""
     if holder.action not in YIELDING:
         return False
     try:

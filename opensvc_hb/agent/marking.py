@@ -1,4 +1,4 @@
-"""Whose is what an action starts? The variables that every program of an action inherits.
+"""Which service owns a process? Every program that an action starts inherits marking variables.
 
 They are set for the time of the action, also of one by hand, so that a status evaluation belongs to no
 service. The guardian finds the processes of an instance by them (`ownership`), and by a mark that outlives a
@@ -18,9 +18,9 @@ _runtime = ""  # of the root whose service is acted on, "" while nothing is star
 
 
 class marked:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
-    """Mark what is started meanwhile as this service's, started by this verb.
+    """Mark the programs started in this context with the service and the verb.
 
-    With `at_each` whoever acts says at which resource (`now_at`) before anything is started.
+    With `at_each`, the caller must name the current resource (`now_at`) before it starts a program.
     """
 
     def __init__(self, root: Root, svcname: str, verb: str, at_each: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""No agent drives this node's services: those of scripts alone are all that there are."""
+"""No agent drives this node's services, so only script-driven services exist."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from opensvc_hb.errors import HbError
 
 
 class NoAgentError(HbError):
-    """Something was asked of an agent, and there is none that may act."""
+    """A request needs an agent, but no usable agent exists."""
 
 
 class NoAgent:
-    """Says why there is no agent; if one `is_gone`, its services may run, and the daemon knows them still."""
+    """Stands in for a missing agent; if it `is_gone`, its services may still run and stay known."""
 
     is_kept = False  # see `EmbeddedAgent`
 
@@ -25,7 +25,7 @@ class NoAgent:
         self._is_gone = is_gone
 
     def declare(self) -> Declarations:
-        """Return no service; raises NoAgentError if services may only be out of sight."""
+        """Return no services; raises NoAgentError if the agent is gone, as its services may still run."""
         if self._is_gone:
             raise NoAgentError(self._why)
         return Declarations((), ())

@@ -40,7 +40,7 @@ class Hand(NamedTuple):
             return f"unexpected error: {type(error).__name__}: {error}"
 
     def look_ahead(self, member: ServiceResource) -> None:
-        """Ask a resource in advance what its start asks first; if that fails, the start asks again."""
+        """Probe a resource before its start; if the probe fails, the start repeats it."""
         _mark(member)
         try:
             self._ask(member)
@@ -48,13 +48,13 @@ class Hand(NamedTuple):
             member.resource.before_start = None
 
     def begin(self, member: ServiceResource) -> None:
-        """Begin a start that `act` completes, unless `act` refuses it."""
+        """Begin a resource's start, which `act` completes; skipped if its disks are not reserved."""
         if member.rid not in self.unreserved:
             self.look_ahead(member)
             member.resource.begin()
 
     def act(self, verb: str, member: ServiceResource, activated: List[ServiceResource]) -> None:
-        """Do one verb on one resource, with its triggers.
+        """Run one verb on one resource, with its triggers.
 
         A resource that a start brought up, or that failed and left something, is added to `activated`.
         Raises StoppedError if it failed and is not optional; the reason is logged.
@@ -122,7 +122,7 @@ class Hand(NamedTuple):
         return True
 
     def _ask(self, member: ServiceResource) -> None:
-        """Ask whether the resource is up already, which a rollback needs to know, too."""
+        """Record whether the resource is already up; both the start and a rollback need to know."""
         resource = member.resource
         resource.before_start = Status.UP if member.group == "hb" else resource.ask_before_start()
         resource.messages.clear()
@@ -134,7 +134,7 @@ def _mark(member: ServiceResource) -> None:
 
 
 def _is_left(member: ServiceResource) -> bool:
-    """Tell whether a failed start may have left something of a resource that was down."""
+    """Tell whether a failed start may have left parts of a resource that was down before."""
     member.resource.is_unstopped = True
     try:
         return bool(member.resource.held())

@@ -60,7 +60,7 @@ def concerns_of_text(loader: Loader, svcname: str, path: Path, text: str) -> Tup
 
 
 def _meant_for_us(node: str, file: Configuration) -> Iterator[Finding]:
-    """Report a service whose nodes have this node's name with a missing or additional domain."""
+    """Report a service whose `nodes` lists this node's name with a missing or different domain."""
     entry = file.own(DEFAULT, "nodes")
     names = node_list(entry.value) if entry is not None else ()
     if entry is None or node in names:
@@ -90,7 +90,7 @@ def _of_service(loader: Loader, service: Service, file: Configuration) -> Iterat
 
 
 def _placed(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
-    """Return a text with its file, line and keyword."""
+    """Prefix a text with its file, line and keyword."""
     section = rid if rid in file.section_lines else rid[: -len("pr")]  # a reservation is its disks' section's
     entry = file.lookup(section, keyword, tuple(scopes)) if keyword else None
     line = file.section_lines.get(section, 0) if entry is None else entry.line
@@ -107,7 +107,7 @@ def _of_member(loader: Loader, svcname: str, member: ServiceResource) -> Tuple[s
 
 
 def _commands(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
-    """Report commands that this machine lacks, but for files that only a mount of the service brings."""
+    """Report missing trigger and monitor commands, except those on the service's own file systems."""
     places = [
         Path(holding.name)
         for member in service.members

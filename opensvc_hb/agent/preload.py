@@ -1,7 +1,8 @@
 """The agent made ready for the daemon's runner: everything imported before the first fork.
 
 Commands import late and little; here no action is to pay for an import. Drivers that no service uses are
-left out: all of them take 2 MiB. So are a site's own: all services need this process, whatever these do.
+left out: all of them take 2 MiB. A site's own drivers are left out too: they might break this process, which
+all services need.
 
 Runs in: the runner process, at its start.
 """

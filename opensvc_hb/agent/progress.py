@@ -29,11 +29,11 @@ class Progress:
     """Shows nothing: the progress of an action without a terminal."""
 
     def shown(self) -> ContextManager[None]:
-        """Show the progress while this is entered; enter it under the lock, which uses the same signal."""
+        """Return a context that shows progress; take the lock first, as both use the same signal."""
         return _NOTHING
 
     def working(self, what: str) -> ContextManager[None]:
-        """Name the present work, such as `fs#1 start`."""
+        """Set the name of the current step, such as `fs#1 start`."""
         return _NOTHING
 
 
@@ -83,7 +83,7 @@ class TerminalProgress(Progress):
 
 
 class LinesProgress(TerminalProgress):
-    """Lines for who reads them later: a script's log."""
+    """Prints progress as separate lines, for a script's log."""
 
     def __init__(self, write: Callable[[str], None], clock: Callable[[], float] = boottime) -> None:
         super().__init__(write, lambda: 0, clock)

@@ -42,7 +42,7 @@ _ANSWERS = {
 
 
 def monitoring_of(service: Optional[Service]) -> Monitoring:
-    """Return how a service's resources are watched on this node; nothing if its file is wrong."""
+    """Return the monitoring settings of a service's resources here; empty if `service` is None."""
     if service is None:
         return NOTHING_WATCHED
     defaults = service.defaults
@@ -71,7 +71,7 @@ def restart_resource(
     sleep: Callable[[float], None] = time.sleep,
     may_begin: Callable[[], bool] = lambda: True,
 ) -> int:
-    """Start one resource again, as try `1/2`; return 0 only if it is up within its `ready_timeout`."""
+    """Restart a resource; return 0 only if it is up within `ready_timeout`. `attempt` is like `1/2`."""
     log = loader.log(service.name)
     log.info(f"restart resource {rid}. try number {attempt}")
     options = Options(cluster=True, rids=(rid,))
@@ -99,7 +99,7 @@ def _gets_ready(member: ServiceResource, sleep: Callable[[float], None]) -> bool
 
 
 def run_prepare(loader: Loader, service: Service) -> int:
-    """Run `pre_monitor_action`; a failure is logged, and stops nothing."""
+    """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
     log = loader.log(service.name)
     argv = service.defaults["pre_monitor_action"]
     if not argv:
@@ -120,7 +120,7 @@ def run_prepare(loader: Loader, service: Service) -> int:
 
 
 def is_in_hand(root: Root, svcname: str) -> bool:
-    """Tell whether an action other than a copy has the service's lock, so its state is changing."""
+    """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
     return _is_in_hand(f"{root.locks}/{svcname}") or _is_in_hand(f"{root.earlier_locks}/{svcname}")
 
 
@@ -138,14 +138,14 @@ def _is_in_hand(path: str) -> bool:
 
 
 class ResourceMonitorCommand:
-    """`svcmgr -s SVC resource monitor`: one look at a service's monitored resources."""
+    """`svcmgr -s SVC resource monitor`: one check of a service's monitored resources."""
 
     def __init__(self, loader: Loader, sleep: Callable[[float], None] = time.sleep) -> None:
         self._loader = loader
         self._sleep = sleep
 
     def run(self, svcname: str, dry_run: bool = False) -> int:
-        """Check once, restart, and inform the daemon; the exit status is 0 whatever is down."""
+        """Check once, restart a failed resource, else tell the daemon; a down resource still exits 0."""
         service = self._loader.service(svcname, cluster=True)
         log = self._loader.log(svcname)
         if is_frozen(self._loader.root, svcname):
@@ -192,7 +192,7 @@ class ResourceMonitorCommand:
         return None
 
     def _tell_daemon(self, service: Service, status: ServiceStatus) -> None:
-        """Have the daemon check again, and decide whether the service can move."""
+        """Report the monitored resources' statuses to the daemon, which decides whether to move."""
         watched = {member.rid for member in watched_members(service)}
         told: List[List[str]] = [
             [r.rid, _answer(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in watched

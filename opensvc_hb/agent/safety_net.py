@@ -40,7 +40,7 @@ MAINTENANCE = (
 
 
 def refusal(svcname: str, action: str) -> str:
-    """Return the agents' sentence, followed by the command that has the heartbeat do it."""
+    """Return the agents' refusal message, followed by the equivalent heartbeat command."""
     word = _INSTEAD.get(action)
     return f"{REFUSAL} the heartbeat does it by: hbmgr {word} {svcname}" if word else REFUSAL
 

@@ -1,8 +1,8 @@
 """Services driven by scripts alone, as in OpenHA.
 
 Start is a service's check script and then its script with `start`, stop is its script with `stop`.
-Nobody looks whether such a service is up: it is what its last whole start or stop in this life of
-the node made of it, or what an operator declared since.
+Such a service is never probed: its state is the result of its last full start or stop since boot, or the
+state that an operator has declared since.
 
 Runs in: the runner process and the children it forks; commands.
 """
@@ -41,7 +41,7 @@ STOP_LIMIT_S = 600.0  # OpenHA waits for ever, and nothing else happens on the n
 
 
 def foreign_line(root: Root, svcname: str) -> Optional[ServiceLine]:
-    """Return the line of a service of scripts, even if other lines are wrong; else None."""
+    """Return the line of a script-driven service, even if other lines are invalid; else None."""
     line = find_service(services_path(root), svcname)
     if line is None or agent_service(line.script) is not None or has_file(root, svcname):
         return None
@@ -49,7 +49,7 @@ def foreign_line(root: Root, svcname: str) -> Optional[ServiceLine]:
 
 
 def has_file(root: Root, svcname: str) -> bool:
-    """Tell whether a service is the agent's: it has a file, and an agent drives services here."""
+    """Tell whether an agent drives this service: the service has a file, and this node has an agent."""
     if choose(root).driver is Driver.NONE:
         return False
     try:
@@ -62,7 +62,7 @@ def has_file(root: Root, svcname: str) -> bool:
 
 
 def declare_states(root: Root, states: Mapping[str, str]) -> None:
-    """Keep the states that an operator has declared by force-start and force-stop, which run nothing."""
+    """Record the states that an operator declared by force-start and force-stop, which run no script."""
     for svcname, state in states.items():
         if state in ("STARTED", "STOPPED") and foreign_line(root, svcname) is not None:
             (started_mark.set_mark if state == "STARTED" else started_mark.remove_mark)(root, svcname)
@@ -137,7 +137,7 @@ class ForeignService:
         return status
 
     def _stop(self, at_once: bool) -> int:
-        """Run the script, then end what it has left running."""
+        """Run the stop script; if it succeeds, end the service's remaining processes."""
         status = self._call(self._line.script, "stop")
         if status == 0:
             left, grace_s = started_by(str(self._root.run), self._line.name), STOP_LIMIT_S / 2
@@ -155,7 +155,7 @@ class ForeignService:
 
     @functools.cached_property
     def _others(self) -> Delegated:
-        """Return what other daemons run for its script."""
+        """Return the tracker of the programs that other daemons, such as systemd, run for the script."""
         script = self._line.script
         owner = Owner(self._line.name, "")
         return Delegated(str(self._root.run), owner, run, lambda: text_of_script(script))

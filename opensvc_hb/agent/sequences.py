@@ -54,7 +54,7 @@ VETOED_ACTIONS = ("start", "restart")  # actions before which every resource may
 
 @dataclass(frozen=True)
 class Options:
-    """Options of an action, as on the command line."""
+    """The options of an action, as on the command line."""
 
     cluster: bool = False
     force: bool = False
@@ -73,8 +73,8 @@ class Options:
 
 
 def order_for(groups: Sequence[str], kinds: Container[str]) -> Sequence[str]:
-    """Return the families of a step in the order in which a service needs them.
+    """Return the families of a step in the order that a service needs.
 
-    An address exists only while the shares do: else its server answers, and refuses a client its files.
+    With shares, the address is up only while they are exported; otherwise clients would be denied access.
     """
     return _SHARING.get(groups, groups) if "share" in kinds else groups

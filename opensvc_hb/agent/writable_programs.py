@@ -1,8 +1,8 @@
-"""Which programs of a service can somebody else than root exchange? Whoever can, acts as root on this node.
+"""Which programs of a service can a user other than root replace? Such a user can act as root here.
 
-Of each launcher and each command of a service every folder on its way counts: who can write one of them can
-put another program there. So does a password that others can read in a service's file. It is told, and
-refused by nobody, since some sites want it so.
+Every directory in the path of a launcher or command is checked, because write access to one is enough to
+replace the program. A password that others can read in a service's file is also reported. Nothing is refused,
+because some sites want such permissions.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _PASSWORD = re.compile(rf"{_WORD}=[^\s,;{{$]|--[\w-]*{_WORD}\s+[^\s{{$-]", re.IG
 
 
 def changeable_programs(service: Service, file: Configuration) -> Iterator[Notice]:
-    """Yield a notice for each program of a service, and for its file, that others can change."""
+    """Yield a notice if other users can change a service's file or programs, or read a password in it."""
     what = who_can_change(file.path)
     if what:
         yield Notice(file.path, 1, DEFAULT, what)
@@ -48,7 +48,7 @@ def password_in(file: Configuration) -> Optional[Entry]:
 
 
 def _programs(service: Service) -> Iterator[Tuple[str, str, str]]:
-    """Yield section, keyword and path of what runs as root on behalf of a service."""
+    """Yield the section, keyword and path of each program that runs as root for a service."""
     commands: Sequence[str] = service.defaults["pre_monitor_action"]
     if commands:
         yield DEFAULT, "pre_monitor_action", commands[0]
@@ -62,7 +62,7 @@ def _programs(service: Service) -> Iterator[Tuple[str, str, str]]:
 
 
 def who_can_change(program: str) -> str:
-    """Return which part of a path somebody else can write, and what to do."""
+    """Return which part of a path a user other than root can write, with a remedy; "" for none."""
     at = Path("/")
     left = list(reversed(Path(program).parts[1:])) if program.startswith("/") else []
     links = 0
@@ -110,7 +110,7 @@ def _writer(facts: os.stat_result) -> str:
 
 
 def _who_may(facts: os.stat_result, as_anybody: int, as_group: int) -> str:
-    """Return who except root owns a file, or has one of these rights to it."""
+    """Name who, other than root and the current user, owns a file or has these permissions; else ""."""
     if facts.st_uid not in (0, os.geteuid()):
         return f"user {_name_of(facts.st_uid, is_group=False)}"
     if facts.st_mode & as_anybody:

@@ -17,7 +17,7 @@ from opensvc_hb.errors import ExitCode, HbError
 
 
 def os_error_text(error: OSError) -> str:
-    """Return the reason of a failure; one without a file concerns the output."""
+    """Return the text of an OSError; an error without a file name is reported as an output error."""
     reason = error.strerror or str(error)
     return f"output cannot be written: {reason}" if error.filename is None else f"{error.filename}: {reason}"
 
@@ -51,9 +51,9 @@ def run_to_end(
 
 
 def _be_ordinary() -> None:
-    """Undo the settings that the parent process has left."""
-    # A starter that ignores the ends of its children, as some schedulers do, has every program below it do
-    # the same: nobody would hear how a launcher ended.
+    """Reset an inherited SIGCHLD handling, and reopen standard streams that are closed."""
+    # If the parent process ignores SIGCHLD, as some schedulers do, all its descendants inherit that,
+    # and a launcher's exit status would be lost.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     _open_streams()
 

@@ -66,7 +66,7 @@ class _Configure:
         self.dry_run = line.has("dry-run")
 
     def get(self, svcname: str) -> int:
-        """Print the text of one keyword; with --eval the one that holds on this node."""
+        """Print a keyword's value as written; with --eval, print the value that applies on this node."""
         parameters = self.line.values("param")
         if not parameters:
             return say(NO_PARAMETER)
@@ -230,7 +230,7 @@ class _Configure:
         return int(ExitCode.DONE)
 
     def _pairs(self) -> Tuple[List[Tuple[str, str, str]], str]:
-        """Return (section, key, value) for each --param and --value, or what is wrong with them."""
+        """Return (section, key, value) for each --param and --kw, and an error text, "" for none."""
         places, refusal = self._places()
         values = list(self.line.values("value"))
         if not refusal and len(values) != len(self.line.values("param")):
@@ -277,14 +277,14 @@ def link_command(place: Root, svcname: str) -> None:
 
 
 class _NoSectionToSetError(file_text.MissingSectionError):
-    """A keyword is to be set in a section that the file does not have."""
+    """The section of a keyword to be set does not exist in the file."""
 
     def __init__(self, text: str) -> None:
         HbError.__init__(self, f"{text} (--force adds it)")
 
 
 def _names(rid: str, section: str) -> bool:
-    """Tell whether an item of --rid means this section: its name, or its family's."""
+    """Tell whether an item of --rid names this section or its family."""
     known, reason = resource_id(section)
     return section_name(rid) == section or (not reason and section_name(rid) == known.family)
 

@@ -26,7 +26,7 @@ NOT_FOUND = 127  # as shells have it: there is no such program
 
 
 class DockerResource(Protocol):
-    """What a docker container's resource can do for its client."""
+    """The interface of a docker container's resource that the docker client needs."""
 
     def prepare_client(self) -> None:
         """Start the service's docker daemon, if it can run."""

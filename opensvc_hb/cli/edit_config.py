@@ -136,7 +136,7 @@ def _has_terminal() -> bool:
 
 
 def _wants_to_edit_again() -> bool:
-    """Ask at the terminal; without one the answer is no."""
+    """Ask whether to edit the file again; without a terminal, return False."""
     while _has_terminal():
         sys.stderr.write(QUESTION)
         sys.stderr.flush()

@@ -69,7 +69,7 @@ class Handover:
         return stopped or self._start_there(service, str(self.destination))
 
     def freezestop(self, svcname: str) -> int:
-        """Have the heartbeat stop a service here and keep it stopped; returns an exit code."""
+        """Stop and freeze a service on this node through the daemon; return an exit code."""
         # Raises HbError: there is no such service, or its file is refused.
         if not _is_driven(self.loader.service(svcname, self.options.cluster)):
             self.loader.log(svcname).error(NO_HEARTBEAT)
@@ -84,7 +84,7 @@ class Handover:
         return ""
 
     def _ask(self, svcname: str, verb: str) -> int:
-        """Pass an operator's order to the daemon, and wait for its end."""
+        """Send an operator's order to the daemon, and wait until it completes."""
         log = self.loader.log(svcname)
         if self.options.dry_run:
             log.info(f"ask the heartbeat: hbmgr {verb} {svcname}")

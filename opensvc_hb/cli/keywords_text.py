@@ -39,7 +39,7 @@ class Table:
 
 
 def all_tables(finder: DriverFinder) -> Tuple[List[Table], List[str]]:
-    """Return the tables in the order in which they are shown, and why a driver's is missing."""
+    """Return the keyword tables in display order, and the errors of drivers that cannot be loaded."""
     # Drivers of the same sections whose keywords differ in `type` alone share a table.
     tables = [
         Table("[DEFAULT]", ("DEFAULT",), "Settings of the whole service.", DEFAULT_KEYWORDS),
@@ -111,7 +111,7 @@ def default_text(keyword: Keyword) -> str:
 
 
 def notes_of(keyword: Keyword) -> List[str]:
-    """Return notes on a keyword besides its text: kind, default, other names."""
+    """Return the notes that follow a keyword's description: kind, default, aliases."""
     notes = [
         name for name, holds in (("required", keyword.required), ("scopable", keyword.scopable)) if holds
     ]
@@ -130,7 +130,7 @@ def notes_of(keyword: Keyword) -> List[str]:
 
 
 def keywords_text(tables: Sequence[Table], columns: int = 0) -> str:
-    """Return the tables as text, for a terminal of so many columns; 0: none, and one line a keyword."""
+    """Format the tables for a terminal of this width; with 0 columns, each keyword is one line."""
     blocks = []
     for table in tables:
         lines = [table.head]
@@ -154,7 +154,7 @@ def _wrapped(name: str, text: str, columns: int) -> List[str]:
 
 
 def keywords_document(tables: Sequence[Table]) -> Dict[str, Any]:
-    """Return the tables as JSON's objects, by the section's header."""
+    """Return the tables as a JSON object, keyed by section header."""
     return {
         table.head: {
             "names": list(table.names),

@@ -112,7 +112,7 @@ def _main(name: str, line: CommandLine) -> int:
 
 
 def chosen_services(loader: Loader, name: str, cluster: bool = False) -> Tuple[List[str], int]:
-    """Return the services that a mass command acts on, by name, and 1 if some are unknown."""
+    """Return the services that a mass command selects, and exit code 1 if a service failed to load."""
     # What is wrong with a service's file is written on stderr.
     chosen: List[str] = []
     status = int(ExitCode.DONE)
@@ -148,7 +148,7 @@ def is_primary(service: Service) -> bool:
 
 
 def _at_once(loader: Loader, line: CommandLine, names: Sequence[str]) -> int:
-    """Act on all services at the same time, a child process each; every line has its service's name."""
+    """Act on all services in parallel child processes; each output line has its service's name."""
     from opensvc_hb.agent.status.parallel import answer_all
 
     def task(svcname: str) -> Callable[[], Any]:

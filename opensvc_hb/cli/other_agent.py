@@ -1,7 +1,7 @@
-"""The commands of the embedded agent on a node whose services another agent drives: they touch none of them.
+"""What do the embedded agent's commands do if another agent drives the services? They refuse to act.
 
-One thing they still do: `svcmgr -s SVC --cluster start|stop` goes to whoever drives the service. By that
-command the guardian ends what the daemon does not.
+The exception is `svcmgr -s SVC --cluster start|stop`, which is forwarded to the service's agent. The guardian
+uses that command to stop the services that the daemon fails to stop.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def must_be_ours(root: Root) -> None:
 
 
 def passes_on(root: Root, action: str, cluster: bool) -> bool:
-    """Tell whether an action belongs to whichever agent drives the services."""
+    """Tell whether an action must be forwarded because the embedded agent does not drive the services."""
     # Raises OtherAgentDrives: it is for neither.
     if choose(root).driver is Driver.EMBEDDED:
         return False

@@ -4,7 +4,7 @@
 other node may run the service or be about to take it over. A service that is frozen started here is safe, and
 if OpenHA runs the node the start may be its own.
 
-It is asked when the command begins, and again when it has the service's lock.
+The check is made when the command begins, and again when the command has the service's lock.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class SecondStart:
         self._unasked = unasked
 
     def why(self) -> str:
-        """Return why a start would be a second one now, and what to type instead; "" when it would not."""
+        """Return why a start could create a second instance, with a remedy; "" if it is safe."""
         if not self._matters:
             return ""
         status = self._ask({"request": "status"}).get("status")

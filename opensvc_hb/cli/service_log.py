@@ -61,13 +61,13 @@ def log_files(newest: Path) -> List[Path]:
 
 
 def last_lines(files: Iterable[BinaryIO], count: Optional[int]) -> Iterable[bytes]:
-    """Return the last lines of several files together; None for all of them."""
+    """Return the last `count` lines of the concatenated files; all lines if `count` is None."""
     lines = itertools.chain.from_iterable(files)
     return lines if count is None else deque(lines, maxlen=count)
 
 
 def _followed(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
-    """Yield new text of the log; a new file of that name is read from its start."""
+    """Yield new text of the log; after a rotation, read the new file from its start."""
     while True:
         if file is not None:
             text = file.read()
@@ -91,7 +91,7 @@ def _open(path: Path) -> Optional[BinaryIO]:
 
 
 def _is_same(path: Path, file: BinaryIO) -> bool:
-    """Tell whether no other file has taken this name since."""
+    """Tell whether the path still refers to the open file; a missing path counts as unchanged."""
     try:
         return os.path.samestat(path.stat(), os.fstat(file.fileno()))
     except FileNotFoundError:

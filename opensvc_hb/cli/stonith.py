@@ -1,4 +1,4 @@
-"""`SVC.stonith`, or `svcmgr -s SVC stonith --cluster`: switch a silent node off by its own commands.
+"""`SVC.stonith`, or `svcmgr -s SVC stonith --cluster`: power a silent node off with the service's devices.
 
 The daemon does that by itself before a takeover. This is for scripts that call it, as the agents have it: it
 does nothing while the heartbeat hears the other node, or cannot be asked. Exit status 0: nothing had to be

@@ -225,7 +225,7 @@ class _Command:
         return status
 
     def _guard_against_second(self, svcname: str) -> Callable[[], bool]:
-        """Return what refuses to start what another node has; without --cluster the safety net does it."""
+        """Return a check that refuses a second instance; without --cluster the safety net does this."""
         if not self.cluster or self.line.has("force") or self.line.has("dry-run"):
             return lambda: True
         from opensvc_hb.cli.second_start import SecondStart, without_daemon
@@ -242,7 +242,7 @@ class _Command:
         return may_begin
 
     def _is_in_the_way(self, service: Service) -> bool:
-        """Refuse to start by hand what conflicts with another service of this node."""
+        """Tell whether a manual start conflicts with another service on this node, and log the conflict."""
         is_start = self.line.action.startswith("start") or self.line.action in ("restart", "boot")
         if not is_start or self.cluster or self.line.has("force"):
             return False
@@ -355,7 +355,7 @@ class _Command:
         return int(ExitCode.DONE)
 
     def _says_only(self, action: str, svcname: str) -> bool:
-        """With --dry-run print the action; tell whether that is all."""
+        """With --dry-run, log the action and return True; otherwise return False."""
         if self.line.has("dry-run"):
             self.loader.log(svcname).info(action)
         return self.line.has("dry-run")
@@ -368,7 +368,7 @@ class _Command:
 
 
 def _print_keywords(loader: Loader, line: CommandLine) -> int:
-    """Print every keyword, or those of the sections that a word names."""
+    """Print every keyword, or only the keywords of the named sections."""
     import json
     import shutil
 

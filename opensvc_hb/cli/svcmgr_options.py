@@ -1,6 +1,6 @@
-"""The command line of svcmgr: options before or behind the action, its words apart or joined.
+"""The command line of svcmgr: options before or after the action, whose words may be separate or joined.
 
-Data and a small reader, for the agents' shapes fit no standard parser: `print status` is
+Data and a small parser, because the agents' syntax fits no standard parser: `print status` is
 `print_status`, `-s a,b` may stand anywhere, `--service=a` too.
 """
 
@@ -226,7 +226,7 @@ def explains_itself(line: CommandLine, name: str, help_text: Callable[[], str]) 
 
 
 def unsupported(action: str) -> UsageError:
-    """Return the error for an unknown action, with the likely one."""
+    """Return the error for an unknown action, with a suggestion of a similar one."""
     import difflib
 
     close = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)

@@ -95,7 +95,7 @@ def _main(line: CommandLine) -> int:
 
 
 class _Look:
-    """One look at the services."""
+    """One run of svcmon."""
 
     # `wanted`: names asked for, in order; () for all. `refresh`: evaluate all, whatever the daemon keeps.
     def __init__(self, root: paths.Root, node: str, wanted: Tuple[str, ...], refresh: bool) -> None:
@@ -137,7 +137,7 @@ class _Look:
         return documents
 
     def _kept(self, names: Sequence[str]) -> Documents:
-        """Return the daemon's recent results, with the present state of hb."""
+        """Return the daemon's recent cached results, updated with the current hb status."""
         answer = ask_daemon(self.root, {"request": "statuses"})
         if not answer.get("ok"):
             return {}
@@ -158,7 +158,7 @@ class _Look:
         }
 
     def _evaluated(self, names: Sequence[str]) -> Documents:
-        """Evaluate services here, in few processes; print what fails."""
+        """Evaluate services locally in a few child processes, and print the failures."""
         if not names:
             return {}
         from opensvc_hb.agent.loader import Loader
@@ -215,7 +215,7 @@ class _Look:
 
 
 def _on_screen(table: str) -> str:
-    """Return a table as the terminal can show it."""
+    """Fold a table to the terminal's width; without a terminal, return it unchanged."""
     from opensvc_hb.cli.folding import folded
 
     try:
@@ -226,7 +226,7 @@ def _on_screen(table: str) -> str:
 
 
 def _evaluation(loader: Loader, name: str) -> Callable[[], Any]:
-    """Return the task of a child: a service's document, or what is wrong with its file or with it."""
+    """Return a task for a child process that evaluates a service and returns its status or an error."""
     from opensvc_hb.agent.status.document import status_document
     from opensvc_hb.agent.status.evaluate import evaluate
     from opensvc_hb.agent.status.probe_threads import answer_in_threads
@@ -245,7 +245,7 @@ def _evaluation(loader: Loader, name: str) -> Callable[[], Any]:
 
 
 def _status_max_age_s(root: paths.Root) -> float:
-    """Return `status_max_age` of hb.conf and conf.d, the last file's over the others."""
+    """Return `status_max_age` from hb.conf and conf.d; a later file overrides an earlier one."""
     # As the daemon reads it (`daemon.configuration.settings`), whose import would take as long as all else
     # here. What is wrong with these files is the daemon's to say.
     from opensvc_hb.ini import read

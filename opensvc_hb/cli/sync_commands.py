@@ -3,7 +3,7 @@
 `syncnodes`, `syncdrp`, `syncall` send; `presync` and `postsync` judge the service's file before and
 after; `print node` answers a node that is about to send.
 
-Without --waitlock nobody is waited for: the next copy is never far.
+Without --waitlock they do not wait for the lock: the next sync comes soon.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def handlers(
 
 
 def _agrees(what: str) -> bool:
-    """Ask at the terminal; without one the answer is no."""
+    """Ask for confirmation at the terminal; without a terminal, return False."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return False
     sys.stderr.write(f"{what}. Stop it, and start it again? [y/N] ")

@@ -30,7 +30,7 @@ UP, DOWN, UNSURE, USAGE = 0, 1, 2, 2
 
 
 def main() -> NoReturn:
-    """Do what the agent asks; exit with 0 for done or up, 1 for down, 2 if the state is unknown."""
+    """Start, stop or probe the unit; exit with 0 for success or up, 1 for failure or down, 2 if unknown."""
     place = Path.cwd() / sys.argv[0]
     verb = sys.argv[1] if len(sys.argv) == 2 else ""
     try:
@@ -48,7 +48,7 @@ def main() -> NoReturn:
 
 
 def _service(place: Path) -> str:
-    """Return the service that has the unit, by the caller's variable or the folder SVC.d."""
+    """Return the name of the unit's service, from the environment or from the directory SVC.d."""
     told = os.environ.get(SERVICE_MARK) or os.environ.get("OPENSVC_SVCNAME")
     return told or place.parent.name.rpartition(".d")[0]
 

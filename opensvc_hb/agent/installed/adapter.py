@@ -57,7 +57,7 @@ RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptEnd]  
 
 
 class AgentGone(HbError):
-    """The agent that drove this node's services is not there any more."""
+    """The agent that drove this node's services is no longer installed."""
 
 
 class InstalledAdapter:
@@ -83,7 +83,7 @@ class InstalledAdapter:
     # -- which services ------------------------------------------------------------------
 
     def declare(self) -> Declarations:
-        """Return the services of the heartbeat that list this node; AgentGone keeps those known."""
+        """Return this node's heartbeat services; on AgentGone the daemon keeps its known services."""
         self._must_be_there()
         found: Dict[str, Declaration] = {}
         errors: List[str] = []
@@ -115,7 +115,7 @@ class InstalledAdapter:
         return Declarations(tuple(sorted(found.values(), key=lambda one: one.svcname)), tuple(errors))
 
     def declare_as(self, svcname: str, name: str, nodes: Tuple[str, ...]) -> Declaration:
-        """Return the declaration of a service that another file gives to the heartbeat."""
+        """Return the declaration of a service whose name and nodes come from the `services` file."""
         reading = self._reading(svcname)
         limits_s = [limit_s(reading, keyword) for keyword in ("start_timeout", "stop_timeout")]
         return self._measured(
@@ -142,7 +142,7 @@ class InstalledAdapter:
         raise AgentGone(f"{self._agent.name} {what}")
 
     def _reading(self, svcname: str) -> ResolvedConfig:
-        """Read a service's file; `nodes` that only the agent can work out is asked of it."""
+        """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
         path = service_file(self._root, svcname)
         file = read(path, words=WORDS)
         entry = file.lookup(DEFAULT, "nodes")
@@ -157,7 +157,7 @@ class InstalledAdapter:
         return ResolvedConfig(file, svcname, self._node)
 
     def _unread(self, reading: ResolvedConfig) -> str:
-        """Return why the agent does not know a service whose file we can read; "" if it does."""
+        """Return why the agent does not know a service whose file we can read; "" if it knows it."""
         path, ending = Path(reading.file.path), commands.ending(self._agent)
         link = path.with_name(reading.svcname)
         if path.suffix != ending:
@@ -184,7 +184,7 @@ class InstalledAdapter:
         return str(ConfigurationError(reading.file.path, entry.line, f"{DEFAULT}.autostart_node", what))
 
     def _ignored(self, reading: ResolvedConfig) -> Iterator[str]:
-        """Name the sections that agents before 2.1 have read: it starts the service without them."""
+        """Report disk sections in the older syntax, which agent 2.1 ignores when it starts the service."""
         for section, line in reading.file.section_lines.items():
             family, _, number = section.partition("#")
             kind = DISKS_BEFORE_TWO.get(family)
@@ -193,7 +193,7 @@ class InstalledAdapter:
                 yield str(ConfigurationError(reading.file.path, line, section, what))
 
     def _measured(self, one: Declaration, reading: ResolvedConfig) -> Declaration:
-        """Add what the service may hold here, and how long the agent's checks of addresses take."""
+        """Add the service's holdings to a declaration, and time for address checks to its start limit."""
         holds = tuple(dict.fromkeys(holdings_of(reading)))
         addresses = sum(section.partition("#")[0] == "ip" for section in reading.file.sections)
         return replace(one, holds=holds, start_limit_s=one.start_limit_s + PING_S * addresses)
@@ -201,7 +201,7 @@ class InstalledAdapter:
     # -- start and stop ------------------------------------------------------------------
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
-        """Start the service as with --cluster, once no action of the agent's runs and `may_begin` agrees."""
+        """Wait for the agent's running action, then start as with --cluster if `may_begin` agrees."""
         self._put_flags_back(svcname)
         if self._agent.is_frozen(svcname):
             ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
@@ -233,7 +233,7 @@ class InstalledAdapter:
         return "\n".join(text_of_script(str(folder / script)) for script in scripts if script)
 
     def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
-        """Stop the service as with --cluster, although the agent has it frozen; it takes its time."""
+        """Stop the service as with --cluster, even if the agent has frozen it; `at_once` is ignored."""
         with self._thawed(svcname):
             status = self._act(svcname, "stop")
         log = ServiceLog(svcname)
@@ -313,15 +313,15 @@ class InstalledAdapter:
     # -- how it is -----------------------------------------------------------------------
 
     def verify(self, svcname: str) -> ProbeResult:
-        """Tell whether an instance runs here, once no action of the agent's is under way.
+        """Wait for the agent's running action, then probe whether the service runs here.
 
-        The agents do not ask a launcher that failed to stop again once the rest is down: here it is asked.
+        Once the other resources are down, the agent skips a launcher that failed to stop, so we probe it.
         """
         _wait_for(self._agent.action_lock(svcname))
         is_marked = started_mark.is_marked(self._root, svcname)
         look = self._look(svcname, is_marked)
         if look.avail is not Avail.DOWN:
-            with contextlib.suppress(HbError):  # its file is bad, which is told elsewhere
+            with contextlib.suppress(HbError):  # an invalid file is reported elsewhere
                 adopt(str(self._root.run), svcname, units_of(holdings_of(self._reading(svcname))))
         others = here(str(self._root.run), svcname) if look.avail is Avail.DOWN else ()
         if others:
@@ -394,7 +394,7 @@ class InstalledAdapter:
 
 @contextlib.contextmanager
 def _called_by_us() -> Iterator[None]:
-    """Mark the environment, so that the agent and our hook in it know who calls."""
+    """Set the environment variable that identifies us as the caller to the agent and our hook."""
     os.environ[commands.CALLER] = "1"
     try:
         yield
@@ -403,7 +403,7 @@ def _called_by_us() -> Iterator[None]:
 
 
 def _wait_for(lock: Path) -> None:
-    """Wait until no action of the agent's holds this lock, in the kernel: the runner has a time limit."""
+    """Block until the agent's action releases this lock; the runner enforces the time limit."""
     with contextlib.suppress(FileNotFoundError):
         descriptor = os.open(lock, os.O_RDONLY | os.O_CLOEXEC)
         try:

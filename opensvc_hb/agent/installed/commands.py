@@ -23,7 +23,7 @@ _ERROR = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
 
 
 def action(agent: InstalledAgent, svcname: str, verb: str) -> List[str]:
-    """Return the command line that starts or stops a service as the heartbeat does, frozen or not."""
+    """Return the agent's command line that starts or stops a service on behalf of the heartbeat."""
     command = str(agent.command)
     if agent.family is Family.TWO:
         return [command, svcname, verb, "--local", "--waitlock", WAIT_LOCK[verb]]
@@ -43,14 +43,14 @@ def status_question(agent: InstalledAgent, svcname: str) -> List[str]:
 
 
 def evaluated(agent: InstalledAgent, svcname: str, keyword: str) -> List[str]:
-    """Return the command line that prints a keyword of [DEFAULT] with its references worked out."""
+    """Return the command line that prints a keyword of [DEFAULT] with its references resolved."""
     if agent.family is Family.TWO:
         return [str(agent.command), svcname, "get", "--kw", keyword, "--eval"]
     return [str(agent.command), "-s", svcname, "get", "--param", f"DEFAULT.{keyword}", "--eval"]
 
 
 def ending(agent: InstalledAgent) -> str:
-    """Return how the names of services' files end, as this agent looks for them."""
+    """Return the suffix that this agent expects for services' files."""
     return ".conf" if agent.family is Family.TWO or is_later(agent) else ".env"
 
 
@@ -71,11 +71,11 @@ def error_in(line: str) -> str:
 
 
 class NoStatus(HbError):
-    """The agent did not tell the status of a service."""
+    """The agent did not report the status of a service."""
 
 
 def read_status(svcname: str, printed: str, complaints: str = "") -> Dict[str, Any]:
-    """Return the status document in what the agent printed, after other lines; raises NoStatus."""
+    """Parse the status document in the agent's output, skipping earlier lines; raises NoStatus."""
     begin = printed.find("{")
     try:
         told = json.loads(printed[begin:]) if begin >= 0 else None

@@ -1,4 +1,4 @@
-"""What does a service's file say in so many words, where the installed agent makes sense of it? Pure."""
+"""What can be read literally from a service's file that an installed agent interprets? Pure."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ HEARTBEAT = "openha"
 
 
 def refused_by_its_editor(root: Root, agent: InstalledAgent) -> Iterator[str]:
-    """Name each line for which agent 1.8, which runs such a service, refuses every change of its file."""
+    """Report hb `type` spellings that agent 1.8 runs, but that make its `edit config` fail."""
     for svcname in list_services(root) if is_later(agent) else ():
         path = service_file(root, svcname)
         try:
             file = read(path)
         except HbError:
-            continue  # told elsewhere
+            continue  # reported elsewhere
         for section in file.sections:
             entry = file.own(section, "type") if section.partition("#")[0] == "hb" else None
             if entry is not None and entry.value != HEARTBEAT == entry.value.lower():
@@ -46,7 +46,7 @@ def value_of(reading: ResolvedConfig, section: str, keyword: str) -> str:
 
 
 def holdings_of(reading: ResolvedConfig) -> Iterator[Holding]:
-    """Yield what the resources hold, as far as the file names it literally."""
+    """Yield the mounts, addresses, units and volume groups that the file names literally."""
 
     def value(section: str, keyword: str) -> str:
         return value_of(reading, section, keyword)

@@ -16,7 +16,7 @@ ANY = "every resource"
 
 
 class KeywordFate(NamedTuple):
-    """What becomes of a keyword that no driver of ours declares."""
+    """How a keyword that none of our drivers declares is treated."""
 
     is_refused: bool  # the service would be another one without it; else it changes nothing here
     why: str  # follows its name in a sentence
@@ -185,7 +185,7 @@ KNOWN_SECTIONS: Mapping[str, str] = {
 
 
 def fate(family: str, keyword: str) -> Optional[KeywordFate]:
-    """Return what happens with a keyword that no driver declares; None if no agent knows it."""
+    """Return how to treat a keyword that no driver declares; None if no agent knows the keyword."""
     families = (family, ANY)  # [DEFAULT] gives every resource its keywords
     for place in families:
         why = REFUSED.get(place, {}).get(keyword)
@@ -221,6 +221,6 @@ _OF_OUR_DRIVERS = _words(
 
 
 def all_names() -> FrozenSet[str]:
-    """Return every keyword named here and those of our drivers, of whatever section."""
+    """Return all keywords listed in this module or declared by our drivers, for any section."""
     tables = (*WITHOUT_EFFECT.values(), *(frozenset(table) for table in REFUSED.values()), *NEWER.values())
     return _OF_OUR_DRIVERS.union(*tables)

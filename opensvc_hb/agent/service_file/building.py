@@ -75,9 +75,9 @@ ContextMaker = Callable[[str, Tuple[str, ...], Tuple[str, ...], Callable[[str], 
 
 
 class ServiceBuilder:
-    """Builds one service from its file; collects everything that is wrong.
+    """Builds one service from its file, and collects all problems.
 
-    `errors` has what cannot be, `unknown` the keywords that nobody knows.
+    `errors` has the invalid settings, `unknown` the unknown keywords.
     """
 
     def __init__(
@@ -109,14 +109,14 @@ class ServiceBuilder:
         self.known_scopes = {*self.nodes, *self.drpnodes, *encapnodes, *SCOPE_GROUPS, node}
 
     def build(self) -> Service:
-        """Raises ConfigurationErrors if something in the file cannot be."""
+        """Build the service; raises ConfigurationErrors if the file has errors."""
         service = self.assemble()
         if self.errors:
             raise ConfigurationErrors(sorted(self.errors.values(), key=lambda error: error.line))
         return service
 
     def assemble(self) -> Service:
-        """Build as much as possible, only to be checked; problems are in `errors`."""
+        """Build as much of the service as possible, for validation only; problems go to `errors`."""
         defaults = self._read_section(DEFAULT, OF_DEFAULT)
         service_type = self._service_type(defaults)
         members: List[ServiceResource] = []
@@ -168,11 +168,11 @@ class ServiceBuilder:
         return self.environment
 
     def _member(self, section: str) -> Optional[ServiceResource]:
-        """Return the resource of a section, if there is one and its driver does not fail."""
+        """Return the resource of a section; None if there is none, or if its driver fails."""
         try:
             member = self._driven(section)
             if member is not None:
-                hash(member.resource.sort_key)  # whoever sorts the members asks it
+                hash(member.resource.sort_key)  # sorting needs it later
         except FAULTS as error:  # the driver boundary: any driver may break in any way
             self._refuse(self.file.section_lines[section], section, f"its driver fails: {fault_text(error)}")
             return None
@@ -217,7 +217,7 @@ class ServiceBuilder:
         return self._make(section, driver)
 
     def _implied_type(self, section: str) -> str:
-        """Return the type of a file system whose options no other type has."""
+        """Return `btrfs` if a section's mount options name a subvolume, else ""."""
         options = self.reading.entry(section, _MOUNT_OPTIONS)
         return "btrfs" if options is not None and _SUBVOLUME.search(options.value) else ""
 
@@ -253,7 +253,7 @@ class ServiceBuilder:
         )
 
     def _fence(self, section: str) -> Tuple[str, ...]:
-        """Return the words that power the other node off; () if the section is wrong or disabled."""
+        """Return the fence command of a stonith section; () if the section is invalid or disabled."""
         kind = str(self._value(section, TYPE) or "").lower()
         if kind == "ilo":
             self._refuse(self.file.section_lines[section], f"{section}.type", agents.RESETS)
@@ -267,7 +267,7 @@ class ServiceBuilder:
         return () if self._disabled(values) else agent_words(kind, options)
 
     def _reservation(self, member: ServiceResource) -> List[ServiceResource]:
-        """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` wants it."""
+        """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` is set."""
         section = member.rid
         driver = type(member.resource)
         if not is_on_disks(driver) or not self._value(section, RESERVATION_KEYWORDS[0]):
@@ -296,7 +296,7 @@ class ServiceBuilder:
         ]
 
     def _disabled(self, values: Mapping[str, Any]) -> bool:
-        """A true `disable` of [DEFAULT] cannot be lifted for one resource."""
+        """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""
         if self.default("disable"):
             return True
         if self._on(values.get("enable_on", ())):
@@ -304,12 +304,12 @@ class ServiceBuilder:
         return bool(values.get("disable")) or self._on(values.get("disable_on", ()))
 
     def _on(self, names: Sequence[str]) -> bool:
-        """Tell whether a list of nodes, `nodes` and `drpnodes` includes this node."""
+        """Tell whether a list names this node, directly or through `nodes` or `drpnodes`."""
         groups = {"nodes": self.nodes, "drpnodes": self.drpnodes}
         return any(self.node == name or self.node in groups.get(name, ()) for name in names)
 
     def _internal_syncs(self) -> List[ServiceResource]:
-        """Make the implicit copies: sync#i0 for two nodes or more, sync#i1 for disaster recovery nodes."""
+        """Create the implicit syncs: sync#i0 for two nodes or more, sync#i1 for disaster recovery nodes."""
         driver = self.finder.internal("sync", "service_files")
         wanted = [bool(len(self.nodes) + len(self.drpnodes) >= 2), bool(self.drpnodes)]
         made = [self._make(rid, driver) for rid, exists in zip(INTERNAL_SYNCS, wanted) if exists]
@@ -353,11 +353,11 @@ class ServiceBuilder:
             )
 
     def _check_unknown(self, entry: Entry, known: Iterable[str]) -> None:
-        """Report the effect of a keyword that nothing here declares."""
+        """Report a keyword that no driver declares, according to its effect in the agents."""
         where = f"{entry.section}.{entry.key}"
         family = entry.section.partition("#")[0]
         if nearest(entry.keyword, _RESERVING) and not _is_off(entry.value):
-            # the service would run all the same, and other nodes could write to its disks
+            # the service would still run, and other nodes could write to its disks
             remedy = f"write {_RESERVING[0]}" if _RESERVING[0] in known else "remove it"
             self._refuse(entry.line, where, f"no disk would be reserved by this: {remedy}")
             return
@@ -426,7 +426,7 @@ class ServiceBuilder:
         return keyword.default
 
     def _check_nodes(self, entry: Entry, names: Sequence[str]) -> None:
-        """Report names in a resource's list of nodes that are none of the service's."""
+        """Report the names in a resource's node list that are not nodes of the service."""
         if entry.keyword not in NODE_LISTS:
             for name in names:
                 if name not in self.known_scopes:

@@ -34,7 +34,7 @@ SECRET_FILE_MODE = 0o600  # of a file with a password; who lets a group read one
 
 
 class RefusedTextError(HbError):
-    """The file would be wrong: it stays as it is. The text has a line for each reason."""
+    """The change would make the file invalid, and was refused. The text has a line for each reason."""
 
     def __init__(self, path: Path, errors: Sequence[ConfigurationError]) -> None:
         self.errors = tuple(errors)
@@ -51,14 +51,14 @@ class ChangedMeanwhileError(HbError):
 
 
 class ServiceExistsError(HbError):
-    """A service is to be created that has a file already."""
+    """A service cannot be created because its file already exists."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(f"{path}: exists already; change it with: svcmgr edit config, set, unset")
 
 
 class BadNameError(HbError):
-    """A name that no service can have."""
+    """The name is not a valid service name."""
 
     def __init__(self, svcname: str) -> None:
         stem, dot, suffix = svcname.rpartition(".")
@@ -84,7 +84,7 @@ class FileText:
 
 
 def read_text(loader: Loader, svcname: str) -> FileText:
-    """Raises NoSuchServiceError, or ConfigurationError if the file is no text."""
+    """Read a service's file; raises NoSuchServiceError, or ConfigurationError if it is not text."""
     path = service_file(loader.root, svcname).resolve()
     try:
         return FileText(path, read(path))
@@ -124,7 +124,7 @@ def replace_text(loader: Loader, svcname: str, before: FileText, text: str) -> b
 
 
 def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: bool = False) -> Path:
-    """Create the file of a new service, with one of `names.SUFFIXES`; a dry run only judges it."""
+    """Create a new service's file, with one of `names.SUFFIXES`; a dry run only validates the text."""
     assert suffix in SUFFIXES, "a service's file has one of two suffixes"
     must_be_new(loader, svcname)
     with _lock(loader, svcname):

@@ -1,10 +1,10 @@
 """Do two services of one node want the same thing?
 
-A copy beside a service's file is a service, too: `web.old.env` mounts what `web.env` mounts. The one that
-has run goes on, and the newcomer alone is not started; of two that have run, the one whose file has changed
-since. Else neither is started, for nobody knows which one is meant. One that is started by hand alone stands
-in nobody else's way. A launcher counts only where nothing else tells two services apart. Pure. Called for
-the daemon, and before a start by hand.
+A backup of a service's file is a service, too: `web.old.env` mounts what `web.env` mounts. If only one of the
+two has run, the other is not started. If both have run, the one whose file has changed since is not started.
+Otherwise neither is started. A service that is only started by hand blocks no other service. A launcher
+counts only where nothing else tells two services apart. Pure. Called for the daemon, and before a start by
+hand.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SCRIPT = "the launcher"
 
 
 class SoleUse(NamedTuple):
-    """Something that one service alone can have on a node."""
+    """An object, such as a mount point, that only one service can use on a node."""
 
     role: str  # what it is to the service
     value: str
@@ -28,7 +28,7 @@ class SoleUse(NamedTuple):
 
 
 class Claimant(NamedTuple):
-    """A service with what it claims here; one that `is_driven` is started by the heartbeat or the boot."""
+    """A service and its claims on this node; `is_driven`: the heartbeat or the boot starts it."""
 
     svcname: str
     claims: Tuple[SoleUse, ...]
@@ -41,7 +41,7 @@ class Claimant(NamedTuple):
 
 
 class Clash(NamedTuple):
-    """Two services that want the same: one line for people, and whose new start is refused."""
+    """A conflict between two services: its message, and the services whose start is refused."""
 
     text: str
     refused: Tuple[str, ...]
@@ -54,7 +54,7 @@ def claimant(
     hb_name: Optional[str],
     standing: Standing = NEVER_RAN,
 ) -> Claimant:
-    """Return what a service claims on the node that it was built for; of a broken one only the name."""
+    """Return a service's exclusive claims on its node; an invalid service claims only its hb name."""
     claims: List[SoleUse] = []
     if hb_name is not None:
         section = next((name for name in file.sections if name.partition("#")[0] == "hb"), "")

@@ -49,14 +49,14 @@ _UNIQUE = (
 
 @dataclass(frozen=True)
 class _Place:
-    """Where a value stands: its line, and its key with the scope that holds on the node."""
+    """The location of a value: its line, and its key with the scope that applies on the node."""
 
     line: int
     where: str
 
 
 class PlaceReader:
-    """Says where the values of one service, on one node, stand in its file."""
+    """Locates the values of one service, as resolved for one node, in its file."""
 
     def __init__(self, file: Configuration, service: Service) -> None:
         self.file = file
@@ -94,7 +94,7 @@ def conflicts(file: Configuration, service: Service) -> List[ConfigurationError]
 def strange_nodes(
     file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
 ) -> Iterator[ConfigurationError]:
-    """Yield nodes of a service, as its file makes it on each, that the cluster does not have."""
+    """Yield an error for each node of a heartbeat service that is not a node of the cluster."""
     if any(service.of_group("hb") for service in services):
         for line, what in _strangers(file, services, cluster_nodes):
             yield ConfigurationError(file.path, line, f"{DEFAULT}.nodes", what)
@@ -118,7 +118,7 @@ def _strangers(
 def oddities(
     file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str] = ()
 ) -> List[Notice]:
-    """Return what is accepted but probably a mistake; `services` has at least one."""
+    """Return notices on settings that are valid but probably mistakes; `services` must not be empty."""
     found: List[Notice] = []
     if not any(service.of_group("hb") for service in services):
         for line, what in _strangers(file, services, cluster_nodes):
@@ -171,7 +171,7 @@ def unique_values(enabled: Sequence[ServiceResource]) -> Iterator[Tuple[str, str
 def _strange_containers(
     read: PlaceReader, enabled: Sequence[ServiceResource]
 ) -> Iterator[ConfigurationError]:
-    """Report containers that share something with a missing one."""
+    """Report references to a container that is missing or disabled in the service."""
     rids = {member.rid for member in enabled}
     for member in enabled if any(rid.startswith("container#") for rid in rids) else ():
         for keyword, value in member.resource.options.items():
@@ -190,7 +190,7 @@ def _netmasks(read: PlaceReader, enabled: Sequence[ServiceResource]) -> Iterator
 
 
 def _twice(read: PlaceReader, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
-    """Report values that two resources claim, at the later one of the two."""
+    """Report values that two resources claim, at the line of the later resource."""
     owners: Dict[Tuple[str, str], Tuple[str, _Place]] = {}
     placed = [
         (read.place(member.rid, keyword), role, member, value)
@@ -212,7 +212,7 @@ def _first_given(member: ServiceResource, names: Sequence[str]) -> Iterator[Tupl
 
 
 def _may_be_shared(member: ServiceResource, device: str) -> bool:
-    """Tell whether a device does not belong to one file system: pseudo, network, subvolumes."""
+    """Tell whether several file systems may use a device: pseudo, network, or with subvolumes."""
     kind = str(member.resource.options.get("type") or "").lower()
     return kind in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
 
@@ -220,7 +220,7 @@ def _may_be_shared(member: ServiceResource, device: str) -> bool:
 def _hidden_mounts(
     read: PlaceReader, service: Service, enabled: Sequence[ServiceResource]
 ) -> Iterator[ConfigurationError]:
-    """Report file systems that would be mounted before, or together with, the one below them."""
+    """Report file systems that would be mounted before, or in parallel with, their parent mount."""
     order = _mounted_in_order(enabled)
     mounted = _Mounted(order)
     for at, inner in enumerate(order):
@@ -256,7 +256,7 @@ def _files_on_later_mounts(
 def _file_on(
     read: PlaceReader, member: ServiceResource, keyword: str, mounted: _Mounted, at: int
 ) -> Iterator[ConfigurationError]:
-    """Report a path on a file system that is mounted later than place `at` of the order."""
+    """Report a path that is on a file system mounted after position `at` in the mount order."""
     path = str(member.resource.options.get(keyword) or "")
     later = sorted((place, other.rid) for place, other in mounted.above(path) if place > at)
     if path.startswith("/") and later:
@@ -267,7 +267,7 @@ def _file_on(
 
 
 class _Mounted:
-    """The file systems of a service by mount point: what lies on which is found without comparing all."""
+    """A service's file systems indexed by mount point, to find parent mounts without a full scan."""
 
     def __init__(self, order: Sequence[ServiceResource]) -> None:
         self.order = order

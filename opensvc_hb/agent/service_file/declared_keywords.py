@@ -66,7 +66,7 @@ def _made_once(driver: Type[Resource]) -> SectionKeywords:
 
 
 def with_more(driver: Type[Resource], names: Iterable[str]) -> SectionKeywords:
-    """Add keywords that a driver takes besides its own, and that its section has."""
+    """Return a driver's keywords, plus the undeclared `names` if the driver `takes_more`."""
     known = keywords_of(driver)
     more = [name for name in dict.fromkeys(names) if driver.takes_more and name not in known.by_name]
     if not more:
@@ -90,7 +90,7 @@ ANY_BY_NAME = {
 
 
 def declared(finder: DriverFinder, reading: ResolvedConfig, section: str, keyword: str) -> Keyword:
-    """Return the declaration of a keyword in a section; of an unknown one only the name."""
+    """Return the declaration of a keyword in a section; an unknown keyword gets a minimal one."""
     family = section.partition("#")[0]
     known = ANY_BY_NAME.get(keyword)
     if section != DEFAULT and family != ENV:

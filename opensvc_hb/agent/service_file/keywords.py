@@ -58,7 +58,7 @@ scoped = functools.partial(Keyword, scopable=True)
 
 
 def boolean(text: str) -> bool:
-    """Convert the agents' booleans, in any case of letters."""
+    """Parse a boolean as the agents spell it, ignoring case."""
     word = text.strip().lower()
     if word in ("1", "yes", "true", "on"):
         return True
@@ -81,7 +81,7 @@ def words(text: str) -> Tuple[str, ...]:
 
 
 def arguments(text: str) -> Tuple[str, ...]:
-    """Split a command line as a shell does; if a quote is not closed, at white space."""
+    """Split a command line as a shell does; if a quote is not closed, split at white space."""
     try:
         return tuple(shlex.split(text))
     except ValueError:
@@ -89,19 +89,19 @@ def arguments(text: str) -> Tuple[str, ...]:
 
 
 def command(text: str) -> Tuple[str, ...]:
-    """A command with signs that only a shell understands is run by a shell."""
+    """Convert a command to arguments; a command with shell syntax is wrapped in `/bin/sh -c`."""
     if _OF_A_SHELL.search(_QUOTED.sub(_seen_by_a_shell, text)):
         return ("/bin/sh", "-c", " ".join(text.split("\n")))
     return arguments(text)
 
 
 def _seen_by_a_shell(quoted: re.Match[str]) -> str:
-    """Return what a shell understands inside quotes: variables and commands between double ones."""
+    """Return `$` if a double-quoted string has a variable or command substitution, else ""."""
     return "$" if quoted[0][0] == '"' and set("$`") & set(quoted[0]) else ""
 
 
 def node_list(text: str) -> Tuple[str, ...]:
-    """Node names are lower case as with the agents; a name counts once."""
+    """Parse a list of nodes, in lower case as with the agents, and without duplicates."""
     return tuple(dict.fromkeys(meant(text, Kind.NODES).text.lower().split()))
 
 

@@ -1,7 +1,7 @@
 """Are two resources in one section?
 
-Whoever copies a section and keeps its name, or comments out the header between two, loses a resource without
-a word. A keyword alone that stands twice is a change of mind, and its last value holds. Pure. Called by
+If a section is copied without renaming it, or the header between two sections is commented out, a resource is
+silently lost. A single repeated keyword is only an override: its last value applies. Pure. Called by
 `building`.
 """
 

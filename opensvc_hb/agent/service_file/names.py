@@ -37,7 +37,7 @@ class NoSuchServiceError(HbError):
 
 
 class CalledAs(NamedTuple):
-    """What the name of the command says: a service, whether --cluster is meant, and an action, or ""."""
+    """The meaning of the command's name: a service, whether --cluster is implied, and an action or ""."""
 
     svcname: str
     cluster: bool
@@ -45,7 +45,7 @@ class CalledAs(NamedTuple):
 
 
 def is_service_name(name: str) -> bool:
-    """Tell whether a name can be that of a file, a command and a lock."""
+    """Tell whether a name is valid for a service, and thus for its file, command and lock."""
     allowed = all(letter.isalnum() or letter in ".-_" for letter in name)
     ends = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
     return (
@@ -65,7 +65,7 @@ def list_services(root: Root) -> List[str]:
 
 
 def strange_files(root: Root) -> List[ConfigurationError]:
-    """Return files that look like a service's but make no service, and why."""
+    """Return the files that look like services' files but define no service, with the reason."""
     found: List[ConfigurationError] = []
     for path in sorted(root.etc.iterdir()) if root.etc.is_dir() else ():
         name, suffix = path.name, path.suffix
@@ -91,7 +91,7 @@ def _cannot_name(name: str) -> str:
 
 
 def _has_resources(path: Path) -> bool:
-    """Tell a service with an invalid name from another file with that ending."""
+    """Tell whether a file has a resource section, and so is a service's file despite its invalid name."""
     try:
         return _RESOURCE.search(read(path).text) is not None
     except (OSError, ConfigurationError):
@@ -109,7 +109,7 @@ _RESOURCE = re.compile(r"(?m)^\s*\[(app|container|disk|fs|ip|share|vg)#")
 
 
 def service_file(root: Root, svcname: str) -> Path:
-    """Raises NoSuchServiceError, or ConfigurationError if there are two files or a dangling link."""
+    """Find a service's file; raises NoSuchServiceError, or ConfigurationError for two or a broken link."""
     present: List[Path] = []
     if svcname and "/" not in svcname and svcname not in NOT_SERVICES:
         named = [f"{root.etc}/{svcname}{suffix}" for suffix in SUFFIXES]
@@ -130,11 +130,11 @@ def service_file(root: Root, svcname: str) -> Path:
 
 
 def second_files(root: Root, svcnames: Iterable[str]) -> Iterator[ConfigurationError]:
-    """Report services that have run from one file, and have got another one next to it."""
+    """Report services that have both a .env and a .conf file, and have run from one of the two."""
     for svcname in svcnames:
         both = [root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES]
         if all(path.exists() for path in both):
-            with contextlib.suppress(ConfigurationError):  # that is told of the service
+            with contextlib.suppress(ConfigurationError):  # reported for the service
                 own = service_file(root, svcname)
                 other = next(path for path in both if path != own)
                 what = f"{svcname} has run from {own.name}, and goes on with it: keep one of them"
@@ -152,7 +152,7 @@ def cluster_nodes(root: Root) -> Tuple[str, ...]:
 def make_heartbeat_command(root: Root, svcname: str) -> None:
     """Create the link `SVC.cluster`, which a heartbeat calls, if the link `SVC` exists.
 
-    A directory that takes no link is no obstacle to the action that follows.
+    If the link cannot be created, the action that follows still runs.
     """
     command, link = root.etc / svcname, root.etc / f"{svcname}.cluster"
     if command.is_symlink() and not os.path.lexists(link):

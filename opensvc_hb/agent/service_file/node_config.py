@@ -1,7 +1,7 @@
 """What does this node's own file, `etc/opensvc/node.conf`, say?
 
-The agents keep much in it that is not ours: that is let pass. Of what is ours a value that cannot be is
-told, and counts as none, but for `prkey`: with another key a node would not know its own reservations.
+Keywords that only the agents use are ignored. An invalid value of ours is reported and counts as unset,
+except for `prkey`: with another key a node would not recognise its own reservations.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ class NodeConfiguration(NamedTuple):
     Args:
         environment: `host_mode` or `env`: the kind of services that may run here.
         status_look: whose `print status` and `svcmon` to look like, one of `LOOKS`.
-        is_environment_set: it stands in the file; else it is the default.
+        is_environment_set: `environment` comes from the file, and is not the default.
         reservation_key: `prkey`, the node's key for SCSI reservations; None: made of its name.
-        wrong: what cannot be of these, or of the whole file.
-        wrong_key: the one of them for which `prkey` is not known; None: it is.
+        wrong: the errors in these keywords, or in the whole file.
+        wrong_key: the error that leaves `prkey` unknown; None if it is known.
     """
 
     environment: str = "TST"
@@ -98,7 +98,7 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
 
 
 def _reservation_key(file: Configuration) -> Optional[int]:
-    """At most eight bytes in hexadecimal; zero means no key."""
+    """Return `prkey`, None if unset; raises ConfigurationError unless it is 1 to 8 bytes of hex, not 0."""
     entry = file.lookup(SECTION, KEY)
     if entry is None:
         return None

@@ -32,11 +32,11 @@ VALUE_MAX = 128 << 10  # the longest argument that the kernel gives a program: e
 
 
 class UnresolvedError(ValueError):
-    """A reference that cannot be put in; the text is for the operator."""
+    """A reference cannot be resolved; the text is for the operator."""
 
 
 class TooManyReferencesError(ValueError):
-    """References to references, and so on: the file would take minutes to read."""
+    """There are so many nested references that the file would take minutes to read."""
 
 
 class ResolvedConfig:
@@ -53,10 +53,10 @@ class ResolvedConfig:
 
     @functools.cached_property
     def nodes(self) -> Tuple[str, ...]:
-        """The nodes that may run it, the primary first.
+        """The nodes that may run the service, the primary first.
 
-        Without the keyword it is this node alone, as with the agents; but every node for a service of the
-        heartbeat, since each would take itself for the only one.
+        Without the keyword, this is only the local node, as with the agents. A heartbeat service defaults to
+        all cluster nodes instead, or each node would consider itself the only one.
         """
         written = self.file.value(DEFAULT, "nodes")
         if written is None:
@@ -78,7 +78,7 @@ class ResolvedConfig:
         return scopes_of(self.node, self.nodes, self.drpnodes, self.encapnodes)
 
     def _node_list(self, keyword: str) -> Tuple[str, ...]:
-        """References in a list of nodes have no scopes, because scopes depend on these lists."""
+        """Return a node list; its references are resolved without scopes, which depend on the lists."""
         entry = self.file.own(DEFAULT, keyword)
         if entry is None:
             return ()
@@ -87,15 +87,15 @@ class ResolvedConfig:
         try:
             return node_list(self._put_in(entry.value, DEFAULT, Kind.NODES, (), 0))
         except (UnresolvedError, TooManyReferencesError):
-            return ()  # said where [DEFAULT] is judged
+            return ()  # reported when [DEFAULT] is validated
 
     def value(self, section: str, keyword: Keyword) -> Optional[str]:
-        """Return the text that holds for a keyword here; raises ValueError if it cannot be a value."""
+        """Return a keyword's text on this node, None if unset; raises ValueError if it is invalid."""
         entry = self.entry(section, keyword)
         return None if entry is None else self.text(entry, keyword).text
 
     def entry(self, section: str, keyword: Keyword) -> Optional[Entry]:
-        """Return the entry that holds for a keyword under any of its names; the section's own first."""
+        """Return the entry for a keyword or its aliases; the section's own entry overrides [DEFAULT]."""
         scopes = self.scopes if keyword.scopable else ()
         if not keyword.aliases:
             return self.file.lookup(section, keyword.name, scopes)
@@ -104,7 +104,7 @@ class ResolvedConfig:
         return min(entries, key=lambda entry: entry.section != section, default=None)
 
     def text(self, entry: Entry, keyword: Keyword) -> Meant:
-        """Return what an entry means on this node; raises ValueError, UnresolvedError for a reference."""
+        """Resolve an entry on this node; raises ValueError, or UnresolvedError for a bad reference."""
         if SIMPLE.match(entry.value) and not entry.value.startswith("-"):
             return Meant(entry.value)
         if len(entry.value) > VALUE_MAX:
@@ -200,7 +200,7 @@ _NAMES = (Kind.WORD, Kind.WORDS, Kind.NODES, Kind.PATH, Kind.PATHS, Kind.DEVICE,
 
 
 def _like_an_option(text: str, kind: Optional[Kind]) -> str:
-    """Return what is wrong with a name that a command would take for an option."""
+    """Return an error for a name that a command would mistake for an option."""
     if kind not in _NAMES or "-" not in text:
         return ""
     words = text.split()

@@ -14,6 +14,6 @@ SCOPE_GROUPS = ("nodes", "drpnodes", "encapnodes", "flex_primary")
 def scopes_of(
     node: str, nodes: Sequence[str], drpnodes: Sequence[str] = (), encapnodes: Sequence[str] = ()
 ) -> Tuple[str, ...]:
-    """Return the scopes that hold on a node, best first: its name, `nodes`, `drpnodes`, `encapnodes`."""
+    """Return the scopes that apply on a node, by priority: its name, `nodes`, `drpnodes`, `encapnodes`."""
     groups = (("nodes", nodes), ("drpnodes", drpnodes), ("encapnodes", encapnodes))
     return (node, *(name for name, members in groups if node in members))

@@ -42,7 +42,7 @@ def patience(text: str) -> float:
 
 
 def moves(text: str) -> int:
-    """Convert how often a service may move, 0 to 100."""
+    """Parse the maximum number of moves of a service, 0 to 100."""
     value = integer(text)
     if not 0 <= value <= 100:
         raise ValueError(f"'{text}' is not a number from 0 to 100")
@@ -53,7 +53,7 @@ MONITOR_ACTIONS = ("freezestop", "switch", "reboot", "crash", "none")  # what `m
 
 
 def data_directory(text: str) -> str:
-    """The directory is absolute, without trailing slash, and not the root."""
+    """Parse an absolute directory other than /, and strip its trailing slash."""
     path = text.rstrip("/")
     if not path.startswith("/"):
         raise ValueError(f"'{text}' is not the absolute path of a directory below the root")
@@ -73,7 +73,7 @@ _OF_THE_AGENT = {
 
 
 def daemon_arguments(text: str) -> Tuple[str, ...]:
-    """Options of dockerd by which the agent finds the daemon again are refused."""
+    """Split dockerd's arguments; refuse the options that the agent sets to find that daemon again."""
     try:
         arguments = tuple(shlex.split(text))
     except ValueError as error:
@@ -320,7 +320,7 @@ class ResourceId(NamedTuple):
 
 
 def resource_id(section: str) -> Tuple[ResourceId, str]:
-    """Split a section's name, [family#N], where N may be a word; return it, or why it is no resource."""
+    """Split a section's name [family#N], where N may be a word; else return why it is no resource."""
     found = _RESOURCE_ID.match(section)
     if found:
         return ResourceId(found.group(1), found.group(2)), ""

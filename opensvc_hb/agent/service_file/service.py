@@ -18,7 +18,7 @@ RESERVATIONS = "disk.scsireserv"
 
 
 class NotManagedHereError(HbError):
-    """This node is none of the service's."""
+    """This node is not one of the service's nodes."""
 
     def __init__(self, svcname: str) -> None:
         super().__init__(f"service {svcname} not managed here")
@@ -34,7 +34,7 @@ class NotAllowedHereError(HbError):
 
 
 class ServiceResource(NamedTuple):
-    """A resource with what the agent itself makes of its section."""
+    """A resource, with the settings of its section that the agent itself handles."""
 
     resource: Resource
     set_name: str  # its type, or `type:subset`
@@ -59,7 +59,7 @@ class ServiceResource(NamedTuple):
         return self.resource.group
 
     def is_named(self, name: str) -> bool:
-        """Tell whether an item of --rid means this resource: its name, or its family's, in any case."""
+        """Tell whether an item of --rid names this resource or its family, ignoring case."""
         return section_name(name) in (self.rid, self.rid.partition("#")[0], self.group)
 
 
@@ -93,13 +93,13 @@ class Service(NamedTuple):
 
     @property
     def reservations(self) -> Tuple[ServiceResource, ...]:
-        """The reservations of its disks; those of standby resources belong to no instance."""
+        """The enabled SCSI reservations, except standby ones, which belong to no instance."""
         reserving = (member for member in self.members if member.resource.type_name == RESERVATIONS)
         return tuple(member for member in reserving if not (member.disable or member.standby))
 
     @property
     def replicas(self) -> Tuple[ServiceResource, ...]:
-        """Its disks of which each node has a copy."""
+        """The service's enabled replicated disks."""
         return tuple(each for each in self.members if each.resource.replicates and not each.disable)
 
     def of_group(self, *groups: str) -> Tuple[ServiceResource, ...]:
@@ -112,7 +112,7 @@ def replicated_by(service: Optional[Service]) -> Tuple[str, ...]:
 
 
 def with_former(now: Service, started: Service) -> Service:
-    """Add the resources with which a service was started and that its file no longer has as they were."""
+    """Return the service plus the started resources that were since removed from its file or changed."""
     there = [member for member in now.members if not member.disable]
     former = [
         member._replace(former=True)
@@ -124,13 +124,13 @@ def with_former(now: Service, started: Service) -> Service:
 
 
 def _stops(now: ServiceResource, started: ServiceResource) -> bool:
-    """Tell whether a stop of one resource also ends what another one has started."""
+    """Tell whether stopping one resource also stops everything that the other resource started."""
     one, other = now.resource, started.resource
     if (one.rid, one.type_name) != (other.rid, other.type_name):
         return False
     if (now.standby, "noaction" in now.tags) != (started.standby, "noaction" in started.tags):
         return False
-    # the same launcher does, whatever else is said of it
+    # the same launcher does, even if its other options differ
     is_launcher = one.group == "app" and not one.takes_more
     is_same_program = is_launcher and one.programs() == other.programs() != ()
     return is_same_program or one.options == other.options
@@ -144,5 +144,5 @@ def log_name(rid: str, type_name: str, subset: str) -> str:
 
 
 def subset_names(member: ServiceResource) -> Tuple[str, ...]:
-    """Return `type:subset` and `family:subset`, for which a section [subset#NAME] configures this set."""
+    """Return the NAMEs by which a [subset#NAME] configures this set: `type:subset`, `family:subset`."""
     return (member.set_name, f"{member.group}:{member.subset}") if member.subset else (member.set_name,)

@@ -1,4 +1,4 @@
-"""What is `$(2 * 512)` in a value? The later agents' sums, over numbers alone.
+"""What is `$(2 * 512)` in a value? The later agents' arithmetic, on numbers only.
 
 Pure. Imported where a value has one.
 """

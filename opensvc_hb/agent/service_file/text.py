@@ -36,7 +36,7 @@ class MissingKeyError(HbError):
 
 
 class UnwritableError(HbError):
-    """A key, a value or a section's name that the grammar of the file cannot hold."""
+    """A key, value or section name cannot be written in the file's syntax."""
 
     def __init__(self, what: str) -> None:
         super().__init__(f"{what} cannot be written into a service's file")
@@ -60,7 +60,7 @@ class _Line:
 def set_value(text: str, section: str, key: str, value: str, may_add_section: bool = False) -> str:
     """Return the text with one keyword set; `key` includes its scope, as in `dev@n2`.
 
-    Of several lines the last one is changed, since it holds. Raises an HbError if that cannot be.
+    If the key is repeated, the last line is changed, since it takes effect. Raises an HbError on failure.
     """
     lines = _lines(text)
     section, key = section_name(section), key.strip().lower()
@@ -165,7 +165,7 @@ def _end_last_line(texts: List[str], end: str) -> None:
 
 
 def _value_lines(value: str, end: str) -> str:
-    """Return the lines of a value after its sign; further lines are indented."""
+    """Format a value as it follows `=`, with its continuation lines indented."""
     first, *others = [part.strip() for part in value.split("\n")]
     return "".join([first, end, *(f"{_INDENT}{other}{end}" for other in others)])
 

@@ -15,7 +15,7 @@ GROUPS = (*AVAIL_GROUPS, "hb", "sync")  # all groups, in svcmon's order
 
 
 class Merged(enum.IntEnum):
-    """A status inside a computation: the agents' two mixtures are no status of a resource."""
+    """An intermediate status of the merge: a resource's status, or one of the agents' two mixed values."""
 
     UP = 0
     DOWN = 1
@@ -30,7 +30,7 @@ class Merged(enum.IntEnum):
 
     @property
     def shown(self) -> Status:
-        """A mixture is shown as up or stdby up."""
+        """The displayed status; a mixed value is shown as up or stdby up."""
         return _SHOWN[self]
 
 
@@ -58,7 +58,7 @@ def merge(one: Merged, other: Merged) -> Merged:
 
 
 def _merge(one: Merged, other: Merged) -> Merged:
-    """Merge by the table, in which undef is neutral, and n/a too except with todo: that is warn."""
+    """Merge two statuses by the agents' table; undef and n/a are neutral, but n/a with todo is warn."""
     if one is Merged.UNDEF:
         return other
     if other is Merged.UNDEF:
@@ -131,13 +131,13 @@ _Part = Tuple[str, str, Status, bool, bool]  # of a resource: group, set_name, s
 
 
 def aggregate(resources: Iterable[ResourceStatus]) -> Aggregate:
-    """Merge the statuses of resources, in display order: a set's, a group's, then all but sync and hb."""
+    """Merge resource statuses in display order: by set, by group, then all groups except sync and hb."""
     return _aggregated(tuple((r.group, r.set_name, r.status, r.disable, r.encap) for r in resources))
 
 
 @functools.lru_cache(maxsize=64)
 def _aggregated(listed: Tuple[_Part, ...]) -> Aggregate:
-    """Cached, because a node's services mostly have few shapes."""
+    """Compute `aggregate`; cached, because most services of a node have the same few inputs."""
     merged = _groups(listed)
     avail = merge_all((merged[group] for group in AVAIL_GROUPS), start=Merged.NA)
     shown = {group: status.shown for group, status in merged.items()}
@@ -151,7 +151,7 @@ def _aggregated(listed: Tuple[_Part, ...]) -> Aggregate:
 
 
 def overall_of(avail: Status, hb: Status, syncs: Iterable[Status]) -> Status:
-    """Merge avail with hb as is, then with each sync, which is a warning unless it is up, n/a or undef."""
+    """Return the overall status from avail, hb and syncs; a sync not up, n/a or undef counts as warn."""
     result = merge(_MERGED[avail], _MERGED[hb])
     for sync in syncs:
         if sync in (Status.NA, Status.UNDEF):
@@ -162,7 +162,7 @@ def overall_of(avail: Status, hb: Status, syncs: Iterable[Status]) -> Status:
 
 
 def rest_of(resources: Iterable[ResourceStatus]) -> Status:
-    """Return the overall of everything but app, sync and hb, on which those three depend."""
+    """Return the overall status without app, sync and hb, which all depend on the other resources."""
     return aggregate(r for r in resources if r.group not in ("app", "sync", "hb")).avail
 
 

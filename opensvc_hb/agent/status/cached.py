@@ -1,4 +1,4 @@
-"""How is a status that the daemon kept made true for this moment?
+"""How is a status that the daemon cached brought up to date?
 
 The resources are shown as they were, while that is fresh; the hb and the agent's own freeze are asked now,
 and the overall status follows. Called by svcmon.
@@ -19,7 +19,7 @@ from opensvc_hb.paths import Root
 
 
 def is_fresh(root: Root, svcname: str, document: Mapping[str, Any], age_s: float, max_age_s: float) -> bool:
-    """Tell whether a kept status is known, and newer than the service's file and the last action."""
+    """Tell whether a cached status is known, and newer than the service's file and the last action."""
     if age_s > max_age_s or document.get("unknown"):
         return False
     made_s = float(document.get("mtime", 0.0))
@@ -43,7 +43,7 @@ def _lock_used_at(root: Root, svcname: str) -> float:
 def _is_as_good(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
     """Tell whether a cached status is still valid although the service's lock was used since.
 
-    Not imported above: svcmon starts at once, and mostly asks nothing of this.
+    The imports are local, because svcmon must start fast and rarely gets here.
     """
     from opensvc_hb.agent.lock import is_used_by_copy
     from opensvc_hb.agent.resource_monitor import is_in_hand
@@ -54,7 +54,7 @@ def _is_as_good(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
 def made_current(
     root: Root, svcname: str, document: Mapping[str, Any], instance: Mapping[str, Any]
 ) -> Dict[str, Any]:
-    """Return the document with the present states of freeze and hb, by the daemon's `instance`."""
+    """Update a cached status with the current freeze flag, and the hb status from `instance`."""
     heartbeats: Dict[str, Tuple[Status, Tuple[str, ...]]] = {}
     finder = DriverFinder(None)
     for rid in heartbeat_rids(document):
@@ -70,7 +70,7 @@ def made_current(
 
 
 def _context(svcname: str, instance: Mapping[str, Any]) -> ResourceContext:
-    """Return a context that gives an hb driver the known answer, and nothing else."""
+    """Return a minimal context in which an hb driver gets the daemon's answer that is already known."""
 
     def run(*_arguments: Any, **_keywords: Any) -> CommandResult:
         raise ActionError("no command is run for a kept status")

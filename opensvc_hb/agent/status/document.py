@@ -76,7 +76,7 @@ def _resource(resource: ResourceStatus) -> Dict[str, Any]:
 
 
 def line_document(status: ServiceStatus) -> Dict[str, Any]:
-    """Return the document of `json status` as in June 2014: messages raw, `# text` a line."""
+    """Return the document of `json status` in the format of June 2014: one raw `# text` line a message."""
     document: Dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
     document["avail"] = status.totals.avail.text
     document["overall"] = status.totals.overall.text
@@ -108,7 +108,7 @@ class Row(NamedTuple):
 
 
 def row_of_document(svcname: str, document: Mapping[str, Any]) -> Row:
-    """A field that is missing, because the document is of another release, is shown as undef."""
+    """Convert a status document to a row; a status missing in another release's document is undef."""
     service = document.get("service", {})
     return Row(
         svcname=svcname,
@@ -124,7 +124,7 @@ def row_of_document(svcname: str, document: Mapping[str, Any]) -> Row:
 def with_live_heartbeat(
     document: Mapping[str, Any], heartbeats: Mapping[str, Tuple[Status, Tuple[str, ...]]]
 ) -> Dict[str, Any]:
-    """Return the document with the present hb, status and messages by rid, and the overall that follows."""
+    """Return the document with the hb resources' current statuses and messages, and a new overall."""
     resources = {rid: dict(resource) for rid, resource in document.get("resources", {}).items()}
     for rid, (status, messages) in heartbeats.items():
         level = "warn" if status is Status.WARN else "info"

@@ -107,9 +107,9 @@ def _is_unreached(resource: ResourceStatus) -> bool:
 
 
 def _by_launchers(loader: Loader, service: Service, known: Mapping[str, ResourceStatus]) -> Status:
-    """Tell where a service that has only launchers runs, for its copies.
+    """Return the status that decides whether a service with only launchers is synced from this node.
 
-    By the agents' rule, which looks at all but the launchers, such a service is up nowhere and never copied.
+    The agents' rule ignores launchers, so by that rule such a service is never up and never synced.
     """
     by_launchers = aggregate(known[member.rid] for member in service.of_group("app")).avail
     if by_launchers is Status.NA and is_marked(loader.root, service.name):
@@ -118,10 +118,10 @@ def _by_launchers(loader: Loader, service: Service, known: Mapping[str, Resource
 
 
 def apps_are_asked(service: Service, rest: Status, evaluate_apps: bool) -> bool:
-    """Tell whether launchers are run for their status, once the other resources were asked.
+    """Tell whether to run the launchers' status, given the status of the other resources.
 
-    As with the agents they are not if the service has more than one node and the rest of it is not up. If
-    there is nothing else that can be up, the heartbeat's word decides.
+    As with the agents, they are skipped if the service has several nodes and its other resources are not up.
+    If the service has no other resource that can be up, the hb status decides.
     """
     if len(service.nodes) + len(service.drpnodes) < 2:
         return True
@@ -136,7 +136,7 @@ def apps_are_asked(service: Service, rest: Status, evaluate_apps: bool) -> bool:
 def _ask_members(
     members: Sequence[ServiceResource], log: ServiceLog, limit_s: float, ask: Ask
 ) -> Mapping[str, ResourceStatus]:
-    """Check resources that may hang or are slow in processes of their own, the others here."""
+    """Probe slow resources, and those that may hang, in child processes; probe the rest in this one."""
     found: Dict[str, ResourceStatus] = {}
     outside: List[ServiceResource] = []
     for member in members:
@@ -196,7 +196,7 @@ def _task(members: Sequence[ServiceResource]) -> Callable[[], Any]:
 
 
 def _in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
-    """Check a resource in this process, which takes a bounded time."""
+    """Probe a resource in this process; only for resources whose check has a bounded time."""
     if member.disable:
         return _shown(member, Status.NA, ("disabled",))._replace(disable=True)
     try:

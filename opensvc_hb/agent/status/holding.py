@@ -1,4 +1,4 @@
-"""Is anything of a service held on this node? What a stop is judged by, and what lets another node start it.
+"""Is any part of a service still active here? If not, its stop succeeded and another node may start it.
 
 Every resource is asked by itself (`Resource.held`), all at once, each with a time limit. `always_on`
 resources are no instance's; what is disabled, or tagged `noaction`, no start has touched.
@@ -24,7 +24,7 @@ def look_for_held(
     ask: Ask = answer_in_threads,
     is_unstopped: bool = False,
 ) -> ProbeResult:
-    """Return DOWN if nothing of the service is active here; otherwise what is, or which check failed."""
+    """Return DOWN if no part of the service is active here; else name the active parts or failed checks."""
     members = [m for m in service.members if _may_hold(m)]
     for member in members:
         member.resource.is_unstopped = is_unstopped

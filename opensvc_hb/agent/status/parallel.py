@@ -37,7 +37,7 @@ Task = Callable[[], Any]
 
 
 class TaskAnswer(NamedTuple):
-    """What became of one task: its value, or why there is none."""
+    """The result of one task: its value, or the reason why it has none."""
 
     value: Any = None
     problem: str = ""
@@ -120,7 +120,7 @@ class _Questions:
         return max(0.0, min(until_cut_s, _PATIENCE_S) if can_join else until_cut_s)
 
     def _fork(self) -> bool:
-        """Make a child and give it a question; tell whether that was possible."""
+        """Fork a child and give it a task; tell whether that succeeded."""
         sys.stdout.flush()
         sys.stderr.flush()
         if self._limit_s is not None:
@@ -213,7 +213,7 @@ class _Questions:
 
 
 def _answer_orders(tasks: Sequence[Task], limit_s: Optional[float], orders: int, answers: int) -> NoReturn:
-    """In a child: answer one question after another, until none is left or a thread hangs."""
+    """In a child, run one task after another, until none is left or a thread hangs."""
     status = 1
     try:
         if limit_s is not None:
@@ -249,6 +249,6 @@ def answer_of(task: Task) -> TaskAnswer:
 
 
 def _own_group(pid: int) -> None:
-    """Give a child, 0 for this process, a process group of its own."""
-    with contextlib.suppress(PermissionError, ProcessLookupError):  # both ask for it: one of them was first
+    """Put a child in its own process group; pid 0 means the calling process."""
+    with contextlib.suppress(PermissionError, ProcessLookupError):  # parent and child both call this
         os.setpgid(pid, 0)

@@ -23,7 +23,7 @@ PARALLEL_MAX = 32
 def answer_in_threads(
     tasks: Sequence[Task], limit_s: float, parallel_max: int = PARALLEL_MAX
 ) -> List[TaskAnswer]:
-    """Run each task in a thread; a thread that gives no answer in time is left alone."""
+    """Run each task in a thread; a thread that does not answer in time is abandoned."""
     answers: List[TaskAnswer] = [TaskAnswer(problem="not asked")] * len(tasks)
     waiting = list(range(len(tasks)))
     deadlines: Dict[int, float] = {}

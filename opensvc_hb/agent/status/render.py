@@ -88,7 +88,7 @@ def message_lines(messages: Sequence[str], under: str) -> List[str]:
 
 
 def render_table(rows: Sequence[Row]) -> str:
-    """Trailing blanks are kept."""
+    """Return svcmon's table, including its trailing blanks."""
     name_width = max([7, *(len(row.svcname) for row in rows)])
     heads = [
         _table_line(name_width, "service", [head[0] for head in TABLE_HEADS]),

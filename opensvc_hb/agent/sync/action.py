@@ -53,7 +53,7 @@ GRACE_S = 5.0  # how much longer a child may take than what it runs
 
 
 class _EndedError(BaseException):
-    """Another action wants the service: nothing below is to catch this."""
+    """Another action needs the service, so the sync ends; inner code must not catch this."""
 
 
 def run_sync(
@@ -64,10 +64,10 @@ def run_sync(
     quiet: bool = False,  # say nothing of copies that are not sent now: a scheduler asks
     progress: Optional[Progress] = None,
 ) -> int:
-    """Send copies of a service.
+    """Sync a service's files to the other nodes.
 
-    Return 0 if all were sent, now or a moment ago; 1 if one failed, or all were refused: it is not the time
-    for them, or the service is not up here. For a scheduler, which asks all the time, that is 0.
+    Return 0 if all were sent, now or a moment ago. Return 1 if one failed, or if all were skipped because
+    they are not due or the service is not up here. With `quiet`, for a scheduler, skipping returns 0.
     """
     log = loader.log(service.name)
     if is_refused(loader, service, action, options, log):
@@ -95,7 +95,7 @@ def run_sync(
 
 
 def judge_arrived(loader: Loader, svcname: str) -> int:
-    """Judge the service's file on this node, `presync` before it is sent and `postsync` after; return 0."""
+    """Validate the service's file here, for `presync` and `postsync`; return 1 if it has errors, else 0."""
     errors, _ = loader.validate(svcname)
     for error in errors:
         loader.log(svcname).error(str(error))
@@ -104,7 +104,7 @@ def judge_arrived(loader: Loader, svcname: str) -> int:
 
 @contextlib.contextmanager
 def _ended_by_signal() -> Iterator[None]:
-    """Turn SIGTERM into an exception, so that what runs is killed and the lock given back."""
+    """Turn SIGTERM into an exception, so that running children are killed and the lock is released."""
 
     def end(_number: int, _frame: Optional[FrameType]) -> None:
         raise _EndedError
@@ -188,7 +188,7 @@ class _Copies:
         return not said
 
     def _to_kind(self, kind: str, members: Sequence[ServiceResource]) -> None:
-        """Send resources to all nodes of a kind, then tell both sides."""
+        """Send resources to all `nodes` or all `drpnodes`, then write the stamps on both sides."""
         nodes = sorted({node for member in members for node in _sync(member).targets(kind)})
         if self.options.dry_run:
             for member in members:
@@ -243,7 +243,7 @@ class _Copies:
         return Peer(node, facts.top)
 
     def _send(self, kind: str, member: ServiceResource, peers: Sequence[Peer]) -> Dict[str, str]:
-        """Send one resource to its nodes in parallel; return the stamp of each node that has it."""
+        """Send one resource to its nodes in parallel; return the stamp of each node that received it."""
         resource = _sync(member)
         mine = [peer for peer in peers if peer.node in resource.targets(kind)]
         if not mine or not self._triggers("pre", kind, member):
@@ -270,7 +270,7 @@ class _Copies:
         return arrived
 
     def _tell(self, reached: Sequence[Tuple[Peer, Mapping[str, str]]]) -> None:
-        """Write the stamps on both sides, and have the other node check what has arrived."""
+        """Write the stamps on both sides, and run `postsync` on each peer to validate the received file."""
         command = ("svcmgr", "-s", self.service.name, "--waitlock", "3600", "postsync")
 
         def task(peer: Peer, stamps: Mapping[str, str]) -> Callable[[], Any]:
@@ -279,7 +279,7 @@ class _Copies:
                 try:
                     self._on(peer.node, command)
                 except ActionError as error:
-                    return str(error)  # all the same, it has what was sent
+                    return str(error)  # the peer still has the files
                 return ""
 
             return tell
@@ -370,5 +370,5 @@ def _sync(member: ServiceResource) -> SyncResource:
 
 
 def _failure(node: str, reason: str, what: str = "") -> str:
-    """Return the agents' sentence, with the reason, which they did not give."""
+    """Return the agents' message for a failed sync, extended with the reason."""
     return f"node {node} synchronization failed{f' ({what})' if what else ''}: {reason}"

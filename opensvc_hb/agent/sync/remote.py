@@ -48,7 +48,7 @@ def ssh_argv(node: str, words: Sequence[str]) -> Tuple[str, ...]:
 
 
 def read_facts(answer: str) -> Union[NodeFacts, str]:
-    """Read a node's answer to `WHO_ARE_YOU`, after what a login script prints, or return why it is none."""
+    """Parse a node's answer to `WHO_ARE_YOU`, skipping a login script's output; else return an error."""
     for line in reversed(answer.splitlines()):
         if not line.startswith("{"):
             continue

@@ -1,8 +1,8 @@
 """A service runs, and its file has changed since it was started: what makes it what the file says now?
 
-What is new in the file is started, what is gone, or disabled, is stopped as it was started. What is another
-thing under its old name (another address, another device) has to end before it can begin: that is done where
-somebody agrees. All else that changed holds from the next start on.
+New resources are started. Removed or disabled resources are stopped with their old settings. A resource that
+now names another object (address, device) must be stopped and started again, which needs the operator's
+consent. All other changes apply from the next start.
 
 Called by `cli/sync_commands` before the file is sent: another node that took the service over would start it
 so.
@@ -28,7 +28,7 @@ _NOTHING_RUNS = ("hb", "sync")  # families of which nothing is started
 
 
 class Renewal(NamedTuple):
-    """What a file says otherwise than when its service was started; `later` holds from the next start on."""
+    """The changes in a file since its service was started; those in `later` apply from the next start."""
 
     new: Tuple[str, ...] = ()
     gone: Tuple[str, ...] = ()
@@ -67,9 +67,9 @@ def renew(
     agrees: Callable[[str], bool],
     progress: Optional[Progress] = None,
 ) -> Optional[int]:
-    """Adapt a running service to its changed file; return None if nothing had to change.
+    """Adapt a running service to its changed file; return None if the sync may go on, else an exit code.
 
-    Only resources named by `options.rids`, or for which `agrees` says yes, are stopped and started again.
+    A replaced resource is restarted only if `options.rids` names it or `agrees` returns True.
     """
     started = loader.started_otherwise(service.name)
     if started is None:
@@ -103,7 +103,7 @@ def renew(
 
 
 def _complete(loader: Loader, service: Service, dry_run: bool, progress: Optional[Progress]) -> Optional[int]:
-    """Start what is down of a service that was started by another agent or an older release."""
+    """Start the down resources of a service that another agent or an older release started."""
     if is_marked(loader.root, service.name) or evaluate(loader, service).totals.avail is Status.UP:
         return None
     known = loader.ask_daemon({"request": "instance", "service": service.name})

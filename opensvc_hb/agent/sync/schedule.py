@@ -45,7 +45,7 @@ Schedule = Tuple[Window, ...]  # a copy may be sent when one of the windows says
 
 
 def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
-    """Return why no copy is sent now, "" if one is; every node got its last copy at `last_s`."""
+    """Return why a sync is not due, "" if it is; `last_s` is when all nodes last received a copy."""
     local = time.localtime(now_s)
     open_now = [window for window in schedule if _in_periods(window.periods, local)]
     if not open_now:
@@ -67,7 +67,7 @@ def is_late(sent_s: Optional[float], now_s: float, delay_min: float) -> bool:
 
 
 def stamp_text(at_s: float) -> str:
-    """Return the content of a stamp: local time, as the agents have it."""
+    """Return the content of a stamp file: the local time, in the agents' format."""
     microseconds = int(at_s % 1 * 1e6)
     return f"{time.strftime(STAMP_FORMAT, time.localtime(at_s))}.{microseconds:06d}\n"
 
@@ -242,7 +242,7 @@ def _in_periods(given: Sequence[Period], local: time.struct_time) -> bool:
 
 
 def _holds(begin: int, end: int, minute: int) -> bool:
-    """Tell whether a minute of the day is in a period that may go over midnight."""
+    """Tell whether a minute of the day is in a period, which may span midnight."""
     return begin <= minute <= end if begin <= end else minute >= begin or minute <= end
 
 

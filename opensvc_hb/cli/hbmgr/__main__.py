@@ -15,7 +15,7 @@ from opensvc_hb.ownership import UNIT_KINDS
 
 
 def main() -> NoReturn:
-    """Run the command line and exit; by the name of a unit, such as a link has, be the launcher of that."""
+    """Run the command line and exit; if called through a link named after a unit, act as its launcher."""
     if sys.argv[0].endswith(UNIT_KINDS):
         from opensvc_hb.cli.unit_launcher import main as launch
 

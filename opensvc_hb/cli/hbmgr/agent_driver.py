@@ -64,7 +64,7 @@ class AgentRefused(HbError):
 
 @dataclass(frozen=True)
 class Changed:
-    """What was changed on this node."""
+    """The record of the changes that installing our driver made on this node."""
 
     path: str  # the link, or the file in the site directory
     kept: str = ""  # the agent's own driver meanwhile; "" where there is none
@@ -72,7 +72,7 @@ class Changed:
 
 
 def install(root: Root) -> str:
-    """Install our driver; return what was done, one line."""
+    """Install our driver into the agent; return a one-line summary."""
     # Raises AgentRefused: this agent has no place for it, or does not load it: then nothing was changed.
     agent = find_agent(root.top)
     try:
@@ -103,9 +103,9 @@ def _install(root: Root, agent: Optional[InstalledAgent]) -> str:
 
 
 def remove(root: Root) -> str:
-    """Remove our driver, even without its agent; return the result, one line."""
+    """Remove our driver, even if the agent is gone; return a one-line summary."""
     agent = find_agent(root.top)
-    if agent is not None and not agent.node_flag.exists():  # whoever comes back must know whose that is
+    if agent is not None and not agent.node_flag.exists():  # a later install must know who set the flag
         agent.node_flag.with_name(f"{agent.node_flag.name}{BY_ITSELF}").unlink(missing_ok=True)
     done = _recorded(root) or _found(root)
     if done is None:
@@ -131,7 +131,7 @@ def _take_out(done: Changed, agent: Optional[InstalledAgent]) -> None:
 
 
 def checked(root: Root) -> str:
-    """Return that everything is correct, as one line."""
+    """Check that the agent loads our driver, and return a one-line confirmation."""
     # Raises AgentRefused: the agent does not load our driver.
     agent = find_agent(root.top)
     if agent is None or agent.family is Family.OTHER:
@@ -143,7 +143,7 @@ def checked(root: Root) -> str:
 
 
 def check(agent: InstalledAgent) -> str:
-    """Let the agent's own Python load our driver; return what is wrong, "" for nothing."""
+    """Load our driver with the agent's own Python; return the error text, "" on success."""
     words = _LOADS_DRIVER if agent.family is Family.ONE else _LOADS_HOOK
     argv = [*_python(agent), "-W", "ignore", "-c", words, str(agent.library)]
     try:
@@ -165,9 +165,9 @@ def is_ours(agent: InstalledAgent, root: Root) -> bool:
 
 
 def _share_services(root: Root, agent: InstalledAgent) -> None:
-    """Have `/etc/opensvc` lead to the services of an agent that keeps them below /opt, if it is ours alone.
+    """If the agent keeps its services below /opt, replace `/etc/opensvc` with a link to them.
 
-    Where services are in it, too, nobody but a person knows which count: `hbmgr check` says so.
+    Skipped if `/etc/opensvc` has more than `hb`: `hbmgr check` reports that for the operator to resolve.
     """
     etc, hb = root.etc, root.etc / "hb"
     if etc.is_symlink() or agent.etc == etc or not agent.etc.is_dir():
@@ -176,7 +176,7 @@ def _share_services(root: Root, agent: InstalledAgent) -> None:
         if set(etc.iterdir()) - {hb} or os.path.lexists(agent.etc / hb.name):
             return
         if hb.is_symlink():
-            hb.unlink()  # the daemon makes it anew where it is wanted
+            hb.unlink()  # the daemon recreates the link if needed
         elif hb.is_dir():
             shutil.move(hb, agent.etc / hb.name)
         etc.rmdir()
@@ -213,7 +213,7 @@ def _is_packaged(path: Path) -> bool:
 
 
 def _forget_byte_code(path: Path) -> None:
-    """Remove what Python has compiled of the driver that was there before."""
+    """Remove the cached bytecode of the previous driver."""
     stem = path.name.partition(".")[0]
     for compiled in (*path.parent.glob(f"{stem}.py[co]"), *path.parent.glob(f"__pycache__/{stem}.*.pyc")):
         with contextlib.suppress(OSError):
@@ -221,7 +221,7 @@ def _forget_byte_code(path: Path) -> None:
 
 
 def _remove_empty(directory: Path) -> None:
-    """Remove what the removal of an agent has left of its tree because our link was in it."""
+    """Remove the empty directories of an uninstalled agent, which remained because of our link."""
     compiled = directory / "__pycache__"
     if directory.is_dir() and list(directory.iterdir()) == [compiled]:
         shutil.rmtree(compiled)
@@ -235,7 +235,7 @@ def _remove_empty(directory: Path) -> None:
 
 
 def _write_site_file(agent: InstalledAgent) -> Changed:
-    """Have the agent's Python load our hook, but only in the agent's own processes."""
+    """Write the site file that loads our hook, only in the agent's own processes."""
     words = "import site, sys; print(sys.version_info[0]); print('\\n'.join(site.getsitepackages()))"
     version, *places = _run([*_python(agent), "-c", words]).stdout.split("\n")
     if version != "3":
@@ -255,7 +255,7 @@ def _write_site_file(agent: InstalledAgent) -> Changed:
 
 
 def _python(agent: InstalledAgent) -> List[str]:
-    """Return the command that is the agent's Python: 1.5 has a link, later ones a program that finds it."""
+    """Return the command that runs the agent's Python: a link in agent 1.5, a wrapper in later ones."""
     names = ("python", "opensvc")
     found = [agent.tree / "bin" / name for name in names if (agent.tree / "bin" / name).exists()]
     return [str(found[0])] if found else ["python"]
@@ -264,7 +264,7 @@ def _python(agent: InstalledAgent) -> List[str]:
 def _run(
     argv: Sequence[str], variables: Optional[Mapping[str, str]] = None, limit_s: float = RUN_S
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program; if it fails, raise AgentRefused with its last words."""
+    """Run a program; if it fails, raise AgentRefused with the last line of its output."""
     environment = {**os.environ, "LC_ALL": "C", **(variables or {})}
     try:
         done = finished(argv, limit_s, env=environment, cwd="/")
@@ -286,7 +286,7 @@ def _recorded(root: Root) -> Optional[Changed]:
 
 
 def _found(root: Root) -> Optional[Changed]:
-    """Return our driver's place if there is no record of it, because the agent was purged."""
+    """Search for our installed driver if its record is missing because the agent was purged."""
     for tree in TREES:
         path = root.top / tree / "lib" / DRIVER
         if path.is_symlink() and path.readlink().parts[-2:] == (LEGACY.name, DRIVER):

@@ -1,6 +1,6 @@
-"""Which words does hbmgr understand? Its commands and options, and what is meant by words that are none.
+"""Which commands and options does hbmgr accept, and what is suggested for an unknown word?
 
-Options may stand before or behind the command. Pure, but for the printing of a help text.
+Options may come before or after the command. Pure, except that it prints help texts.
 """
 
 from __future__ import annotations

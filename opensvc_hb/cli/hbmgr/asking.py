@@ -1,4 +1,4 @@
-"""How does hbmgr talk to the daemon of this node, and print what it hears?"""
+"""How does hbmgr send requests to this node's daemon, and print the answers?"""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WIDTH, NARROWEST = 80, 50
 
 
 class NoCluster(HbError):
-    """Nobody has made this node part of a cluster yet."""
+    """This node is not part of a cluster yet."""
 
     exit_code = ExitCode.CONFIGURATION
 
@@ -35,7 +35,7 @@ class WrongInvocation(HbError):
 
 
 def ask(place: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> Dict[str, Any]:
-    """Send a request to the daemon; a refusal is returned as its answer."""
+    """Send a request to the daemon and return the answer, even if the daemon refuses."""
     from opensvc_hb.client import DaemonDown, request
 
     try:
@@ -47,12 +47,12 @@ def ask(place: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> 
 
 
 def is_new(place: Root) -> bool:
-    """Tell whether nobody has made this node part of a cluster yet."""
+    """Tell whether this node has not been set up for a cluster yet."""
     return not any((place.hb / name).exists() for name in ("nodes", "monitor"))
 
 
 def question(place: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> Dict[str, Any]:
-    """Send a request to the daemon; a refusal is raised as an error."""
+    """Send a request to the daemon and return the answer; raise Refused if the daemon refuses."""
     answer = ask(place, message, timeout_s)
     if not answer.get("ok"):
         raise Refused(answer)
@@ -60,7 +60,7 @@ def question(place: Root, message: Mapping[str, object], timeout_s: float = 10.0
 
 
 class Refused(HbError):
-    """The daemon's own words, with its code."""
+    """The daemon refused a request; the error has the daemon's text and exit code."""
 
     def __init__(self, answer: Mapping[str, Any]) -> None:
         super().__init__(str(answer.get("error") or answer.get("text") or "refused"))
@@ -84,12 +84,12 @@ def order(options: argparse.Namespace, place: Root, message: Mapping[str, object
 
 
 def tell(text: str, stream: TextIO) -> None:
-    """Print an answer, folded on a terminal."""
+    """Print an answer; on a terminal, wrap its lines."""
     print(folded(text, width_of(stream)) if stream.isatty() else text, file=stream, flush=True)
 
 
 def width_of(stream: TextIO) -> int:
-    """Return the width for lines: the terminal's, up to a limit."""
+    """Return the line width to use: the terminal's width, up to a limit."""
     if not stream.isatty():
         return WIDTH
     from opensvc_hb.agent.progress import columns_of
@@ -98,7 +98,7 @@ def width_of(stream: TextIO) -> int:
 
 
 def folded(text: str, width: int = WIDTH) -> str:
-    """Return lines folded for a terminal; the text after the first column stays aligned."""
+    """Return lines wrapped for a terminal; the text after the first column stays aligned."""
     import textwrap
 
     columns = [re.match(r"  \S.*?  +(?=\S)", line) for line in text.split("\n")]

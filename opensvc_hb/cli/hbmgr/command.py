@@ -1,7 +1,7 @@
 """hbmgr: see and steer the heartbeat of this node.
 
 Carries out what `arguments` has understood: asks the daemon (or reads a file), prints, and turns an error
-into one line and an exit code. What is true is known by the daemon.
+into one line and an exit code. The daemon alone holds the cluster's state.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def run(argv: Sequence[str]) -> ExitCode:
 
 
 def run_there(module: str, function: str, options: argparse.Namespace, place: Root) -> ExitCode:
-    """Run a command of another module, which is loaded only then."""
+    """Import a command's module on demand, and run the command."""
     code: ExitCode = getattr(import_module(f"opensvc_hb.cli.hbmgr.{module}"), function)(options, place)
     return code
 
@@ -94,7 +94,7 @@ def _verb(options: argparse.Namespace, place: Root) -> ExitCode:
 def _waiting_shown(
     options: argparse.Namespace, place: Root, services: Optional[List[str]]
 ) -> ContextManager[None]:
-    """Print what a slow order waits for, unless JSON is wanted."""
+    """Show what a slow order is waiting for, unless the output is JSON."""
     if options.format == "json":
         return contextlib.nullcontext()
     from opensvc_hb.cli.hbmgr.status.waiting import shown
@@ -103,8 +103,8 @@ def _waiting_shown(
 
 
 def _say_what_goes_down(options: argparse.Namespace, place: Root, services: Optional[List[str]]) -> None:
-    """Report, before an order, which services it stops that no other node starts, and why."""
-    # It is given all the same: scripts rely on that.
+    """Before an order, warn about the services that will stay down because no node can take them."""
+    # The order is still sent: scripts rely on that.
     if options.format == "json":
         return
     from opensvc_hb.cli.hbmgr.status.waiting import down_after
@@ -270,7 +270,7 @@ def _agent(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def _reload_if_running(place: Root) -> None:
-    """Have a running daemon read its files again; print its objections."""
+    """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
     from opensvc_hb.client import DaemonDown
 
     try:

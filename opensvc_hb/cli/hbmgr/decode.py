@@ -60,7 +60,7 @@ def decode_file(path: Path, key_path: Path) -> Dict[str, Any]:
 
 
 def _decode(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Union[Dict[str, Any], Rejected]:
-    """Decode bytes that begin with a beat or slot and end with it; else return the likeliest reason."""
+    """Decode bytes that are exactly one beat or slot; on failure return the most likely reason."""
     if data.startswith((MAGIC, SLOT_MAGIC)):
         return _decode_native(data, key_path, keyring)
     structure_bytes, native = openha_packet.split(data)
@@ -175,7 +175,7 @@ def _decode_native(
 
 
 def _lease(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> Dict[str, Any]:
-    """Return the contents of the slot's lease block; `problem` is why they are missing or not reliable."""
+    """Return the fields of the slot's lease block; `problem` says why they are missing or unverified."""
     clear = read_clear_lease(slot.lease)
     if isinstance(clear, NoLease):
         return {"problem": clear.reason}

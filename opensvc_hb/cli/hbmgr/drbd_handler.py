@@ -5,11 +5,12 @@
         split-brain "/usr/bin/hbmgr replica split-brain";
     }
 
-Writes wait as long as `fence-peer` runs, and for good if it ends without a proof: nobody asks again before
-the other copy is back. So it asks the daemon of this node until that knows; without a proof this node's lease
-ends the service meanwhile. DRBD reads the exit status, see `core/replica`.
+Writes are suspended while `fence-peer` runs. If it exits without a proof they stay suspended, because DRBD
+does not ask again until the other replica is back. So the handler polls this node's daemon until there is a
+verdict; without a proof, the expiry of this node's lease stops the service. DRBD reads the exit status, see
+`core/replica`.
 
-Somebody who types `hbmgr replica split-brain` is told the way out of one.
+Run by hand, `hbmgr replica split-brain` prints how to recover.
 
 Source: drbd.conf(5), handlers: DRBD_RESOURCE names the resource.
 """
@@ -55,7 +56,7 @@ def fence_peer(
     clock: Callable[[], float] = boottime,
     pause: Callable[[float], None] = time.sleep,
 ) -> int:
-    """Ask until it is known whether writes go on without the other copy; return the status for DRBD."""
+    """Poll the daemon until it knows whether to write without the peer; return DRBD's exit status."""
     answered_at = known_at = clock()
     while True:
         try:

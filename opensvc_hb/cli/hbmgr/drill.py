@@ -28,7 +28,7 @@ NAMES_MAX = 5
 
 
 def drill(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Move a service to another node and back, after a question."""
+    """Ask for confirmation, then move a service to another node and back."""
     node_steps.must_be_root()
     name, own = options.service, node_name()
     nodes = [node_of(place, name)]
@@ -56,9 +56,9 @@ def drill(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def drills(place: Root, name: str) -> Sequence[Outage]:
-    """Return when a service was away for a drill, the oldest first.
+    """Return the outages of a service that drills caused, the oldest first.
 
-    The reason of an order is in the journal of the node that had the service: of one way only it is in ours.
+    Only the node that gave up the service records the reason, so an adjacent reverse move is included.
     """
     known = known_here(place.log / "hb.journal").get(name)
     outages = known.outages if known is not None else ()

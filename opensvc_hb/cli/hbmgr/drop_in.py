@@ -1,4 +1,4 @@
-"""What this node adds to a unit of systemd: one file of ours beside the unit, which goes without a trace.
+"""How is a drop-in added to a systemd unit? As one file of ours, which can be removed without a trace.
 
 Runs in: the process of a command.
 """
@@ -15,7 +15,7 @@ from opensvc_hb.paths import Root
 
 
 def put(place: Root, unit: str, text: str) -> None:
-    """Write the addition, unless it is there already."""
+    """Write our drop-in for a unit, unless it already has this text."""
     # Raises ConfigurationError, WriteError: it cannot be written.
     path = _path(place, unit)
     if path.exists() and path.read_text(encoding="utf-8") == text:
@@ -38,7 +38,7 @@ def take_away(place: Root, unit: str) -> None:
 
 
 def runs_here(place: Root) -> bool:
-    """Tell whether systemd runs this very tree."""
+    """Tell whether the root directory is / and the machine was booted with systemd."""
     return place.top == Path("/") and Path("/run/systemd/system").is_dir()
 
 

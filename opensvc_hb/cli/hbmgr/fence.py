@@ -1,4 +1,4 @@
-"""`hbmgr fence`: which agents can switch a node off, what they want to know, and whether that works.
+"""`hbmgr fence`: which fence agents can power a node off, their options, and whether they work.
 
 Answers from this machine and hb.conf; no daemon is needed.
 """
@@ -27,13 +27,13 @@ from opensvc_hb.paths import Root, node_name
 
 
 class NoDevice(HbError):
-    """hb.conf names nothing that switches a node off."""
+    """hb.conf names no device that can power a node off."""
 
     exit_code = ExitCode.CONFIGURATION
 
 
 class WrongFenceWords(HbError):
-    """`hbmgr fence` was not told whom, or what."""
+    """The command line of `hbmgr fence` lacks a required argument."""
 
     exit_code = ExitCode.USAGE
 
@@ -69,7 +69,7 @@ def _list(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def known_devices(devices: Sequence[Device], own: str, status: Mapping[str, Any]) -> List[Dict[str, Any]]:
-    """Return what is known of the devices of each node, this one last."""
+    """Return each node's fence devices and their last test result; this node comes last."""
     # `own`: this node, whose devices the other ones ask.
     nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own})
     answers = status.get("fences", {})
@@ -87,7 +87,7 @@ def known_devices(devices: Sequence[Device], own: str, status: Mapping[str, Any]
 
 
 def device_lines(known: Sequence[Mapping[str, Any]]) -> List[str]:
-    """Return a line for each node: what switches it off, and whether that answered."""
+    """Return a line for each node: its fence devices and the result of their last test."""
     lines = []
     for one in known:
         node, names = one["node"], ", ".join(one["devices"])
@@ -114,7 +114,7 @@ def _describe(options: argparse.Namespace) -> ExitCode:
 
 
 def description_lines(description: Description) -> List[str]:
-    """Return an agent's options as people read them: those that it needs first."""
+    """Return the help text of a fence agent's options, the required ones first."""
     lines = [f"{description.name}: {description.text}".rstrip(": "), ""]
     shown = [p for p in description.parameters.values() if not p.is_old and p.name not in NOT_THE_USERS]
     for parameter in sorted(shown, key=lambda p: (not p.is_required, p.name)):
@@ -128,7 +128,7 @@ def description_lines(description: Description) -> List[str]:
 
 
 def of_services(place: Root) -> Sequence[Device]:
-    """Return the devices in services' own files, if the embedded agent drives the services."""
+    """Return the fence devices in the services' files, if the embedded agent drives the services."""
     if choose(place).driver is not Driver.EMBEDDED:
         return ()
     from opensvc_hb.agent.declare import declare
@@ -172,7 +172,7 @@ def _test(options: argparse.Namespace, place: Root) -> ExitCode:
 def _off(
     devices: Sequence[Device], tried: Tried, heard_at: Callable[[], Optional[float]], was_on: bool
 ) -> PowerState:
-    """Have a node powered off, and record the result."""
+    """Power a node off, and record whether that proved that its fence devices work."""
     began_at, last = boottime(), heard_at()
     was_on = was_on or (last is not None and began_at - last < HEARD_WITHIN_S)
     power = perform("off", devices)
@@ -190,7 +190,7 @@ def _off(
 
 
 def heard_last(place: Root, node: str) -> Optional[float]:
-    """Return when the daemon of this node heard another one last, seconds since boot; None for never."""
+    """Return when this node's daemon last heard a peer, in seconds since boot; None for never."""
     peers = ask_daemon(place, {"request": "status"}).get("status", {}).get("peers", {})
     age_s = peers.get(node, {}).get("last_beat_age_s")
     return None if age_s is None else boottime() - age_s

@@ -18,11 +18,11 @@ FORCED_VERBS = ("force-start", "force-stop")
 
 
 class NotKept(HbError):
-    """The declaration holds now, but not beyond the daemon's life."""
+    """The forced state applies now, but will be lost when the daemon restarts."""
 
 
 def keep_forced(place: Root, verb: str, services: Optional[Sequence[str]]) -> None:
-    """Update the marks of foreign services after force-start and force-stop."""
+    """After force-start or force-stop, update the started marks of script-driven services."""
     # Raises NotKept: this user may not write the mark. Raises HbError: the daemon does not answer any more.
     if verb not in FORCED_VERBS:
         return

@@ -1,6 +1,6 @@
-"""`hbmgr metrics`: what Prometheus reads of this node, for whoever collects it in his own way.
+"""`hbmgr metrics`: this node's Prometheus metrics, for sites that collect them in their own way.
 
-Where no daemon answers there is one metric, `opensvc_hb_up 0`, beside the usual error and exit code.
+If no daemon answers, the only metric is `opensvc_hb_up 0`, with the usual error and exit code.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from opensvc_hb.errors import ExitCode
 
 
 def print_metrics(ask_status: Callable[[], Mapping[str, Any]], as_json: bool) -> ExitCode:
-    """Print the metrics; as JSON, one string of them."""
+    """Print the metrics; in JSON format they are a single string."""
 
-    # Raises DaemonDown: once it is printed that the daemon is down.
+    # Raises DaemonDown, after printing the metric which says that the daemon is down.
     def show(text: str) -> None:
         sys.stdout.write(json.dumps({"metrics": text}) + "\n" if as_json else text)
 

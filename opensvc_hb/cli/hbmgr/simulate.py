@@ -34,8 +34,8 @@ def simulate(
     run_trials: Callable[..., Run] = run,
     nodes: int = 2,
 ) -> Dict[str, Any]:
-    """Run trials until `steps` are done or something does not hold; return what to show."""
-    # `tell`: told in a line that a failure is being made shorter, which takes its time.
+    """Run trials for `steps` steps, or until an invariant is violated; return the result document."""
+    # `tell`: gets a message before a failing schedule is shortened, which is slow.
     began = time.monotonic()
     done = run_trials(profile, seed, steps, nodes=nodes)
     took_s = time.monotonic() - began

@@ -84,11 +84,11 @@ def told_alarms(document: Mapping[str, Any]) -> List[Tuple[str, List[str]]]:
 def _gathered(
     alarms: Sequence[Mapping[str, Any]], known: Collection[str]
 ) -> List[Tuple[List[str], str, str]]:
-    """Return each alarm once: the services that it is about, what is the matter, and what to type."""
+    """Group equal alarms; return the services, the text and the remedy command of each group."""
     # In both `_NAME` stands for the services' names.
     found: Dict[Tuple[bool, str, str], List[str]] = {}
     for alarm in alarms:
-        service, command = alarm["service"], alarm.get("command", "")  # a daemon of before has none
+        service, command = alarm["service"], alarm.get("command", "")  # an older daemon sends none
         text = alarm["text"].removesuffix(command).rstrip()
         name, colon, rest = text.partition(": ")
         if not service and colon and name in known:  # what is wrong with a service's file
@@ -126,7 +126,7 @@ def _wrapped(head: str, indent: int, text: str) -> List[str]:
 
 
 def folded_text(head: str, indent: int, text: str) -> List[str]:
-    """Return a text after its head, within the width, with later lines indented."""
+    """Return `head` followed by the text, wrapped to the width, with later lines indented."""
     return _wrapped(head, indent, text)
 
 
@@ -215,7 +215,7 @@ def _rejected(link: Mapping[str, Any]) -> str:
 def services_lines(
     document: Mapping[str, Any], colours: bool = False, zone: Optional[tzinfo] = None, is_short: bool = False
 ) -> List[str]:
-    """Return the table of services, with what holds each of them below it; `is_short` leaves that out."""
+    """Return the table of services; unless `is_short`, details follow below each service."""
     # the same columns on each node, whichever service comes first
     nodes = sorted({n for s in document["services"].values() for n in s["nodes"]})
     if not nodes:
@@ -244,7 +244,7 @@ def services_lines(
 
 
 def _behind(service: Mapping[str, Any]) -> List[str]:
-    """Return the nodes of a service: the one that runs it, then the others in their order."""
+    """Return a service's nodes, rotated so that the node that runs the service comes first."""
     nodes: List[str] = service["nodes"]
     states = {node: told.get("state") for node, told in service["instances"].items()}
     first = next((at for at, node in enumerate(nodes) if states.get(node) in _HAS_IT), 0)
@@ -309,7 +309,7 @@ def whose(word: Mapping[str, Any], zone: Optional[tzinfo]) -> str:
 
 
 def _says_the_same(wish: Optional[Mapping[str, Any]], frozen: Mapping[str, Any]) -> bool:
-    """Tell whether a service is frozen here only by the target that is shown already."""
+    """Tell whether a service's freeze comes from the same order as its target, which is shown already."""
     return wish is not None and (wish["who"], wish["when"]) == (frozen["who"], frozen["when"])
 
 
@@ -338,7 +338,7 @@ def links_text(links: Sequence[Mapping[str, Any]], colours: bool = False) -> str
 
 
 def events_text(entries: Sequence[JournalRecord], zone: Optional[tzinfo] = None) -> str:
-    """Return journal entries, oldest first: what, by which rule, why, and what it looked at."""
+    """Format journal entries, oldest first, each with its text, rule, reason and inputs."""
     lines: List[str] = []
     for entry in map(readable_record, entries):
         rule = f" [{entry.rule}]" if entry.rule else ""

@@ -1,4 +1,4 @@
-"""Which time do people read? That of their own clock, with its offset. Pure."""
+"""How are times shown and read? In the local time, with its UTC offset. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _FORMS = ("%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%H:%M:%S", "%H:%M"
 
 
 def moment_of(wall: str) -> Optional[datetime]:
-    """Return the moment that a text of ours tells (`2014-06-12T08:01:02.123Z`); None for any other text."""
+    """Parse a timestamp such as `2014-06-12T08:01:02.123Z`; None if it is invalid or has no zone."""
     text = re.sub(r"Z\Z", "+00:00", wall.strip())
     try:
         moment = datetime.fromisoformat(text)
@@ -22,7 +22,7 @@ def moment_of(wall: str) -> Optional[datetime]:
 
 
 def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) -> str:
-    """Return such a text in the local time, with its offset: `2014-06-12 10:01:02 +02:00`."""
+    """Convert a timestamp to local time with its offset, such as `2014-06-12 10:01:02 +02:00`."""
     # `wall`: the text; any that tells no moment stays as it is.
     moment = moment_of(wall)
     if moment is None:
@@ -34,7 +34,7 @@ def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) ->
 
 
 def since_of(text: str, now: datetime) -> datetime:
-    """Return the moment that a person means: `2h`, `03:12`, `2014-06-12 03:12`, or a journal's time."""
+    """Parse a time that a user typed: `2h`, `03:12`, `2014-06-12 03:12`, or a journal's timestamp."""
     # `text`: a length of time before now; a time of day, the last one that was; a day, or a day with a
     # time. Raises ValueError: with what may be written.
     words = " ".join(text.split())
@@ -58,5 +58,5 @@ def since_of(text: str, now: datetime) -> datetime:
 
 
 def _in_zone_of(naive: datetime, now: datetime) -> datetime:
-    """Return a local time as a moment; the offset of this machine may be another on that day."""
+    """Attach a zone to a naive local time, with the UTC offset that applied on that day."""
     return naive.replace(tzinfo=timezone.utc) if now.tzinfo is timezone.utc else naive.astimezone()

@@ -43,7 +43,7 @@ _FORCED = (Action.FREEZE_STOP, Action.FORCE_STOP, Action.FORCE_START)
 
 @dataclass(frozen=True)
 class Target:
-    """One service as it stands when an action begins."""
+    """The state of one service when an action begins."""
 
     service: ServiceView
     own: State
@@ -51,12 +51,12 @@ class Target:
 
     @property
     def names(self) -> Tuple[str, str, str]:
-        """OpenHA's words: the service, the other node's state, ours."""
+        """The service's name, the peer's state and this node's state, in OpenHA's words."""
         return (self.service.name, state_word(self.peer), state_word(self.own))
 
 
 def action_of(word: str) -> Optional[Action]:
-    """Return the action of a word in any case; None when there is none."""
+    """Return the action that a word names, ignoring case; None if there is none."""
     try:
         return Action(word.lower())
     except ValueError:
@@ -64,7 +64,7 @@ def action_of(word: str) -> Optional[Action]:
 
 
 def objection(action: Action, target: Target) -> str:
-    """Return OpenHA's line when the action may not begin in these states, "" when it may."""
+    """Return OpenHA's error message if the current states forbid the action, else ""."""
     own = target.own
     name, peer, own_word = target.names
     if action in (Action.START, Action.STOP):
@@ -143,7 +143,7 @@ class Actor:
         return FAILED if target is None else self._carry_out(action, target)
 
     def act_on_all(self, action: Action, services: Sequence[ServiceView]) -> int:
-        """Do an action on all services of this node, side by side; 0 when all are done."""
+        """Run an action on all services of this node in parallel; return 0 if all succeed."""
         ours = [service for service in services if service.is_ours]
         targets = [self._begin(action, service) for service in ours]
         codes: Dict[str, int] = {}
@@ -164,7 +164,7 @@ class Actor:
         return FAILED if None in targets else max(codes.values(), default=0)
 
     def _begin(self, action: Action, service: ServiceView) -> Optional[Target]:
-        """Return the target of an action that may begin; otherwise print the reason."""
+        """Check and announce an action; return its target, or print the refusal and return None."""
         if self._node not in (service.primary, service.secondary):
             self._console.error(f"we are not primary nor secondary for service {service.name}")
             return None
@@ -224,7 +224,7 @@ class Actor:
             console.info(f"Service {name} forced to started")
 
     def _say_failed(self, action: Action, target: Target, text: str) -> int:
-        """Say how an action failed, by the state in which it left the service."""
+        """Report a failed action, based on the state in which it left the service."""
         now = self._service_now(target.service)
         own = now.own_state(self._node)
         if _starts(action, target) and own is State.START_FAILED:
@@ -261,7 +261,7 @@ class Actor:
         return FAILED
 
     def _say_rolled_back(self, action: Action, target: Target, now: ServiceView) -> int:
-        """Report that the other node was first, which OpenHA calls a successful start."""
+        """Report a start that was rolled back because the peer was first; `start` exits 0, as in OpenHA."""
         before, after = state_word(target.peer), state_word(now.peer_state(self._node))
         if before != after:
             self._console.info(

@@ -40,7 +40,7 @@ _DIRECTORIES = ("bin", "conf", "doc", "services")
 
 
 class PieceKind(enum.Enum):
-    """What a piece of the tree is."""
+    """The kind of an entry in the tree."""
 
     DIRECTORY = "directory"
     FILE = "file"
@@ -59,7 +59,7 @@ class Piece:
 
     @property
     def mark(self) -> str:
-        """Return what distinguishes this piece from a changed or foreign one."""
+        """Return the fingerprint that distinguishes this piece from a modified or foreign one."""
         if self.kind is PieceKind.LINK:
             return self.target
         return hashlib.sha256(self.content).hexdigest() if self.kind is PieceKind.FILE else ""
@@ -67,7 +67,7 @@ class Piece:
 
 @dataclass(frozen=True)
 class Record:
-    """What was made: the prefix, and by path the kind and mark of each piece."""
+    """The record of an installed tree: its prefix, and the path, kind and mark of each piece."""
 
     prefix: Path
     pieces: Tuple[Tuple[str, PieceKind, str], ...]
@@ -75,7 +75,7 @@ class Record:
 
 @dataclass(frozen=True)
 class Removed:
-    """What `remove` did: the prefix, and what it left there, a line each."""
+    """The result of `remove`: the prefix, and a line for each entry that was left in place."""
 
     prefix: Path
     kept: Tuple[str, ...]
@@ -88,7 +88,7 @@ class CompatError(HbError):
 def tree_pieces(
     place: Root, prefix: Path, templates: Path, python: str = sys.executable
 ) -> Tuple[Piece, ...]:
-    """Return the pieces of a tree, directories before what is in them."""
+    """Return the pieces of a tree, each directory before its contents."""
     # `prefix`: where the tree is to be.
     values = {
         "PREFIX": str(prefix),
@@ -126,7 +126,7 @@ def shipped_templates() -> Path:
 
 
 def install(place: Root, prefix: Optional[Path] = None) -> Record:
-    """Create the tree, or repair the existing one; return what was made."""
+    """Create the tree, or repair the existing one; return the record of its pieces."""
     # Raises CompatError: something is in the way, and nothing was changed. Raises WriteError: a file could
     # not be written; `remove` takes away what was made.
     before = read_record(place)
@@ -161,7 +161,7 @@ def install(place: Root, prefix: Optional[Path] = None) -> Record:
 
 
 def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
-    """Take the tree out of the daemon's settings; a reload makes it stop writing there."""
+    """Remove the tree from the daemon's settings; after a reload the daemon stops writing to it."""
     # `prefix`: where the tree is said to be; None for wherever it is. Raises CompatError: no tree is laid
     # out, or not there; nothing was changed.
     record = read_record(place)
@@ -175,7 +175,7 @@ def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
 
 
 def remove(place: Root, record: Record) -> Removed:
-    """Delete what was created, after `switch_off` and the daemon's reload."""
+    """Delete the recorded pieces of the tree; call this after `switch_off` and the daemon's reload."""
     # What was changed since, or has something of others in it, stays and is named.
     prefix = record.prefix
     kept: List[str] = []
@@ -209,7 +209,7 @@ def remove(place: Root, record: Record) -> Removed:
 
 
 def _refuse_others(prefix: Path, pieces: Sequence[Piece], before: Optional[Record]) -> None:
-    """Refuse a place where other people's files would be overwritten."""
+    """Refuse to install if files that we did not create would be overwritten."""
     if (prefix / C_PROGRAM).exists():
         raise CompatError(
             f"{prefix / C_PROGRAM}: OpenHA itself is installed there: remove its package first (hbmgr import "
@@ -234,7 +234,7 @@ def _refuse_others(prefix: Path, pieces: Sequence[Piece], before: Optional[Recor
 
 
 def _is_ours(where: Path, kind: PieceKind, mark: str) -> bool:
-    """Tell whether a file or link is what was made."""
+    """Tell whether a file or link is unchanged since we created it."""
     try:
         if kind is PieceKind.LINK:
             return where.is_symlink() and str(where.readlink()) == mark
@@ -259,7 +259,7 @@ def _make(prefix: Path, piece: Piece) -> None:
 
 
 def read_record(place: Root) -> Optional[Record]:
-    """Return what was made here, None for nothing; raises CompatError if the record is unreadable."""
+    """Return the record of the installed tree, None if there is none; CompatError if it is unreadable."""
     path = place.var / RECORD
     try:
         fields: Dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))

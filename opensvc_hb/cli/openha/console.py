@@ -40,11 +40,11 @@ class Console:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def show(self, text: str) -> None:
-        """Print what is always printed."""
+        """Print a text on standard output, with or without a terminal."""
         self._print(self.out, text)
 
     def complain(self, text: str) -> None:
-        """Print what went wrong, always."""
+        """Print an error, with or without a terminal."""
         self._print(self.err, text)
 
     def info(self, text: str) -> None:
@@ -67,7 +67,7 @@ def this_console() -> Console:
 
 
 def ask_daemon(place: Root) -> Ask:
-    """Return how the daemon of a root is asked; one that is about to start is waited for."""
+    """Return a function that sends a request to the daemon, and waits if the daemon is starting."""
 
     def ask(message: Mapping[str, object], timeout_s: float) -> Mapping[str, Any]:
         fields: Dict[str, Any] = dict(message)
@@ -77,7 +77,7 @@ def ask_daemon(place: Root) -> Ask:
 
 
 def reload_daemon(ask: Ask, console: Console, removed: Sequence[str] = ()) -> None:
-    """Have a running daemon read its files again; print its objections."""
+    """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
     # A service that was `removed` is forgotten at once; of others it is believed that their files come
     # back.
     try:

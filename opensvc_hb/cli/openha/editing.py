@@ -1,4 +1,4 @@
-"""How do OpenHA's commands edit a file of the heartbeat? In turn, and a file is replaced as a whole.
+"""How do OpenHA's commands edit a file of the heartbeat? Under a lock, replacing the whole file.
 
 Runs in: the process of a command.
 """
@@ -21,7 +21,7 @@ from opensvc_hb.text_file import TextFile, read
 
 @dataclass(frozen=True)
 class EditedFile:
-    """A file that nobody else edits at the moment."""
+    """A file that is locked for editing."""
 
     path: Path  # links are followed
     file: TextFile
@@ -41,7 +41,7 @@ class EditedFile:
 
 @contextlib.contextmanager
 def edited(root: Root, path: Path) -> Iterator[EditedFile]:
-    """Lend a file to one editor at a time; a missing one is empty."""
+    """Take the editing lock and yield a file's content; a missing file counts as empty."""
     descriptor = open_lock_in_new_folder(root.editing_lock)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

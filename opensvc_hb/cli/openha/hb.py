@@ -52,7 +52,7 @@ _FIELDS: Dict[str, str] = {
 
 @dataclass(frozen=True)
 class HbCommand:
-    """The command, with what it needs of its surroundings."""
+    """The `hb` command and its dependencies."""
 
     place: Root
     console: Console
@@ -123,7 +123,7 @@ class HbCommand:
         return 0
 
     def _refuse(self, refusal: LinkRefused, otherwise: str) -> int:
-        """Print a refusal: what is wrong, and the part of the link that it is wrong with."""
+        """Print why a link was refused, and which part of the link is invalid."""
         for line in refusal.shown:
             self.console.show(line)
         what = f"{refusal.part} validation error." if refusal.part else otherwise

@@ -5,10 +5,10 @@
     kill     ends the daemon, the services run on
     restart  kill and start
 
-The later layout's script has other texts and is the same otherwise; which one it is, is told from the
-name by which it is called. Two tunables are read: HEARTBEAT_TALK_DELAY_ON_START is only said, since
-nothing waits for a fixed time here, and FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START = yes freezes what has
-its primary elsewhere as soon as the daemon answers.
+The later layout's script differs only in its texts; the name under which the command is called selects the
+layout. Two tunables are read: HEARTBEAT_TALK_DELAY_ON_START is only printed, since nothing waits for a fixed
+time here, and FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START = yes freezes what has its primary elsewhere as soon
+as the daemon answers.
 
 Runs in: the process of a command.
 """
@@ -56,7 +56,7 @@ FREEZE = "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START"
 
 @dataclass(frozen=True)
 class Texts:
-    """What one of the two scripts says; lines for the console of the machine are tuples."""
+    """The messages of one of the two scripts; lines for the system console are tuples."""
 
     kill: str
     restart_stop: str
@@ -90,13 +90,13 @@ class NotStarted(HbError):
 
 
 class Starter(Protocol):
-    """Starts a daemon; tests lend another one."""
+    """Starts a daemon; tests substitute their own implementation."""
 
     def __call__(self) -> None:
-        """Start it; raises NotStarted."""
+        """Start the daemon; raises NotStarted."""
 
     def problem(self) -> str:
-        """Return why the daemon has ended already, "" while it has not."""
+        """Return why the daemon has exited, "" if it has not."""
 
 
 class DaemonStarter:
@@ -143,7 +143,7 @@ class DaemonStarter:
 
 
 def has_unit(place: Root) -> bool:
-    """Tell whether systemd runs the daemon of this root; it does so for the machine's own alone."""
+    """Tell whether systemd manages this root's daemon, which is possible only if the root is /."""
     if place.top != Path("/") or not Path("/run/systemd/system").is_dir():
         return False
     places = ("/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system")
@@ -151,7 +151,7 @@ def has_unit(place: Root) -> bool:
 
 
 def await_daemon(starter: Starter, ask: Ask) -> Mapping[str, object]:
-    """Return the status of a daemon that is starting, as soon as it decides."""
+    """Wait until a starting daemon reaches the phase `running`, and return its status."""
     # Raises NotStarted: it has ended, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
@@ -172,7 +172,7 @@ def await_daemon(starter: Starter, ask: Ask) -> Mapping[str, object]:
 
 
 def read_tunables(top: Path) -> Mapping[str, str]:
-    """Return the assignments of the files of tunables; any other line of theirs is not ours to run."""
+    """Return the variables that the tunables files assign; other lines are ignored, never executed."""
     found: Dict[str, str] = {}
     for name in TUNABLES:
         with contextlib.suppress(OSError):
@@ -182,7 +182,7 @@ def read_tunables(top: Path) -> Mapping[str, str]:
 
 
 def assignment(line: str) -> Mapping[str, str]:
-    """Return the name and the value that a line of shell sets; nothing if the line does more."""
+    """Return the name and value that a shell line assigns; nothing if it is not a plain assignment."""
     try:
         words = shlex.split(line, comments=True)
     except ValueError:
@@ -194,7 +194,7 @@ def assignment(line: str) -> Mapping[str, str]:
 
 @dataclass(frozen=True)
 class InitCommand:
-    """The script, with what it needs of its surroundings."""
+    """The init script and its dependencies."""
 
     path: str  # by which it was called
     place: Root

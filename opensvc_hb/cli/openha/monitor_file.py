@@ -29,7 +29,7 @@ PORT_MIN, PORT_MAX = 1026, 65534
 
 @dataclass(frozen=True)
 class LinkWords:
-    """A link, as the words of a command name it; None for what was not given."""
+    """A link as given on the command line; omitted fields are None."""
 
     node: Optional[str] = None
     type: Optional[str] = None
@@ -40,7 +40,7 @@ class LinkWords:
 
 
 class LinkRefused(HbError):
-    """The monitor file stays as it is."""
+    """A change of the monitor file was refused; the file is unchanged."""
 
     def __init__(self, part: str, *lines: str, shown: Sequence[str] = ()) -> None:
         self.part = part  # of the link, which is wrong; "": none is
@@ -51,7 +51,7 @@ class LinkRefused(HbError):
 
 @dataclass(frozen=True)
 class KnownMachine:
-    """What this machine has; tests describe another one."""
+    """The checks of this machine's interfaces and devices; tests substitute their own."""
 
     interface_problem: Callable[[str], str]  # what is wrong with an interface, "" when it has an IPv4 address
     opens: Callable[[str], bool]  # tells whether a device can be opened
@@ -79,7 +79,7 @@ def this_machine() -> KnownMachine:
 
 
 def add_link(place: Root, words: LinkWords, machine: KnownMachine) -> None:
-    """Add a line at the end of the monitor file, which is made when missing."""
+    """Append a line to the monitor file, and create the file if it is missing."""
     # Raises LinkRefused: the first check that failed. Raises ConfigurationErrors, WriteError: the files are
     # wrong already, or cannot be written.
     nodes = read_nodes(place.hb / "nodes")
@@ -93,7 +93,7 @@ def add_link(place: Root, words: LinkWords, machine: KnownMachine) -> None:
 
 
 def remove_link(place: Root, words: LinkWords) -> None:
-    """Remove the line of a link; a timeout that is given must be the line's."""
+    """Remove the line of a link; if a timeout is given, it must match the line's timeout."""
     # Raises LinkRefused: no line, or more than one, is meant. Raises ConfigurationErrors, WriteError: the
     # file cannot be read or written.
     cannot = "Error: unable to remove HeartBeat link."
@@ -114,7 +114,7 @@ def remove_link(place: Root, words: LinkWords) -> None:
 
 
 def _checked(place: Root, words: LinkWords, nodes: Sequence[str], machine: KnownMachine) -> Tuple[str, ...]:
-    """Return the columns of a new line."""
+    """Validate a new link, and return the columns of its line."""
     if words.node is None:
         raise LinkRefused("node", "Need the node that sends (-n).")
     node = words.node.lower()
@@ -148,7 +148,7 @@ def _checked_network(kind: LinkType, words: LinkWords, machine: KnownMachine) ->
 
 
 def _is_address(kind: LinkType, text: str) -> bool:
-    """Tell whether OpenHA takes an address: of a group, or of a node."""
+    """Tell whether OpenHA accepts an address: multicast for a `net` link, otherwise unicast."""
     try:
         first, _, third, fourth = ipaddress.IPv4Address(text).packed
     except ValueError:
@@ -183,7 +183,7 @@ def _columns(line: str) -> Sequence[str]:
 
 
 def _is_same(line: str, columns: Sequence[str]) -> bool:
-    """Tell whether a line is the link of `columns`, its timeout aside."""
+    """Tell whether a line describes the same link as `columns`, ignoring the timeout."""
     there = _columns(line)
     return len(there) > 1 and [there[0].lower(), there[1].lower(), *there[2:-1]] == list(columns[:-1])
 
@@ -199,7 +199,7 @@ def _is_meant(line: str, words: LinkWords) -> bool:
 
 
 def _check_whole(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None:
-    """Refuse the new line if the daemon would refuse the file with it."""
+    """Refuse the new line if the daemon would reject the resulting file."""
     # A node without a line of its own is none of its errors: it may get one by the next command.
     with tempfile.TemporaryDirectory() as directory:
         draft = Path(directory) / "monitor"

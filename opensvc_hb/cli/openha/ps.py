@@ -137,7 +137,7 @@ def program_words(link: LinkView) -> str:
 def named_threads(
     threads: Sequence[ThreadFacts], pid: int, links: Sequence[LinkView]
 ) -> List[Tuple[ThreadFacts, str]]:
-    """Return the links' threads and the monitor's, which comes last, with what each of them does."""
+    """Return the links' threads, then the monitor's thread, each with the command to show for it."""
     # The kernel's names are cut, so two links may share one: their threads were made in the order of the
     # monitor file. A link that nobody told us about goes by its thread's name.
     waiting: List[LinkView] = list(links)
@@ -189,13 +189,13 @@ def _percent(thread: ThreadFacts, age_s: float) -> float:
 
 
 def _began(thread: ThreadFacts, age_s: float) -> str:
-    """Return when a thread began, as ps does: the time within a day, else the date."""
+    """Format a thread's start as ps does: the time if it is less than a day ago, else the date."""
     at = time.localtime(thread.began_at)
     return time.strftime("%H:%M" if age_s < 86400 else "%b%d", at)
 
 
 def links_of(ask: Any) -> Tuple[LinkView, ...]:
-    """Return the links, none when the daemon does not answer soon."""
+    """Return the daemon's links; () if the daemon does not answer in time."""
     try:
         answer: Mapping[str, Any] = ask({"request": "status"}, ASK_LIMIT_S)
     except DaemonError:

@@ -2,8 +2,8 @@
 
     service -s [-c] | -i S | -A [S] ACTION | -a S SCRIPT PRIMARY SECONDARY CHECK | -r S
 
-Words, streams and exit codes are OpenHA's (255 for every failure); what is true is known by the
-daemon. `-a` and `-r` edit the services file, and the daemon reads it at once.
+Words, streams and exit codes are OpenHA's (255 for every failure); the states come from the daemon. `-a` and
+`-r` edit the services file, and the daemon reads it at once.
 
 Installed in the compatible tree, and as a subcommand of `openha`; never as /usr/bin/service, which
 is the system's.
@@ -47,12 +47,12 @@ NO_DAEMON = 1  # exit code of `-s` without a daemon
 
 
 class Refused(HbError):
-    """The daemon refused to say what is asked."""
+    """The daemon refused a request."""
 
 
 @dataclass(frozen=True)
 class ServiceCommand:
-    """The command, with what it needs of its surroundings."""
+    """The `service` command and its dependencies."""
 
     place: Root
     node: str
@@ -91,7 +91,7 @@ class ServiceCommand:
         return services_view(self._document(), service_lines(self.place), agents_file_test(self.place))
 
     def _find(self, name: str) -> Optional[ServiceView]:
-        """Return a service by its heartbeat name or the agent's; None when there is none."""
+        """Find a service by its heartbeat name or its name in the agent; None if there is none."""
         try:
             services = self._services()
         except DaemonDown:
@@ -205,7 +205,7 @@ class ServiceCommand:
         return 0
 
     def _tree(self) -> Optional[Path]:
-        """Return the compatible tree, None without one; an hb.conf that is wrong names none."""
+        """Return the OpenHA-compatible tree that hb.conf names; None if it names none or is invalid."""
         from opensvc_hb.daemon.configuration.settings import read_settings
 
         try:

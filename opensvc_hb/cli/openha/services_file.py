@@ -61,7 +61,7 @@ def add_service(
     check_script: str,
     resolves: Callable[[str], bool] = _resolves,
 ) -> None:
-    """Add a service at the end of the file, which is made when missing."""
+    """Append a service to the services file, and create the file if it is missing."""
     # `check_script`: called with `start` before each start. Raises ServiceEditRefused: the first check that
     # failed, in OpenHA's order. Raises ConfigurationError, WriteError: the file cannot be read or written.
     try:
@@ -94,7 +94,7 @@ def _check(
     check_script: str,
     resolves: Callable[[str], bool],
 ) -> None:
-    """Raise the first refusal in OpenHA's order; our own checks never replace one of OpenHA's."""
+    """Validate a new service in OpenHA's order of checks; OpenHA's errors take precedence over ours."""
     if len(names) >= SERVICES_MAX:
         full = f"Error : Your already have created max services count ({SERVICES_MAX})"
         raise ServiceEditRefused(full, is_alone=True)
@@ -135,5 +135,5 @@ def _is_readable(script: str) -> bool:
 
 
 def _names(text: str) -> Tuple[str, ...]:
-    """Return the names in the lines, including wrong lines."""
+    """Return the service names in these lines, including those of invalid lines."""
     return tuple(dict.fromkeys(columns[0] for _, columns in columns_of(text)))

@@ -65,7 +65,7 @@ def service_lines(root: Root) -> Tuple[ServiceLine, ...]:
 
 
 def agents_file_test(root: Root) -> Callable[[str], bool]:
-    """Return a function that tells whether the agent has a service of a name."""
+    """Return a function that tells whether the agent has a service with a given name."""
     return lambda name: any((root.etc / f"{name}{end}").exists() for end in (".env", ".conf"))
 
 
@@ -110,7 +110,7 @@ def _told(
     line: Optional[ServiceLine],
     foreign: bool,
 ) -> ServiceView:
-    """Return a service whose states the daemon knows."""
+    """Build the view of a service from the daemon's status."""
     nodes = [*told["nodes"], ""]
     instances = told["instances"]
 

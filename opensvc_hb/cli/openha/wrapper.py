@@ -46,7 +46,7 @@ _RULE = "----------------"
 
 
 def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, int], None] = os.kill) -> bool:
-    """Tell the daemon of a root to end, its services left running, and wait; tell whether one ran."""
+    """End the daemon without stopping its services, and wait; tell whether a daemon was running."""
     # Raises PermissionError: it is another user's.
     pid = daemon_pid(place)
     if pid is None:
@@ -63,7 +63,7 @@ def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, i
 
 @dataclass(frozen=True)
 class OpenhaCommand:
-    """The wrapper, with what it needs of its surroundings."""
+    """The `openha` wrapper and its dependencies."""
 
     path: str  # by which it was called
     place: Root
@@ -101,7 +101,7 @@ class OpenhaCommand:
         return 0
 
     def _processes(self, with_header: bool) -> int:
-        """Show the daemon's threads: with a header `ps -ef`'s columns, else those of `ps auxww`."""
+        """Show the daemon's threads like `ps -ef` if `with_header`, otherwise like `ps auxww`."""
         if with_header:
             self.console.show(HEADER)
         pid = daemon_pid(self.place)

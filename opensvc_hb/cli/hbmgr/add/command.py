@@ -39,7 +39,7 @@ def add(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def _send_copies(service: str) -> None:
-    """Send copies of the service's files now, as the timer does later."""
+    """Run `syncnodes` for the service now, without waiting for the timer."""
     argv = (sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", service, "syncnodes", "--force")
     subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
 
@@ -61,7 +61,7 @@ def remove(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def _nodes(place: Root) -> Dict[str, Ask]:
-    """Return how each node of the cluster is asked, this one first."""
+    """Return for each node the function that sends it a request, this node first."""
     node_steps.must_be_root()
     own = node_name()
     others = [node for node in read_nodes(place.hb / "nodes") if node != own]
@@ -72,7 +72,7 @@ class _Adding:
     """One run of `hbmgr add`.
 
     Args:
-        asks: how each node is asked, this one first.
+        asks: for each node the function that sends it a request, this node first.
     """
 
     def __init__(self, options: argparse.Namespace, asks: Mapping[str, Ask]) -> None:
@@ -88,7 +88,7 @@ class _Adding:
         self.said: List[str] = []
 
     def begin(self) -> None:
-        """Find out what is wanted, and what the file will say."""
+        """Build the text of the service's file from the options and the operator's answers."""
         options = self._options
         for text in (value for value in vars(options).values() if isinstance(value, str)):
             if not text.isprintable():
@@ -135,7 +135,7 @@ class _Adding:
         return {node: ask(request) for node, ask in self._asks.items()}
 
     def do(self) -> ExitCode:
-        """Show the file and the steps, have all nodes judge it, and write it."""
+        """Show the file and the steps, validate the file on all nodes, and write it."""
         name = self._options.service
         self._say(f"--- {name}, on {' and '.join(self._asks)}\n{self.text}")
         self._judge(name)
@@ -176,7 +176,7 @@ class _Adding:
         return kind, os.path.abspath(value) if kind in ("script", "compose") else value  # noqa: PTH100 - text
 
     def _ask_person(self, looked: Mapping[str, Mapping[str, Any]]) -> None:
-        """Ask for what no option says, and propose what the nodes have."""
+        """Prompt for the settings that the options omit, and suggest values found on the nodes."""
         options, own = self._options, looked[self._own]
         running = [(kind, name) for kind, names in own["programs"].items() for name in names]
         print("\nWhat is to run on one node at a time?")
@@ -245,7 +245,7 @@ class _Adding:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
 
     def _end_others(self) -> None:
-        """Have the application run on this node alone: a package may have started it on each."""
+        """Plan to stop the application on the other nodes, where its package may have started it."""
         for node in self._running:
             if node != self._own:
                 self._say(f"{self._called} is stopped on {node}, where it has data of its own.")

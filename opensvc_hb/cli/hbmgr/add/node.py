@@ -67,7 +67,7 @@ class StepFailed(HbError):
 
 
 def look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Return what this node has that a service could need: `disk` is checked, `programs` are listed."""
+    """Return this node's addresses and, if requested, its running programs and its disks."""
     loader = Loader(place, node)
     must_be_new(loader, request["service"])
     if request["kind"] == "unit" and _NEEDED_HERE.fullmatch(request["program"]):
@@ -87,7 +87,7 @@ def look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
 
 
 def _disks() -> Dict[str, List[str]]:
-    """Return the disks with a file system that nobody uses, by their lasting names."""
+    """Return the unused disks that have a file system, by their persistent names."""
     names = [str(path) for folder in LASTING if folder.is_dir() for path in sorted(folder.iterdir())]
     facts = {name: device_facts(name) for name in names}
     free = [name for name, one in facts.items() if not isinstance(one, str) and not one.in_use_by]
@@ -95,7 +95,7 @@ def _disks() -> Dict[str, List[str]]:
 
 
 def _disk(disk: str) -> Tuple[str, List[str]]:
-    """Return what prevents that a disk is mounted, and the file system on it."""
+    """Return why a disk cannot be mounted ("" if it can), and its file system's UUID and type."""
     facts = device_facts(disk)
     if isinstance(facts, str):
         return facts, []
@@ -114,7 +114,7 @@ def _file_system(disk: str) -> List[str]:
 
 
 def _listed(kind: str) -> List[str]:
-    """Return what runs here, by its names."""
+    """Return the names of the applications of this kind that run on this node."""
     if kind == "compose":
         return sorted(_projects())
     lines = [line.split() for line in _told(_LISTS[kind]).splitlines() if line.strip()]
@@ -124,14 +124,14 @@ def _listed(kind: str) -> List[str]:
 
 
 def _projects() -> Dict[str, str]:
-    """Return the compose projects that run here, by their files."""
+    """Return the compose projects that run on this node, keyed by their compose file."""
     lines = [line.split("\t") for line in _told(_LISTS["compose"]).splitlines()]
     files = {project: str(Path(folder) / names.split(",")[0]) for project, folder, names in lines if project}
     return {file: project for project, file in files.items()}
 
 
 def _known(kind: str, name: str) -> Dict[str, str]:
-    """Return further facts about an application that runs here already."""
+    """Return the settings found on this node for a compose project, image, VM or container."""
     if kind == "compose":
         project = _projects().get(name)
         return {"project": project} if project else {}
@@ -160,7 +160,7 @@ def _told(argv: Sequence[str]) -> str:
 
 
 def judge(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Return errors in a service's file here, obstacles to a start, and whether it runs."""
+    """Validate a new service's file here; return errors, warnings, and whether its application runs."""
     # If the service `starts` on this node, the start removes what else would start the application;
     # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and
     # sends it later.
@@ -234,14 +234,14 @@ def remove(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any
 
 
 def move_data(_place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Copy the data of a service to the disk on which they will be mounted; the old ones stay."""
+    """Copy the files below a service's mount point to its disk; the originals are kept."""
     with _mounted(request["disk"]) as folder:
         _must("cp", "--archive", "--", f"{request['mount']}/.", folder)
     return {}
 
 
 def switch(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Have the daemon of this node switch a service; return the node that runs it then."""
+    """Switch a service through this node's daemon; return the node that runs it afterwards."""
     services = [request["service"]]
     message = {"request": "command", "verb": "switch", "services": services, "reason": request["reason"]}
     question(place, message, COMMAND_LIMIT_S)  # answered once the service runs elsewhere
@@ -263,7 +263,7 @@ def node_of(place: Root, name: str) -> str:
 
 
 def stop(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Stop an application that runs without the cluster, as its service will."""
+    """Stop an application that runs outside the cluster, in the way its new service would stop it."""
     application = _application(Loader(place, node), request)
     if application is not None:
         application.stop_by = boottime() + float(application.context.default("stop_timeout") or 0.0)
@@ -272,7 +272,7 @@ def stop(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
 
 
 def data_here(_place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Tell who uses a disk here, and whether there are files where it is to be mounted."""
+    """Return who uses a disk on this node, and whether its future mount point contains files."""
     # The disk is not mounted for that: another node may have it, and its file system would be damaged.
     disk = Path(request["disk"]).resolve()
     table = Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="surrogateescape")
@@ -283,7 +283,7 @@ def data_here(_place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str,
 
 
 def is_empty(_place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Tell whether a disk has no files; only for one that no node has in use."""
+    """Tell whether a disk has no files. The disk is mounted for this, so no node may be using it."""
     with _mounted(request["disk"], "--read-only") as folder:
         return {"is_empty": not _has_files(folder)}
 

@@ -1,7 +1,4 @@
-"""What does the file of a new service say? As a person would write it.
-
-Pure.
-"""
+"""Which text does the file of a new service get? It is laid out as if written by hand. Pure."""
 
 from __future__ import annotations
 
@@ -36,7 +33,7 @@ _WATCHED = {"monitor": "true", "restart": "2"}
 
 
 class Wanted(NamedTuple):
-    """A service as it is asked for."""
+    """A new service as the operator requested it."""
 
     nodes: Sequence[str]
     environment: str
@@ -68,7 +65,7 @@ def file_text(wanted: Wanted) -> str:
 
 
 def keywords_of(command: Sequence[str], image: str) -> Dict[str, str]:
-    """Return what makes a container like one that podman has: its image, options and command."""
+    """Return the keywords that recreate an existing podman container: image, options and command."""
     # `command`: the command line that made it. Raises ValueError: the image is not found there.
     words = list(command)
     for option in ("--name", "--restart"):
@@ -117,7 +114,7 @@ def interfaces_of(address: str, looked: Mapping[str, Mapping[str, Any]]) -> Dict
 
 
 def networks_of(looked: Mapping[str, Mapping[str, Any]]) -> str:
-    """Return the networks that all nodes are in, for people."""
+    """Return the networks that all nodes share, as text for a prompt."""
     found = [
         {
             str(ipaddress.ip_network(f"{own}/{length}", strict=False)): own

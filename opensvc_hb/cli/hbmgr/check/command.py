@@ -1,4 +1,4 @@
-"""Is the configuration right? Everything that is wrong at once, with file and line."""
+"""Is the configuration valid? All errors are reported at once, each with file and line."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Findings:
 
 
 def check_files(place: Root, node: str, with_machine: bool) -> Findings:
-    """Check the cluster's files and every service's file, and with `machine` also what they need here."""
+    """Check the cluster's and the services' files; `with_machine` also checks this node against them."""
     return _Check(place, node, with_machine).findings()
 
 
@@ -114,7 +114,7 @@ class _Check:
         return files
 
     def _judge(self, files: ClusterFiles, services: Tuple[Service, ...]) -> None:
-        """Report what the files mean together."""
+        """Check the configuration as a whole and, if requested, this machine against it."""
         self._errors += left_out(files, services)
         config = compose(self._node, files, services)
         self._errors += map(str, too_much(self._place, files, config))
@@ -161,7 +161,7 @@ class _Check:
                 trials.append(f"{fence.place}: {fence.section}: {trial.text}")
 
     def _look_at_node(self, disabled: Iterable[str]) -> None:
-        """Report what services lack here, what the daemon knows, and which other programs interfere."""
+        """Report missing prerequisites, problems known to the daemon, and programs that interfere."""
         from opensvc_hb.agent.daemon_link import ask_daemon
 
         if self._choice.driver is Driver.EMBEDDED:
@@ -183,7 +183,7 @@ class _Check:
         self._obstacles += left_out_at_a_boot(self._place)
 
     def _hints(self) -> Tuple[str, ...]:
-        """Return which lines the editor of an installed agent would refuse."""
+        """Return the lines of services' files that an installed agent's `edit config` would reject."""
         driving = self._choice.driving
         if driving is None:
             return ()
@@ -197,7 +197,7 @@ class _Check:
 
 
 def not_fenced(place: Root, settings: Settings, config: Config) -> List[str]:
-    """Return nodes without a fencing device in hb.conf, if other nodes have one and nothing else guards."""
+    """Report nodes without a fence device in hb.conf, if others have one and no other guard exists."""
     named = {fence.node for fence in settings.fences}
     bare = " and ".join(node for node in config.nodes if node not in named)
     if not named or not bare or config.lease_links or any(s.fences for s in config.services.values()):
@@ -207,7 +207,7 @@ def not_fenced(place: Root, settings: Settings, config: Config) -> List[str]:
 
 
 def unproven(config: Config) -> List[str]:
-    """Return services with replicated disks that no node could take over, since silence proves nothing."""
+    """Report replicated services that cannot be taken over because there is no lease and no fencing."""
     names = ", ".join(config.services[name].svcname for name in config.replicated)
     if not names or config.lease_links or config.fenced >= set(config.peers):
         return []
@@ -216,7 +216,7 @@ def unproven(config: Config) -> List[str]:
 
 
 def left_out_at_a_boot(place: Root) -> List[str]:
-    """Report that systemd may boot this node without the daemon, because units wait for each other."""
+    """Report an ordering cycle of units, because of which systemd may skip the daemon at boot."""
     if not runs_here(place):
         return []
     from opensvc_hb.agent.command import run
@@ -225,7 +225,7 @@ def left_out_at_a_boot(place: Root) -> List[str]:
     try:
         return [text for text in (circle(run),) if text]
     except HbError:
-        return []  # a systemd that does not answer is told of by others
+        return []  # other checks report a systemd that does not answer
 
 
 def fed_watchdog(settings: Settings) -> str:
@@ -263,7 +263,7 @@ def declared_here(place: Root, node: str) -> Declarations:
 
 
 def ailing(place: Root, status: Mapping[str, Any]) -> List[str]:
-    """Return why a start may fail on this node, and which other node says so of itself."""
+    """Report why starts may fail on this node, and which peers report such a problem."""
     why = status.get("ails") or room_problem(place)
     here = [f"services may fail to start here: {why}"] if why else []
     there = [node for node, peer in status.get("peers", {}).items() if peer["ails"]]
@@ -271,7 +271,7 @@ def ailing(place: Root, status: Mapping[str, Any]) -> List[str]:
 
 
 def taken_by_nobody(status: Mapping[str, Any]) -> Iterator[Tuple[str, bool]]:
-    """Report services that run here and that another living node could not take over."""
+    """Yield a line for each local service that a live peer cannot take over, and whether by a freeze."""
     for name, service in status.get("services", {}).items():
         if service["instances"][status["node"]]["state"] not in ("STARTED", "FROZEN_START"):
             continue
@@ -284,7 +284,7 @@ def taken_by_nobody(status: Mapping[str, Any]) -> Iterator[Tuple[str, bool]]:
 
 
 def named_apart(status: Mapping[str, Any]) -> List[str]:
-    """Return services that another node has, although the file here does not name that node."""
+    """Report services that a peer also has, although their file on this node does not list that peer."""
     return [
         f"{name}: {node} has it as well, and its file here does not name {node}: one of the two runs it. "
         f"Name both in DEFAULT.nodes on both, or remove {service['service']}.env where it is not to run"
@@ -295,7 +295,7 @@ def named_apart(status: Mapping[str, Any]) -> List[str]:
 
 
 def unknown_there(status: Mapping[str, Any]) -> List[str]:
-    """Return the services that a living node does not know, so it cannot take them over."""
+    """Report services that a live peer does not know, and therefore cannot take over."""
     # A node that runs the C program says nothing of services that only this one has.
     found = []
     for name, service in status.get("services", {}).items():

@@ -1,7 +1,7 @@
-"""Who else than root decides what runs as root on this node, or can read its passwords?
+"""Can a user other than root change the programs that run as root here, or read the passwords?
 
-Asked by `hbmgr check`, of all that the heartbeat itself runs and reads: a service's own programs are the
-agent's affair. Said, and refused by nobody: some sites want it so.
+`hbmgr check` asks this for the files that the heartbeat itself runs and reads; the agent checks a service's
+own programs. Findings are only reported, never refused, because some sites want such permissions.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def exposures(place: Root, settings: Settings, lines: Sequence[ServiceLine]) -> 
 
 
 def scripts_of_others(place: Root, lines: Sequence[ServiceLine]) -> List[str]:
-    """Return which scripts of the services file others than root can exchange."""
+    """Report the scripts in the services file that a user other than root can replace."""
     found = []
     for line in lines:
         for script in (line.script, line.check_script):
@@ -59,7 +59,7 @@ def _programs(place: Root, settings: Settings) -> Iterator[Tuple[str, str]]:
 
 
 def _files(place: Root) -> List[str]:
-    """Return what decides about services, or is loaded by those that run them."""
+    """Return the heartbeat's configuration files and the site's own drivers."""
     drivers = (place.etc / "drivers").rglob("*.py")
     found = [*place.hb.glob("*"), *(place.hb / "conf.d").glob("*.conf"), *drivers]
     return sorted(str(path) for path in found if path.is_file())

@@ -33,7 +33,7 @@ _READ_ONLY = 0x125E  # BLKROGET, from linux/fs.h
 
 
 class LookShown(NamedTuple):
-    """What a look has shown: is all well, one line for people, and what to do next."""
+    """The result of a check: whether it passed, one line of text, and the next steps."""
 
     is_well: bool
     said: str
@@ -49,7 +49,7 @@ def look_at_lease(
     config: Config, keyring: Keyring, access: Access, late: Sequence[str], status: Mapping[str, Any]
 ) -> LookShown:
     """Read the slots of all nodes, and find out whether ours can be written."""
-    # `late`: which files for that cannot be had now, each with its place in hb.conf. `status`: what the
+    # `late`: the needed files that cannot be read now, each with its place in hb.conf. `status`: what the
     # daemon knows; {} where none runs.
     known = {link["id"]: link for link in status.get("links", ())}
     written: List[str] = []
@@ -83,7 +83,7 @@ def look_at_lease(
 
 
 def _problem(config: Config, keyring: Keyring, access: Access, link: Link, is_ours: bool) -> str:
-    """Return why a slot proves nothing about its node; "" if it does; raises OSError if unreachable."""
+    """Return why a slot cannot serve as a lease, "" if it can; raises OSError if it is unreachable."""
     make = {**CARRIERS, **etcd_carriers(access)}[link.type]
     carrier = make(link, keyring.cluster_tag, shape_of(link, config.protocol, config.links))
     assert isinstance(carrier, SlotCarrier), "a lease is in a slot"
@@ -105,7 +105,7 @@ def _problem(config: Config, keyring: Keyring, access: Access, link: Link, is_ou
 
 
 def _is_read_only(device: str) -> str:
-    """Return that a device is read-only, "" if it is not; it is not opened for writing."""
+    """Return a message if a device is read-only, else ""; the device is not opened for writing."""
     descriptor = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         (is_read_only,) = struct.unpack("i", fcntl.ioctl(descriptor, _READ_ONLY, bytes(4)))
@@ -130,7 +130,7 @@ def _remedy(link: Link, late: Sequence[str]) -> Tuple[str, ...]:
 
 
 def _of_slot(node: str, problem: str) -> str:
-    """Return the advice for a slot that was read and proves nothing about its node."""
+    """Return the advice for a slot that is readable but cannot serve as its node's lease."""
     if problem == SlotProblem.NEVER_WRITTEN.value:
         return f"start the daemon on {node}; if it runs, hbmgr check there tells what it reaches"
     return f"see hbmgr links, and hbmgr check on {node}"

@@ -1,7 +1,7 @@
 """`hbmgr guard test`: would everything that must prove a silent node dead answer, if it were asked now?
 
-Asks each guard as a takeover would, in the same order, and has it do nothing: see `guards`. The daemon is
-asked what it has written and heard. Where none runs, that is a failure; the guards are asked all the same.
+Tests the guards in the order of a takeover, without changing anything: see `guards`. The daemon is asked what
+it has written and heard. If no daemon runs, the test fails, but the guards are still tested.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def _waiting_shown(guard: GuardStep, is_shown: bool) -> Iterator[None]:
 
 
 def lines_of(guard: GuardStep, look: GuardLook, took_s: float, width: int = WIDTH) -> List[str]:
-    """Return what people read of one guard: its line, and below it what to do, which may be copied."""
+    """Return the output for one guard: its result, then the remedies, with commands left unbroken."""
     text = f"{guard.name}: {look.said}"
     if guard.limit_s:
         took = f"(took {_seconds(took_s)} s, limit {guard.limit_s:g} s)"

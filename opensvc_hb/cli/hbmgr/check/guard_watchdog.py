@@ -1,4 +1,4 @@
-"""Would the watchdog reset this node if it stood still? Its device is not opened: that would arm it."""
+"""Would the watchdog reset this node if it stalled? The device is not opened, because that would arm it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Holder = Tuple[int, str]  # number and name of a process
 
 
 def holder_of(device: str) -> Optional[Holder]:
-    """Return who has a device open, None for nobody, as far as this user may see."""
+    """Return the process that has a device open; None if no such process is visible to this user."""
     names = _FIRST if device in _FIRST else (device, os.path.realpath(device))
     for process in list_processes().values():
         if any(name in names for name in _open_files(process.pid)):
@@ -36,7 +36,7 @@ def _open_files(pid: int) -> Iterator[str]:
 
 
 def _name(pid: int) -> str:
-    """Return `the guardian` for ours, "" for others."""
+    """Return `the guardian` if the process is our guardian, else ""."""
     try:
         words = Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:

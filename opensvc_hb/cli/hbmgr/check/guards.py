@@ -41,7 +41,7 @@ SLACK_S = 2.0  # a process that looks has so much longer than the guard: this ma
 
 
 class GuardVerdict(enum.Enum):
-    """What a guard would do; the value is what people and programs read."""
+    """The verdict on a guard; the value appears in the text and JSON output."""
 
     PASSES = "would pass"
     FAILS = "cannot answer"
@@ -50,7 +50,7 @@ class GuardVerdict(enum.Enum):
 
 @dataclass(frozen=True)
 class GuardLook:
-    """What a look at a guard has shown."""
+    """The result of testing one guard."""
 
     verdict: GuardVerdict
     said: str  # what was tried, and what came of it; one line for people
@@ -81,7 +81,7 @@ class GuardContext:
 
     @property
     def is_guarded(self) -> bool:
-        """Tell whether anything keeps a service from running twice; a single node needs nothing."""
+        """Tell whether a guard prevents a service from running twice; a single node needs no guard."""
         return guards(self.config)
 
     @property
@@ -124,7 +124,7 @@ def read_surroundings(place: Root, node: str, wanted: Optional[Sequence[str]]) -
 
 
 def guards_of(around: GuardContext) -> List[GuardStep]:
-    """Return the guards in the order in which a takeover asks them, and each kind that is missing."""
+    """Return the guards in the order of a takeover, with an entry for each kind that is missing."""
     config = around.config
     if len(config.nodes) < 2:
         return []
@@ -153,7 +153,7 @@ def _judged(look: Callable[[], LookShown]) -> GuardLook:
 
 
 def _daemon(around: GuardContext) -> List[GuardStep]:
-    """Return the missing daemon as a guard: without one no service starts, whatever guards there are."""
+    """If the daemon does not answer, return a failing step: without the daemon no service starts."""
     if around.status:
         return []
     what = "it does not answer, and without it nothing is taken over here"
@@ -202,7 +202,7 @@ def _within(limit_s: float, look: Callable[[], LookShown]) -> GuardLook:
 
 
 def _devices(around: GuardContext) -> List[GuardStep]:
-    """Return the devices of the other nodes, those first that are asked first."""
+    """Return a test step for each fence device of the other nodes, by node and fencing level."""
     services = around.config.services.values()
     devices = devices_of(around.node, around.files.settings.fences, services)
     if not devices:
@@ -216,7 +216,7 @@ def _devices(around: GuardContext) -> List[GuardStep]:
 
 
 def _limit_s(device: Device) -> float:
-    """Return how long a device has for its answer; a command of the site is not asked."""
+    """Return the time limit for testing a fence device; 0 for a site's command, which is not run."""
     return 0.0 if device.command else device.within_s
 
 
@@ -279,7 +279,7 @@ def _look_at_script(script: str, place: str) -> GuardLook:
 
 
 def _disks(around: GuardContext) -> List[GuardStep]:
-    """Return the reserved disks of the services, which a start takes before anything else."""
+    """Return a test step for each service with SCSI reservations, which a start acquires first."""
     reserving = [service for service in around.services if service.reserves]
     if not reserving:
         missing = "see scsireserv in docs/disks.md"

@@ -1,7 +1,7 @@
-"""Are the heartbeat's disks those that are meant? Their names may lead to others since the last boot.
+"""Are the heartbeat's disks the intended ones? After a boot their names may point to other disks.
 
-`hbmgr check` looks as the daemon does before its first write. `hbmgr clear-disk` makes room for the heartbeat
-on a disk that has something on it, if a person says so.
+`hbmgr check` makes the checks that the daemon makes before its first write. If the operator confirms, `hbmgr
+clear-disk` erases other data from a disk to make room for the heartbeat.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def disk_obstacles(place: Root, files: ClusterFiles, node: str) -> List[str]:
 
 
 def _refusal(files: ClusterFiles, link: Link) -> str:
-    """Return why the daemon of the link's node would not write there, "" if it would."""
+    """Return why the daemon would refuse to write to this link's disk, "" if it would write."""
     shape = shape_of(link, files.settings.protocol, files.links)
     carrier = CARRIERS[link.type](link, files.keyring.cluster_tag, shape)
     try:
@@ -94,7 +94,7 @@ def _identity(path: str) -> str:
 
 
 def _make_sure(options: argparse.Namespace, device: str, what: str) -> None:
-    """Have a person confirm that the content of a disk may be lost."""
+    """Ask the operator to confirm that a disk's content will be lost, unless --force is given."""
     if options.force:
         return
     if options.format == "json" or not sys.stdin.isatty():

@@ -1,7 +1,8 @@
-"""Which services would cost this node a reset, since their stop takes too long? Said by `hbmgr check`.
+"""Which services stop so slowly that this node would be reset? Reported by `hbmgr check`.
 
-Where a launcher has systemd, docker or another program begin something, the guardian can neither see nor end
-that. At the end of a lease only a stop that succeeds in time shows that it has gone; else the node is reset.
+If a launcher starts a program through systemd, docker or another daemon, the guardian can neither see nor
+kill that program. When the lease expires, only a stop that succeeds in time proves that the program has
+ended; otherwise the node is reset.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _TIME_SHARE = CUT_SHARE - STOP_SHARE  # of the timeout: so long a stop may take 
 
 
 def slow_stops(place: Root, config: Config) -> List[str]:
-    """Return a line for each service that runs here and would cost the node a reset."""
+    """Return a line for each running service whose stop is so slow that this node would be reset."""
     # One that was never stopped here is not among them: nobody knows how long that takes.
     records = read_all(str(place.run))
     running = [service for service in config.services.values() if service.svcname in records]

@@ -1,7 +1,7 @@
-"""Does the timeout fit these machines? Said by `hbmgr check`, from what a month of beats has shown.
+"""Does the timeout suit these machines? Reported by `hbmgr check`, from a month of beats.
 
-Every second of it is one in which nobody has the services of a node that died. But a node that stands still
-for as long as it lasts loses them while it lives: so it is several times the longest silence.
+A dead node's services are down for the whole timeout. But a live node that stalls for the whole timeout loses
+its services, so the timeout should be several times the longest silence.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ STOP_SHARE = 0.15  # of the timeout: so long a node that is cut off has for a cl
 
 
 def fitting(place: Root, config: Config) -> List[str]:
-    """Return a line where another timeout would do better."""
+    """Return advice if the timeout is too short for the recorded silences, or needlessly long."""
     hours = read_silences(path_of(place))
     timeout_s = config.longest_timeout_s
     if len(hours) < 24 or len(config.nodes) < 2:

@@ -1,4 +1,4 @@
-"""How does a check read? The verdict, a line for each service, and what must be mended; the rest on demand.
+"""What does a check print? The verdict, a line for each service, and the problems; notes on request.
 
 Pure: findings in, lines out. Called by `hbmgr check` and `hbmgr config check`.
 """
@@ -17,7 +17,7 @@ TO_MEND = "to be fixed, see below"
 
 
 def verdict_lines(found: Findings) -> List[str]:
-    """Return the summary above the problems: whether there are any, and each service."""
+    """Return the summary that precedes the problems: the verdict, then a line for each service."""
     wrong = [*found.errors, *found.obstacles]
     things = "1 thing" if len(wrong) == 1 else f"{len(wrong)} things"
     verdict = f"{things} to fix: {found.summary}" if wrong else f"all is well: {found.summary}"
@@ -27,7 +27,7 @@ def verdict_lines(found: Findings) -> List[str]:
 
 
 def further_lines(found: Findings, command: str, is_all: bool) -> List[str]:
-    """Return the rest, notes and what would happen if something broke; or how to see it."""
+    """Return the notes and the failure forecast if `is_all`, else the hints and how to see the rest."""
     # `is_all`: the rest is asked for.
     table = [] if found.grade is None else found.grade.table()
     if is_all:
@@ -40,7 +40,7 @@ def further_lines(found: Findings, command: str, is_all: bool) -> List[str]:
 
 
 def _services(found: Findings, wrong: Sequence[str]) -> Dict[str, str]:
-    """Return for each service what guards it, or that it needs a repair."""
+    """Return for each service the guards that protect it, or a note that it must be fixed."""
     if found.grade is None:
         return {}
     services = {name: guarded.by for guarded in found.grade.guards for name in guarded.services}

@@ -25,7 +25,7 @@ LAST = 50  # so many entries are shown where nothing else is asked for
 
 
 class NoEntry(HbError):
-    """The journal says nothing of a service; a misspelt name, most often."""
+    """The journal has no entry for a service; usually the name is misspelt."""
 
     exit_code = ExitCode.NOT_RUNNING
 
@@ -76,7 +76,7 @@ def _wants_moves(options: argparse.Namespace) -> bool:
 
 
 def _print_moves(entries: Sequence[JournalRecord], names: Sequence[str]) -> bool:
-    """Print a line for each time that a service came up or stopped; tell whether there was any."""
+    """Print a line for each start and stop of the services; tell whether any line was printed."""
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
     from opensvc_hb.core.history import histories
 
@@ -89,7 +89,7 @@ def _print_moves(entries: Sequence[JournalRecord], names: Sequence[str]) -> bool
 
 
 def have_written(place: Root) -> None:
-    """Have the daemon write the entries that it still has in memory."""
+    """Ask the daemon to flush its buffered entries to the journal."""
     from opensvc_hb.client import request
 
     with contextlib.suppress(HbError):  # the journal is read without a daemon too, and beside a hung disk
@@ -97,7 +97,7 @@ def have_written(place: Root) -> None:
 
 
 def _print(entries: Sequence[JournalRecord], as_json: bool) -> None:
-    """Print entries for people, or each as a line of JSON, at once."""
+    """Print entries as text or as JSON lines, and flush the output."""
     if as_json:
         sys.stdout.writelines(f"{json.dumps(entry.as_json(), sort_keys=True)}\n" for entry in entries)
     else:
@@ -153,7 +153,7 @@ def _print_lines(lines: Sequence[str]) -> None:
 
 
 def _hb_names(service: str, place: Root) -> List[str]:
-    """Return the hb name of a service given by either name, as far as the daemon can tell."""
+    """Return the given service name, followed by its heartbeat name if the daemon knows another one."""
     try:
         answer = ask(place, {"request": "instances"})
     except HbError:

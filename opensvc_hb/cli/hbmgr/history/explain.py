@@ -1,6 +1,6 @@
 """`hbmgr events SVC --explain`: why is the service there, and how long was it away?
 
-Reads this node's event journal, and that of the other node where it can be had: from a file that was
+Reads this node's event journal, and that of the other node if it is available: from a file that was
 named, or by ssh from a node that is heard. A node that is gone is not waited for: its journal joins the story
 when it is back.
 """
@@ -32,13 +32,13 @@ Run = Callable[[Sequence[str], float], "subprocess.CompletedProcess[str]"]
 
 
 class NothingToExplain(HbError):
-    """No journal tells of a move of the service."""
+    """No journal records a move of the service."""
 
     exit_code = ExitCode.NOT_RUNNING
 
 
 class Journals(NamedTuple):
-    """What was read, a list for each node, and a line for each that is missing."""
+    """The entries read from each node's journal, and a message for each missing journal."""
 
     found: List[List[JournalRecord]]
     missing: List[str]
@@ -51,7 +51,7 @@ def read_journals(
     run: Optional[Run] = None,
     entries_max: int = ENTRIES_MAX,  # so many are asked of another node, the newest
 ) -> Journals:
-    """Read the journals of all nodes; JournalUnreadable: a file that was named, or our own."""
+    """Read the journals of all nodes; raises JournalUnreadable for the local one or a named file."""
     found = [read_entries(own)]
     missing: List[str] = []
     for path in others:
@@ -108,7 +108,7 @@ def explain(journals: Journals, names: Sequence[str]) -> Story:
 
 
 def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
-    """Return a story for people, within 80 columns, in the local time if no zone is given."""
+    """Return the story of a move as text within 80 columns; the default zone is the local one."""
     outage, target, (why, rule) = story.outage, story.outage.target, story.why
     away = away_text(outage, 0.0)
     ended = {"STARTED": f"away for {away}" if away else "and is up", "STARTING": "still being started"}
@@ -143,7 +143,7 @@ def _day(moment: datetime) -> str:
 
 
 def _folded(head: str, text: str) -> str:
-    """Return a text after its head, with later lines indented."""
+    """Return `head` followed by the wrapped text, with later lines indented."""
     below = " " * min(len(head), WIDTH // 2)
     return textwrap.fill(
         text, WIDTH, initial_indent=head, subsequent_indent=below or "    ", break_on_hyphens=False

@@ -19,7 +19,7 @@ LOOK_S = 5.0  # a change that the kernel did not tell of is seen at the latest t
 
 
 class Follower:
-    """Reads a journal on."""
+    """Follows a journal as it grows."""
 
     # `path`: its newest file, which need not be there yet.
     def __init__(self, path: Path) -> None:
@@ -35,7 +35,7 @@ class Follower:
         DirectoryWatch([path.parent], lambda: self._changed.put(None)).start()
 
     def skip(self, entries: Sequence[JournalRecord]) -> None:
-        """Count these entries as shown."""
+        """Mark these entries as already shown."""
         self._known = frozenset(entries)
 
     def entries(self) -> Iterator[List[JournalRecord]]:
@@ -71,7 +71,7 @@ class Follower:
             return None
 
     def _is_current(self) -> bool:
-        """Tell whether the file that is read is the newest one still."""
+        """Tell whether the open file is still the current journal, and has not been rotated."""
         if self._file is None:
             return False
         try:

@@ -25,12 +25,12 @@ class _Line(NamedTuple):
 
 
 def local_moment(at_s: float, zone: Optional[tzinfo] = None) -> datetime:
-    """Return a moment by the clock that people read."""
+    """Convert a timestamp to a datetime in this zone, by default the local one."""
     return datetime.fromtimestamp(at_s, timezone.utc).astimezone(zone)
 
 
 def clock_text(when: When, zone: Optional[tzinfo] = None) -> str:
-    """Return a moment, or between which two it was."""
+    """Format a time; if it is not known exactly, format it as `between A and B`."""
     after, before = (local_moment(at_s, zone) for at_s in when[1:])
     if when.is_known:
         return f"{after:%Y-%m-%d %H:%M:%S}"
@@ -46,7 +46,7 @@ def cause_text(outage: Outage, zone: Optional[tzinfo] = None) -> str:
 
 
 def away_text(outage: Outage, now_s: float) -> str:
-    """Return for how long a service was away, "" if that is unknown."""
+    """Return how long a service was down, "" if that is unknown."""
     least_s, most_s = outage.away_between(now_s)
     if most_s - least_s <= 1:
         return duration_text(outage.away_s(now_s))

@@ -1,4 +1,4 @@
-"""Where did a service come from, and what happened to it last? This node's journal tells the status."""
+"""Where did a service come from, and what happened to it last? Read from this node's journal."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _NEWS = rb'"kind":"(?!hold|link|action|resources|configuration)'
 
 
 def known_here(journal: Path) -> Mapping[str, History]:
-    """Return the history of each service; none where somebody may not read the journal."""
+    """Return the history of each service from a journal; {} if the journal cannot be read."""
     # A live view reads it again only when it has grown.
     try:
         status = journal.stat()
@@ -36,7 +36,7 @@ def _known(journal: Path, _inode: int, _size: int) -> Mapping[str, History]:
 
 
 def add_origins(document: Mapping[str, Any], journal: Path) -> None:
-    """Add to a status document, for each service that runs here, the key `origin`; None for not known."""
+    """Add the key `origin` to each locally running service in a status document; None if unknown."""
     node = document["node"]
     here = {
         name: service["instances"][node]

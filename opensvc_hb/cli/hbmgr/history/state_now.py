@@ -1,6 +1,6 @@
-"""How does a service stand now, where the story of its last move does not end with that? Pure.
+"""What is a service's current state, if it differs from the outcome of its last move? Pure.
 
-Somebody who asks why a service is away would read an old story for the answer.
+Without this, an operator who asks why a service is down would mistake an old move for the answer.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _RUNS = ("STARTED", "FROZEN_START", "STARTING")
 
 
 def states_now(status: Optional[Mapping[str, Any]], names: Collection[str]) -> Dict[str, str]:
-    """Return a service's state on each node; {} where no daemon tells."""
+    """Return a service's state on each node; {} if no daemon answered or the service is unknown."""
     services = status["services"] if status is not None else {}
     found = next((services[name] for name in names if name in services), None)
     return {node: one["state"] for node, one in found["instances"].items()} if found else {}
@@ -26,7 +26,7 @@ def states_now(status: Optional[Mapping[str, Any]], names: Collection[str]) -> D
 def present_lines(
     status: Optional[Mapping[str, Any]], names: Collection[str], story: Optional[Story], colours: bool = False
 ) -> List[str]:
-    """Return how a service stands now, its alarms first; nothing where the story ends with just that."""
+    """Return a service's current state and alarms; [] if it runs only where its last move ended."""
     states = states_now(status, names)
     runs_on = [node for node, state in states.items() if state in _RUNS]
     if status is None or not states or (story is not None and runs_on == [story.outage.target]):
@@ -41,6 +41,6 @@ def present_lines(
     )
     own = document["node"]
     known = ", ".join(f"{states[node]} on {node}" for node in sorted(states, key=lambda node: node != own))
-    why = alarm_lines(document, colours) or services_lines(document)[2:]  # behind its states
+    why = alarm_lines(document, colours) or services_lines(document)[2:]  # the lines after its states
     lines = [f"now: {name} is {known}", *why, ""]
     return [*lines, "before that"] if story is not None else lines

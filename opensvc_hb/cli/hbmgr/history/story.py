@@ -29,7 +29,7 @@ class Step(NamedTuple):
 
 
 class Stretch(NamedTuple):
-    """What took how long."""
+    """One phase of a move, with its duration."""
 
     took_s: float
     text: str
@@ -97,7 +97,7 @@ def last_move(journals: Iterable[Sequence[JournalRecord]], names: Sequence[str])
 
 
 def _is_move(outage: Outage) -> bool:
-    """Distinguish a move from a service that a person stopped and started again on the same node."""
+    """Tell whether an outage ended in a start, other than a manual restart on the same node."""
     return bool(outage.target) and not (outage.cause.is_asked and outage.source == outage.target)
 
 
@@ -115,7 +115,7 @@ class _Narrator:
         self._writers = {moment.record.node for moment in moments}
 
     def steps(self) -> List[Step]:
-        """Return what happened, in its order; then when a node that was lost is back."""
+        """Return the steps of the move in order, followed by the return of a lost node, if any."""
         source, is_lost = self._outage.source, self._outage.cause.is_lost
         steps = [Step(m.at_s, m.record.node, self._told(m)) for m in self._moments if self._belongs(m)]
         if is_lost and self._outage.begin.is_known:

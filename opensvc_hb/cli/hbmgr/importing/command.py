@@ -6,9 +6,9 @@ as its state file says; nothing is started, stopped or announced. The daemon, wh
 seen these services, begins with all of them frozen: what is marked, or found up by the agent, is
 FROZEN_START and permits the other node nothing; all else is FROZEN_STOP. What was not frozen in
 OpenHA is unfrozen by `import --unfreeze`, once the daemon runs and hears the other node. Last, the
-programs of OpenHA are switched off, so that none acts beside the daemon.
+programs of OpenHA are switched off, so that none competes with the daemon.
 
-Refused: while OpenHA's daemons run here (the states could change behind us), and while ours does.
+Refused: while OpenHA's daemons run here (the states could change after we read them), and while ours does.
 
 Runs in: the process of a command.
 """
@@ -49,7 +49,7 @@ Ask = Callable[[Mapping[str, object]], Mapping[str, Any]]  # asks the daemon; ma
 
 
 class ImportRefused(HbError):
-    """It is not the moment to import; nothing was written."""
+    """The import is not possible now; nothing was written."""
 
     exit_code = ExitCode.REFUSED
 
@@ -77,7 +77,7 @@ def run_import(
     dry_run: bool,
     is_json: bool,
 ) -> ExitCode:
-    """Import an installation, or show what that would do; prints, and returns the exit code."""
+    """Import an installation, or show the plan; print the result and return the exit code."""
     # Raises NotOpenHA, ImportRefused, ConfigurationError, WriteError.
     try:
         source = find_source(directory, root, os.environ)
@@ -102,7 +102,7 @@ def run_import(
 
 
 def unfreeze(root: Root, ask: Ask, is_json: bool) -> ExitCode:
-    """Unfreeze what was imported and not frozen there; prints, and returns the exit code."""
+    """Unfreeze imported services that were not frozen in OpenHA; print them, return the exit code."""
     unfrozen = unfreeze_imported(root, ask)
     if is_json:
         document = {"ok": True, "unfrozen": list(unfrozen.done), "left": list(unfrozen.left)}
@@ -135,7 +135,7 @@ def refuse_while_running(root: Root, programs: Programs, plan: Plan) -> None:
 
 
 def write_plan(plan: Plan, root: Root) -> Optional[Path]:
-    """Write what a plan without errors says; return the backup, None when nothing was there."""
+    """Carry out a plan that has no errors; return the backup directory, None if no file was replaced."""
     # Raises ConfigurationError, WriteError: a file could not be written; those before it were.
     assert not plan.errors, "a plan with errors is shown, not written"
     with _told(root.hb):
@@ -157,7 +157,7 @@ def write_plan(plan: Plan, root: Root) -> Optional[Path]:
 
 
 def _forget_states(root: Root, services: int) -> None:
-    """Let a daemon that ran here before begin as a new one does: all is frozen, and looked at."""
+    """Reset the stored states of an earlier daemon to FROZEN_STOP, so that all services are probed."""
     # OpenHA has moved services since. What was promised to other nodes stays: incarnation and epochs.
     path = root.var / STORE_NAME
     if not path.exists():
@@ -175,7 +175,7 @@ def _forget_states(root: Root, services: int) -> None:
 
 
 def _mark(root: Root, service: PlannedService) -> None:
-    """Let the mark say what OpenHA's state says."""
+    """Set or remove a service's started mark according to its state in OpenHA."""
     # Of the agent's services only what runs is marked: their resources tell the rest.
     path = started_mark.mark_file(root, service.svcname)
     if service.runs:
@@ -197,7 +197,7 @@ def _told(path: Path) -> Iterator[None]:
 
 
 def _back_up(plan: Plan, root: Root) -> Optional[Path]:
-    """Copy what will be replaced into a new directory beside it."""
+    """Copy the files that will be replaced into a new backup directory, and return its path."""
     replaced = [file for file in plan.files if file.change == "replaced" and file.before is not None]
     if not replaced:
         return None
@@ -215,7 +215,7 @@ def _back_up(plan: Plan, root: Root) -> Optional[Path]:
 
 
 def unfreeze_imported(root: Root, ask: Ask) -> Unfrozen:
-    """Unfreeze, by the daemon, what was not frozen in OpenHA and is as it was there."""
+    """Unfreeze the services that were not frozen in OpenHA and have not changed state since."""
     # Raises NothingImported: there is no record. Raises ImportRefused: a peer is not heard: what is STOPPED
     # here would be taken over at once.
     states = _recorded(root)
@@ -268,7 +268,7 @@ def is_imported(root: Root) -> bool:
 
 
 def _record(root: Root, states: Mapping[str, str]) -> None:
-    """Keep with which states of OpenHA's services the daemon begins, as long as they are to be unfrozen."""
+    """Record the OpenHA state of each imported service that has not been unfrozen yet."""
     record = {"version": RECORD_VERSION, "states": states}
     replace_file(root.var / RECORD_NAME, json.dumps(record, indent=4, sort_keys=True).encode() + b"\n", 0o644)
 

@@ -1,7 +1,7 @@
 """hbmgr import: OpenHA's nodes, monitor and services in our grammar, line for line.
 
-What OpenHA ignores is left as a comment, and said; what OpenHA accepts and we refuse is an error that says
-what to write instead. A file keeps its lines where they were, so that an error names the line that was read.
+Text that OpenHA ignores becomes a comment and is reported. Text that OpenHA accepts and we refuse is an error
+that says what to write instead. Line numbers are preserved, so that an error names the original line.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ _COLUMNS_OF = {
 
 
 class ImportFindings:
-    """Collects what is found. Owned by `make_plan`."""
+    """Collects the errors and notes of an import. Owned by `make_plan`."""
 
     def __init__(self) -> None:
         self.errors: List[ConfigurationError] = []
         self.notes: List[str] = []
 
     def note(self, path: Path, line: int, what: str) -> None:
-        """Add a remark on something accepted; line 0 is the whole file."""
+        """Add a note that does not block the import; line 0 means the whole file."""
         self.notes.append(f"{path}:{line}: {what}" if line else f"{path}: {what}")
 
     def error(self, path: Path, line: int, where: str, what: str) -> None:
-        """Add what must be fixed first; `where` is the column or field, "" for none."""
+        """Add an error that blocks the import; `where` is the column or field, "" for none."""
         self.errors.append(ConfigurationError(str(path), line, where, what))
 
 
 def with_both_protocols(content: bytes) -> bytes:
-    """Return an hb.conf that has both programs understand each other; all else stays, comments too."""
+    """Return hb.conf with `protocol = both`; all other lines and comments are preserved."""
     try:
         text = decode(content, "hb.conf").text
         return _text(set_value(text, SECTION, "protocol", "both", may_add_section=True))
-    except HbError:  # who reads it next says what is wrong
+    except HbError:  # the next reader reports the error
         return content
 
 
@@ -52,7 +52,7 @@ def _text(text: str) -> bytes:
 
 
 def read_or_tell(path: Path, found: ImportFindings) -> Optional[bytes]:
-    """Return what a file holds; None when there is none, or it cannot be read, which is an error."""
+    """Return a file's content; None if it is missing or unreadable. The latter is added as an error."""
     try:
         return path.read_bytes()
     except FileNotFoundError:
@@ -68,7 +68,7 @@ _ConvertLine = Callable[[Path, int, str, ImportFindings], str]
 def converted(
     path: Path, convert: _ConvertLine, found: ImportFindings, required: bool = True
 ) -> Optional[bytes]:
-    """Return a file of OpenHA's in our grammar, line for line; None when it cannot be read."""
+    """Convert an OpenHA file to our syntax, line by line; return None if it cannot be read."""
     content = read_or_tell(path, found)
     if content is None:
         if required and not any(error.path == str(path) for error in found.errors):

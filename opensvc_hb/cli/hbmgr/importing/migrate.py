@@ -1,9 +1,9 @@
 """hbmgr migrate: this node goes from OpenHA to our daemon in one step, and what runs goes on running.
 
-It asks first what the other node would do, by what OpenHA knows of it here, and refuses as long as that is to
-start a second instance. Once OpenHA's daemons have ended nobody beats for this node; whatever fails then,
-they are started again, with the states that they had. A command that was killed on its way is given once
-more, and goes on where that one was: what is imported is not imported again. The way back is `migrate_back`.
+The command refuses if, by OpenHA's local state files, the other node would start a second instance. Once
+OpenHA's daemons have ended, this node sends no beats; if a later step fails, they are restarted with their
+previous states. An interrupted command can be repeated: it resumes without importing again. The way back is
+`migrate_back`.
 
 Runs in: the process of a command.
 """
@@ -36,18 +36,18 @@ TOO_EARLY = "the other node would start what runs here as soon as it does not he
 
 
 class MoveRefused(HbError):
-    """It is not the moment for this step; nothing was changed."""
+    """The migration is not possible now; nothing was changed."""
 
     exit_code = ExitCode.REFUSED
 
 
 class MoveFailed(HbError):
-    """The step was taken back."""
+    """A migration step failed; the text says which daemon runs now, and what to do next."""
 
 
 @dataclass(frozen=True)
 class Migration:
-    """What both ways need."""
+    """The context shared by `migrate` and `migrate --back`."""
 
     source: Source  # the installation of OpenHA on this node
     root: Root
@@ -62,7 +62,7 @@ class Migration:
         return f"hbmgr migrate {self.source.directory}"
 
     def status(self) -> Mapping[str, Any]:
-        """Return what our daemon knows."""
+        """Return our daemon's status document."""
         answer = self.ask({"request": "status"})
         if not answer.get("ok"):
             raise MoveRefused(str(answer.get("error") or "the daemon does not say what it knows"))
@@ -76,13 +76,13 @@ class Migration:
         return f"on {node}: hbmgr {action} {service}"
 
     def unfreeze_there(self, status: Mapping[str, Any], node: str, service: str) -> str:
-        """Return how another node unfreezes a service that runs here, without starting it."""
+        """Return the command that unfreezes a locally running service on a peer, and when it is safe."""
         command = self.there(status, node, "unfreeze", service)
         return f"{command} (as soon as it shows {service} STARTED on {self.node})"
 
 
 def move_here(move: Migration) -> Tuple[str, ...]:
-    """Have our daemon take this node over from OpenHA; return what is left to do, in order."""
+    """Migrate this node from OpenHA to our daemon; return the remaining manual steps, in order."""
     # Raises MoveRefused, ConfigurationErrors: nothing was changed. Raises MoveFailed: it says which of the
     # two runs here, and what to type next.
     running = move.programs()
@@ -102,9 +102,9 @@ def move_here(move: Migration) -> Tuple[str, ...]:
 
 
 def _import(move: Migration, plan: Plan, running: Programs) -> None:
-    """Change over from OpenHA, which runs here or was ended by an earlier call."""
+    """Replace OpenHA with our daemon; OpenHA may be running, or stopped by an earlier call."""
     if plan.errors:
-        if not running:  # what the errors have typed needs them
+        if not running:  # the commands that the errors suggest need these programs
             switch_on(move.root, plan.programs)
         raise ConfigurationErrors(plan.errors)
     if not (move.root.hb / "key").exists():
@@ -178,7 +178,7 @@ def _take_over(move: Migration) -> None:
 
 
 def start_ours(move: Migration) -> None:
-    """Start our daemon, now and at each boot, and return when it decides; raises an HbError."""
+    """Start and enable our daemon, and wait for its phase `running`; raises an HbError."""
     starter = DaemonStarter(move.root)
     if not is_locked(str(move.root.lock)):
         starter()
@@ -189,7 +189,7 @@ def start_ours(move: Migration) -> None:
 
 
 def end_ours(place: Root) -> None:
-    """End our daemon, and keep it from starting at boot; the services run on."""
+    """Stop and disable our daemon; the services keep running."""
     if has_unit(place):
         subprocess.run(["systemctl", "disable", "--now", UNIT], capture_output=True, check=False)
     else:
@@ -197,7 +197,7 @@ def end_ours(place: Root) -> None:
 
 
 def _unfreeze(move: Migration, plan: Plan) -> Tuple[str, ...]:
-    """Unfreeze what was not frozen in OpenHA as soon as the other node is heard."""
+    """Wait until the peer is heard, then unfreeze the services that were not frozen in OpenHA."""
     names = others(plan, move.node)
     if not wait(lambda: all(_is_heard(move.status(), name) for name in names), HEARD_LIMIT_S):
         return (

@@ -1,11 +1,11 @@
 """hbmgr migrate --back: OpenHA takes this node back in one step, and what runs goes on running.
 
-The other node may run either program. It must have frozen what runs here: while neither daemon speaks for
-this node it would start that, too. OpenHA is told by its state files where things stand, and all that does
-not run here begins frozen there: it starts nothing before it has heard the other node.
+The other node may run either program. It must have frozen the services that run here, or it would start them
+while this node sends no beats. The states are written to OpenHA's state files. Services that do not run here
+begin frozen, so OpenHA starts nothing before it has heard the other node.
 
-A command that was killed on its way is given once more. As long as OpenHA does not run our daemon is started
-again, which knows where the services stand; then all is done from the beginning.
+An interrupted command can be repeated. If OpenHA does not run yet, our daemon, which knows the services'
+states, is restarted, and all steps are done from the beginning.
 
 Runs in: the process of a command.
 """
@@ -47,7 +47,7 @@ NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2, State.FROZEN
 
 
 def move_back(move: Migration) -> Tuple[str, ...]:
-    """Have OpenHA take this node over from our daemon; return what is left to do, in order."""
+    """Migrate this node from our daemon back to OpenHA; return the remaining manual steps, in order."""
     # Raises MoveRefused: nothing was changed. Raises MoveFailed: our daemon goes on.
     settings = read_settings(move.root.hb, under_root=move.root.top != Path("/"))
     if settings.protocol is Protocol.NATIVE:
@@ -104,7 +104,7 @@ def move_back(move: Migration) -> Tuple[str, ...]:
 
 
 def _ours_again(move: Migration) -> None:
-    """Start our daemon once more, and have nothing start OpenHA's programs."""
+    """Disable OpenHA's programs, and start our daemon again."""
     switch_off(move.root, directories_of_programs(move.source, move.root))
     try:
         start_ours(move)
@@ -114,7 +114,7 @@ def _ours_again(move: Migration) -> None:
 
 
 def _frozen_there(move: Migration) -> Tuple[str, ...]:
-    """Return what is left to do where OpenHA runs already: an earlier call may have been interrupted."""
+    """Return the remaining unfreeze steps if OpenHA already runs, such as after an interrupted call."""
     move.tell("OpenHA runs here already")
     steps: List[str] = []
     for words in map(str.split, _lines(move)):
@@ -131,7 +131,7 @@ def _frozen_there(move: Migration) -> Tuple[str, ...]:
 
 
 def _openhas_services(move: Migration, status: Mapping[str, Any]) -> Set[str]:
-    """Return the services that OpenHA knows, too: the first column, whatever else is in a line."""
+    """Return our multi-node services that the first column of OpenHA's services file also names."""
     named = {line.split()[0] for line in _lines(move)}
     return {
         name for name, service in status["services"].items() if name in named and len(service["nodes"]) > 1
@@ -154,7 +154,7 @@ def _silent(status: Mapping[str, Any]) -> List[str]:
 
 
 def _refuse_too_early(move: Migration, status: Mapping[str, Any], here: Mapping[str, str]) -> None:
-    """Raise MoveRefused while a service would run twice, or nowhere, on the way."""
+    """Raise MoveRefused if a service could run twice, or on no node, during the migration."""
     silent = _silent(status)
     if silent:
         raise MoveRefused(f"{', '.join(silent)} is not heard: what it would do is unknown: hbmgr links")
@@ -200,7 +200,7 @@ def _write(move: Migration, name: str, state: State) -> None:
 
 
 def _heard_at(move: Migration, status: Mapping[str, Any], name: str) -> int:
-    """Return when OpenHA recorded the other node's last report, 0 for never."""
+    """Return when OpenHA last recorded a report from the other node, 0 for never."""
     path = _state_file(move, name, other_node(move, status, name))
     return path.stat().st_mtime_ns if path.exists() else 0
 
@@ -208,7 +208,7 @@ def _heard_at(move: Migration, status: Mapping[str, Any], name: str) -> int:
 def _unfreeze(
     move: Migration, status: Mapping[str, Any], resting: Sequence[str], before: Mapping[str, int]
 ) -> Tuple[str, ...]:
-    """Unfreeze in OpenHA what was not frozen here, once it is heard to run there; return what is left."""
+    """Unfreeze the `resting` services in OpenHA once the peer runs them; return the manual steps."""
 
     def runs_there(name: str) -> bool:
         said = read_state(move.source, name, other_node(move, status, name))

@@ -54,7 +54,7 @@ class PlannedFile:
 
 @dataclass(frozen=True)
 class Plan:
-    """All that an import would do."""
+    """The complete plan of an import."""
 
     source: Source
     files: Tuple[PlannedFile, ...]
@@ -65,7 +65,7 @@ class Plan:
 
     @property
     def first(self) -> Tuple[str, ...]:
-        """Return the commands for another node that would start what runs here once OpenHA has ended."""
+        """Return the freeze-stop commands that keep a peer from starting our services when OpenHA ends."""
         return tuple(
             f"on {service.threat}: {self.source.service_command} -A {service.line.name} freeze-stop "
             f"(where opensvc-hb runs: hbmgr freeze-stop {service.line.name})"
@@ -128,7 +128,7 @@ def _check_scripts(source: Source, lines: Sequence[ServiceLine], found: ImportFi
 
 
 def _other_installations(source: Source, root: Root, found: ImportFindings) -> None:
-    """Report another installation that is not read; refuse this one if the other one ran later."""
+    """Report other OpenHA installations; it is an error if one ran more recently than this one."""
     for other in usual_sources(root):
         if other.monitor == source.monitor or not other.monitor.exists():
             continue
@@ -147,7 +147,7 @@ def _other_installations(source: Source, root: Root, found: ImportFindings) -> N
 def _check(
     source: Source, root: Root, node: str, contents: Mapping[str, Optional[bytes]], found: ImportFindings
 ) -> Tuple[ServiceLine, ...]:
-    """Read what would be written as the daemon will; return the services that are right."""
+    """Parse the planned files as the daemon will; return the valid lines of the services file."""
     lines: Tuple[ServiceLine, ...] = ()
     with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
         stage = Path(folder)

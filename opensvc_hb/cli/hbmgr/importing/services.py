@@ -1,8 +1,8 @@
 """hbmgr import: what becomes of a service, and may it be taken over by this daemon now?
 
-A service that runs here must go on running: nobody can look at one that scripts alone drive, so its state
-file decides whether it is *marked* as started here. What may run is counted as running, since a wrong
-"stopped" lets two nodes run it, and a wrong "running" only waits for an operator.
+A service that runs here must go on running: a script-driven service cannot be probed, so its state file
+decides whether it is *marked* as started here. In doubt it counts as running, since a wrong "stopped" lets
+two nodes run it, and a wrong "running" only waits for an operator.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class PlannedService:
 
     @property
     def svcname(self) -> str:
-        """The name under which actions, logs and marks know it."""
+        """The service's name in actions, logs and marks."""
         return self.agent or self.line.name
 
 
@@ -54,7 +54,7 @@ def planned_service(
     openha_runs: bool,
     found: ImportFindings,
 ) -> PlannedService:
-    """Return what an import makes of a line of OpenHA's services file."""
+    """Return the import plan for one line of OpenHA's services file."""
     agent = _agents_name(source, root, line, agents, found)
     is_ours = node in line.nodes
     if not is_ours:
@@ -73,7 +73,7 @@ def planned_service(
 def _is_of_an_earlier_boot(
     source: Source, node: str, line: ServiceLine, agent: Optional[str], found: ImportFindings
 ) -> bool:
-    """Tell whether a state "runs" is from before this boot, in which OpenHA never started."""
+    """Tell whether a service's state file was written before this boot, and report it if so."""
     path = source.states / line.name / f"STATE.{node}"
     written_at = path.stat().st_mtime
     if written_at > booted_at() - CLOCK_SLACK_S:
@@ -123,7 +123,7 @@ def _other_side(
 def _agents_name(
     source: Source, root: Root, line: ServiceLine, agents: Mapping[str, str], found: ImportFindings
 ) -> Optional[str]:
-    """Return the agent's name of a service; None when scripts alone drive it."""
+    """Return a service's name in the agent; None if only scripts drive the service."""
     linked = agent_service(line.script)
     name = linked or agents.get(line.name, line.name)
     files = [path for path in (root.etc / f"{name}.env", root.etc / f"{name}.conf") if path.exists()]

@@ -35,7 +35,7 @@ _NEEDED = re.compile(rf"\b(?:{'|'.join(EZ_NAMES)}|EZ_BIN)\b")
 
 
 class Layout(enum.Enum):
-    """How an installation is laid out; the value is the word for people."""
+    """The directory layout of an installation; the value is its displayed name."""
 
     LEGACY = "legacy layout"
     FHS = "FHS layout"
@@ -43,7 +43,7 @@ class Layout(enum.Enum):
 
 
 class NotOpenHA(HbError):
-    """There is no installation of OpenHA where one was named."""
+    """The named directory has no installation of OpenHA."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(
@@ -85,13 +85,13 @@ class Source:
 
     @property
     def kill_command(self) -> str:
-        """Return the command that ends its daemons here, and no service."""
+        """Return the command that ends OpenHA's daemons on this node without stopping any service."""
         return "openha kill" if self.layout is Layout.FHS else f"{self.init} kill"
 
 
 @dataclass(frozen=True)
 class NoState:
-    """A state file that says nothing that we could believe; `what` is why."""
+    """A state file has no valid state; `what` is the reason."""
 
     path: Path
     what: str
@@ -160,18 +160,18 @@ def last_written(states: Path) -> float:
 
 
 def booted_at() -> float:
-    """Return when this machine booted, by the clock that files have their times from."""
+    """Return the boot time in seconds since 1970, comparable with the times of files."""
     lines = Path("/proc/stat").read_text(encoding="ascii").splitlines()
     return next((float(line.split()[1]) for line in lines if line.startswith("btime ")), 0.0)
 
 
 def day(wall_clock_s: float) -> str:
-    """Return a moment for people."""
+    """Format a timestamp for a message."""
     return time.strftime("%Y-%m-%d %H:%M", time.localtime(wall_clock_s))
 
 
 def read_tunables(path: Path) -> Tuple[Dict[str, Tunable], List[ConfigurationError], List[str]]:
-    """Return the variables that a fragment of shell sets, what is wrong, and what is not read."""
+    """Parse a shell fragment; return its variables, the errors, and notes on ignored lines."""
     # A line that is more than NAME=VALUE is wrong where it names one of the paths that are needed here.
     try:
         read = text_file.read(path).text

@@ -1,7 +1,7 @@
 """hbmgr import: OpenHA's programs on this node are switched off, so that the way back stays open.
 
-They stay where they are and lose the right to be run. So neither a unit, an init script, `openha service` nor
-a person can act by states that nobody keeps any more. `chmod a+x` switches them on again.
+The programs stay in place and lose their execute permission. So no unit, init script, `openha service` or
+operator can act on states that are no longer updated. `chmod a+x` enables the programs again.
 
 What OpenHA started under systemd lives in the control group of its unit, and `systemctl stop` would kill it
 there, also with `disable --now`. A drop-in keeps it from that.
@@ -41,7 +41,7 @@ KillMode=process
 
 
 def switch_off(place: Root, directories: Sequence[Path]) -> None:
-    """Let nothing run OpenHA's programs, which are in these directories."""
+    """Disable OpenHA's programs in these directories by removing their execute permission."""
     # Raises ConfigurationError, WriteError: some can still be run.
     for directory in directories:
         for program in _programs(directory):
@@ -52,7 +52,7 @@ def switch_off(place: Root, directories: Sequence[Path]) -> None:
 
 
 def switch_on(place: Root, directories: Sequence[Path]) -> None:
-    """Let OpenHA's programs be run again, as they were before."""
+    """Enable OpenHA's programs again by restoring their execute permission."""
     # Raises ConfigurationError: a program still cannot be run.
     for directory in directories:
         for program in _programs(directory):
@@ -62,7 +62,7 @@ def switch_on(place: Root, directories: Sequence[Path]) -> None:
 
 
 def start_openha(place: Root, script: Path) -> None:
-    """Start OpenHA's daemons with the states that its files say; neither starts nor stops a service."""
+    """Start OpenHA's daemons with the states in its files, without starting or stopping a service."""
     # Its unit would declare everything STOPPED, and start it. So for once it runs the script's `restart`:
     # the daemons are the unit's then, which stops the services at a halt. A script that fails costs none
     # its life. Raises ConfigurationError: the script failed.

@@ -1,4 +1,4 @@
-"""hbmgr import: what it would do, or did, for people and for programs."""
+"""hbmgr import: the plan or the result, as text and as JSON."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from opensvc_hb.paths import Root
 
 
 def next_steps(plan: Plan, root: Root) -> Tuple[str, ...]:
-    """Return what is left to do, in order."""
+    """Return the manual steps that follow an import, in order."""
     steps = []
     if not (root.hb / "key").exists():
         steps.append("once for the cluster: hbmgr keygen; copy /etc/opensvc/hb/key to the other node")
@@ -33,7 +33,7 @@ def _kind(service: PlannedService) -> str:
 
 
 def _prospect(service: PlannedService) -> str:
-    """Return the first state of a service in the daemon."""
+    """Describe a service's state in OpenHA, and the state in which our daemon will begin."""
     if not service.is_ours:
         return "not this node's"
     state = service.state.name if service.state is not None else "not known"
@@ -93,7 +93,7 @@ def plan_document(plan: Plan, root: Root, backup: Optional[Path], is_written: bo
 
 
 def plan_text(plan: Plan, root: Root, backup: Optional[Path], is_written: bool) -> str:
-    """Return the plan for people, without its errors, which are printed elsewhere."""
+    """Return the plan as text, without its errors, which are printed elsewhere."""
     source = plan.source
     lines = [f"reads {source.directory}, {source.layout.value}"]
     lines += [f"    {path}" for path in (source.nodes, source.monitor, source.services, source.states)]

@@ -24,7 +24,7 @@ ENTRIES_MAX = 100_000  # so many are asked of another node: all that a journal o
 
 
 def show_report(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Print the page, or its facts; missing journals are reported on standard error, too."""
+    """Print the report as HTML or JSON; missing journals are also reported on standard error."""
     if options.format != "json" and sys.stdout.isatty():
         raise WrongInvocation("report: it is a page for a browser: hbmgr report >page.html")
     now = datetime.now().astimezone()
@@ -57,7 +57,7 @@ def show_report(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def page_of_this_node(place: Root, status: Mapping[str, Any], length_s: float) -> str:
-    """Return the page as the journal of this node alone tells it."""
+    """Return the report page, built from this node's journal only."""
     now_s = wall_s()
     remark = "from the journal of this node alone; hbmgr report has those of all nodes"
     entries = read_entries(place.log / "hb.journal")

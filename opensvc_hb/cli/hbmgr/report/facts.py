@@ -15,7 +15,7 @@ from opensvc_hb.core.journal_entry import HEARD, JournalRecord
 
 
 class PathSilence(NamedTuple):
-    """The longest silence of a path, from one node to another; None: of none is anything known."""
+    """The longest silence of a path from one node to another; `silent_s` is None if none is known."""
 
     link: str
     path: str
@@ -29,7 +29,7 @@ class PathSilence(NamedTuple):
 
 
 class Report(NamedTuple):
-    """All of it. `remarks`: what is missing, and how well the clocks agree."""
+    """All facts of a report; `remarks` say which data are missing, and how well the clocks agree."""
 
     begin_s: float
     end_s: float
@@ -73,7 +73,7 @@ def report(
     now_s: float,
     remarks: Sequence[str] = (),  # on journals that are missing
 ) -> Report:
-    """Return what the journals tell of the time between these moments."""
+    """Build the report for a period from the journals."""
     moments, clocks = in_one_order([journal for journal in journals if journal])
     if not moments:
         return Report(since_s, now_s, (), (), (), (), tuple(remarks))
@@ -94,7 +94,7 @@ def report(
 
 
 def _since(known: History, begin_s: float, now_s: float, up_now: str) -> History:
-    """Return the runs of a service in the time of the report; each has an end."""
+    """Return a service's history, cut to the report's period; a run still in progress ends now."""
     end = When(now_s, now_s, now_s)
     runs = [run._replace(end=run.end or end) for run in known.runs]
     if not runs and up_now:  # for longer than the journals reach
@@ -126,7 +126,7 @@ def _as_json(outage: Outage) -> Dict[str, Any]:
 
 
 class _Paths:
-    """Finds the longest silence of each path: of one node that speaks to another that listens."""
+    """Finds the longest silence of each path from a sending node to a listening node."""
 
     def __init__(self, links: Sequence[Link], begin_s: float) -> None:
         self._begin_s = begin_s
@@ -164,7 +164,7 @@ class _Paths:
             self._note(*key, facts.seconds, at_s)
 
     def _forget(self, sender: str, listener: str) -> None:
-        """Drop the silences of a node that was off, or of one that did not listen: no path was to blame."""
+        """Drop open silences that no path caused: the sender was off, or the listener was not running."""
         for key in [key for key in self._since_s if key[1] == listener]:
             if not sender or (key in self._found and self._found[key].sender == sender):
                 del self._since_s[key]

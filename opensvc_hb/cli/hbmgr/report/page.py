@@ -38,18 +38,18 @@ _BAR_LETTERS = 100
 
 
 def page_text(report: Report, zone: Optional[tzinfo] = None) -> str:
-    """Return the page, with this machine's times if no zone is given."""
+    """Return the report as HTML; the default time zone is the local one."""
     return _Page(report, zone).text()
 
 
 def _is_quiet(history: History) -> Tuple[bool, bool]:
-    """Return a key by which services come first that were away, above all those without an order."""
+    """Return a sort key: services with unplanned outages or double runs, then other outages, then none."""
     was_well = not history.doubles and all(outage.cause.is_asked for outage in history.outages)
     return was_well, not history.outages
 
 
 def _said(text: str) -> str:
-    """Return a text of somebody else, escaped for the page."""
+    """Escape untrusted text for HTML."""
     return escape(printable(text))
 
 
@@ -92,7 +92,7 @@ class _Page:
         return f"{self._at(at_s):%Y-%m-%d %H:%M:%S}"
 
     def _lasted_s(self, outage: Outage) -> float:
-        """Return for how long a service was away, of the time that the page is about."""
+        """Return the duration of an outage, counting only the part within the report's period."""
         return min(outage.away_s(self._report.end_s), self._end_s(outage) - self._report.begin_s)
 
     def _end_s(self, one: Union[Run, Outage]) -> float:

@@ -1,7 +1,7 @@
 """What does a node see that could join it to another: addresses on its networks, and disks?
 
-Looks only, but for `try_disk`: two disks of one name need not be one disk, for virtual machines often give
-each its own the same. So one node writes a mark, the other looks for it, and it is taken away again.
+Only `try_disk` writes. The same name on two nodes need not be the same disk: virtual machines often have
+private disks with equal names. So one node writes a mark, the other looks for it, and the mark is removed.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def addresses_here() -> List[Address]:
 
 
 def disks_here(folders: Sequence[Path] = LASTING) -> List[SeenDisk]:
-    """Return the disks that have a lasting name, and room for a heartbeat."""
+    """Return the disks that have a persistent name and are large enough for a heartbeat."""
     names: Dict[str, List[str]] = {}
     facts: Dict[str, DeviceFacts] = {}
     for folder in folders:
@@ -59,7 +59,7 @@ def disks_here(folders: Sequence[Path] = LASTING) -> List[SeenDisk]:
 
 
 def holds(path: str) -> str:
-    """Return what a heartbeat would damage on a disk, or why that is unknown; "" for nothing."""
+    """Describe the data on a disk that a heartbeat would damage, or the read error; "" if it is free."""
     facts = device_facts(path)
     if isinstance(facts, str):
         return facts
@@ -82,7 +82,7 @@ def holds(path: str) -> str:
 
 def try_disk(path: str, word: str, writes: bool) -> bool:
     """Write a mark on a disk, or look for it; an empty word removes the mark."""
-    # Whether the mark is there now. Raises OSError.
+    # Returns whether the mark is there now. Raises OSError.
     mark = (_MARK + word.encode()).ljust(MARK_BYTES, b"\0") if word else bytes(MARK_BYTES)
     file = DiskFile()
     try:

@@ -1,8 +1,8 @@
 """What is done on one node for a setup: look, judge files, write them, take them back, check, start.
 
 The command asks its own node directly, and the other one by ssh: there `hbmgr setup --told` reads one JSON
-object, and answers with another. Both do the same. What comes from there is judged before anything rests on
-it (`understood`): it is shown on a terminal, and becomes lines and names of files here.
+object, and answers with another. Both do the same. The other node's answer is validated before use
+(`understood`), because it is shown on a terminal, and becomes lines and names of files here.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ UNIT = "opensvc-hb.service"
 
 
 class SetupRefused(HbError):
-    """A node cannot be set up so; nothing was changed, or all was taken back."""
+    """A node cannot be set up as requested; nothing was changed, or all changes were undone."""
 
     exit_code = ExitCode.REFUSED
 
@@ -46,7 +46,7 @@ Ask = Callable[[Mapping[str, Any]], Dict[str, Any]]
 
 
 def answer(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Carry out one step on this node; a problem is in the answer's `error`."""
+    """Carry out one step on this node; a failure is returned in the answer's `error`."""
     try:
         if str(request["do"]).startswith("service "):
             from opensvc_hb.cli.hbmgr.add.node import STEPS
@@ -67,7 +67,7 @@ def told(place: Root, node: str) -> ExitCode:
 
 
 def must_be_root() -> None:
-    """Refuse anybody else before anything is asked."""
+    """Raise SetupRefused unless the user is root; called before any question is asked."""
     if os.geteuid() != 0:
         raise SetupRefused("only root can do this")
 
@@ -122,7 +122,7 @@ _NODE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
 def understood(host: str, asked: str, line: str) -> Dict[str, Any]:
-    """Return the answer of another node; raises SetupRefused if it is not from this command."""
+    """Parse another node's answer; raises SetupRefused if it is not a valid answer of this command."""
     what = "no object"
     try:
         said = json.loads(line)
@@ -139,7 +139,7 @@ def understood(host: str, asked: str, line: str) -> Dict[str, Any]:
 
 
 def _seen(said: Mapping[str, Any]) -> Dict[str, Any]:
-    """Return what another node has; raises ValueError, TypeError, LookupError."""
+    """Validate the facts that another node reports; raises ValueError, TypeError, LookupError."""
     if not _NODE.fullmatch(said["node"]):
         raise ValueError(f"{said['node']!r} is no node's name")
     addresses = [Address(*fields) for fields in said["addresses"]]
@@ -187,7 +187,7 @@ def _look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
 
 
 def _files_in(place: Root) -> List[File]:
-    """Return what is in the heartbeat's directory, but for backups."""
+    """Return the files in the heartbeat's directory and conf.d; backup directories are skipped."""
     paths = [path for pattern in ("*", "conf.d/*.conf") for path in sorted(place.hb.glob(pattern))]
     return [
         File(
@@ -265,9 +265,9 @@ def _take_back(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str,
 
 
 def _remove(place: Root, files: Sequence[File]) -> None:
-    """Remove what was written, the last one first: without `monitor` a node is not set up."""
+    """Remove the written files in reverse order: `monitor`, which marks a node as set up, goes first."""
     for path in [place.hb / file.name for file in reversed(files)]:
-        if path.exists():  # a file system that is read-only would refuse to remove nothing, too
+        if path.exists():  # on a read-only file system, unlink fails even for a missing file
             path.unlink()
 
 
@@ -282,7 +282,7 @@ def _check(place: Root, node: str, _request: Mapping[str, Any]) -> Dict[str, Any
 
 
 def _start(place: Root, _node: str, _request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Have systemd run the daemon now and after each boot, if systemd runs this node."""
+    """Start and enable the daemon's unit, if this node runs systemd."""
     if not drop_in.runs_here(place):
         return {"started": False}
     argv = ["systemctl", "enable", "--now", UNIT]

@@ -119,7 +119,7 @@ def _ways(
 
 
 def _etcd(options: argparse.Namespace, here: Mapping[str, Any], brought: Dict[str, File]) -> Etcd:
-    """Return the access to etcd; files that docs/vote.md has placed next to the others are found there."""
+    """Return the etcd settings; without options, use the CA and password files of docs/vote.md."""
     is_there = here["files"].__contains__
     ca = _beside(options.etcd_ca, here, brought) or (_CA if is_there(_CA) else "")
     password = _beside(options.etcd_password_file, here, brought, SECRET)
@@ -147,7 +147,7 @@ def _cards(options: argparse.Namespace, wish: WantedCluster, brought: Dict[str, 
 def _beside(
     path: Optional[Path], here: Mapping[str, Any], brought: Dict[str, File], mode: int = 0o644
 ) -> str:
-    """Return the name that a file will have next to the others, on both nodes."""
+    """Add a file to those copied into both nodes' heartbeat directory; return its name, "" for None."""
     if path is None:
         return ""
     try:

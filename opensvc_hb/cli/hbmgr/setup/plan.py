@@ -63,7 +63,7 @@ class Etcd(NamedTuple):
 
 
 class Cards(NamedTuple):
-    """Management cards that switch the nodes off."""
+    """Management cards (BMCs) that power the nodes off."""
 
     addresses: Mapping[str, str]  # of each node's card
     user: str
@@ -71,7 +71,7 @@ class Cards(NamedTuple):
 
 
 class WantedCluster(NamedTuple):
-    """What the cluster is to have."""
+    """The cluster as the operator requested it."""
 
     # here, there: the nodes' names
     here: str
@@ -139,7 +139,7 @@ def _nodes_text(wanted: WantedCluster) -> str:
 
 
 def _nodes(wanted: WantedCluster) -> List[str]:
-    """Return the nodes in the same order, on whichever node this runs."""
+    """Return the two nodes sorted, so that the order is the same on both."""
     return sorted((wanted.here, wanted.there))
 
 

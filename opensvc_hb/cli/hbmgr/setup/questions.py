@@ -1,7 +1,7 @@
-"""What does a person know of the two nodes? Asked on a terminal, for what no option says.
+"""Which questions does setup ask on a terminal, for the settings that the options omit?
 
-Each question has its proposal in brackets, which an empty line takes. A wrong answer gets one line, and the
-question comes again.
+Each question shows its default in brackets, which an empty line accepts. After an invalid answer one line
+explains the error, and the question is repeated.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def networks(here: str, there: str, ways: Sequence[Way], choose: Callable[[str],
 
 
 def guard(has_disks: bool) -> int:
-    """Ask how to distinguish a dead node from an isolated one."""
+    """Ask which guard will distinguish a dead node from an isolated one."""
     print("\nWhat tells a node that is dead from one that is only unreachable?")
     return one_of(GUARDS, "Number", DISK if has_disks else 0)
 

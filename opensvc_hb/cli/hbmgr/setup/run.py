@@ -31,7 +31,6 @@ _SAME = ("nodes", "monitor", "key")  # what two nodes of one cluster have alike
 
 
 def run(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Run `hbmgr setup`."""
     if options.told:
         return node_steps.told(place, node_name())
     node_steps.must_be_root()
@@ -125,7 +124,7 @@ class Setup:
             )
 
     def _left_alone(self) -> ExitCode:
-        """Show the existing set-up of both nodes, and refuse to change it."""
+        """Show the existing configuration of both nodes, and refuse to change it."""
         files = self._looked[0]["files"]
         self._show([File(name, files[name]) for name in _SAME if name in files])
         if any(getattr(self._options, name) for name in GUARD_OPTIONS):
@@ -150,7 +149,7 @@ class Setup:
     # -- what is new --------------------------------------------------------------------------
 
     def _show(self, files: Sequence[File], shown: Sequence[str] = ("nodes", "monitor", "conf.d")) -> None:
-        """Show the files that were made; of others only the names, because they may contain passwords."""
+        """Show the generated files; list other files only by name, as they may contain passwords."""
         folder = self._looked[0]["folder"]
         for file in files:
             is_made = file.name.partition("/")[0] in shown
@@ -160,7 +159,7 @@ class Setup:
         self._say("")
 
     def _prove_shared(self, disk: str) -> None:
-        """Make sure that one name leads both nodes to the same, empty disk."""
+        """Verify that the disk's name refers to the same empty disk on both nodes."""
         here, there = self._asks
         for name, ask in zip(self.names, self._asks):
             held = ask({"do": "holds", "disk": disk})["holds"]
@@ -181,7 +180,7 @@ class Setup:
             )
 
     def _judge(self, missing: Sequence[Sequence[File]]) -> None:
-        """Have both nodes check the files that they would get."""
+        """Validate the planned files on both nodes."""
         errors = [
             f"{name}: {error}"
             for name, ask, files in zip(self.names, self._asks, missing)

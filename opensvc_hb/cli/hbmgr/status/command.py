@@ -70,7 +70,7 @@ def _watch(options: argparse.Namespace, place: Root, wanted: Optional[Sequence[s
 
 
 def _of_services(document: Mapping[str, Any], wanted: Sequence[str]) -> Dict[str, Any]:
-    """Return the status of some services alone, by either of their names."""
+    """Reduce a status document to the wanted services, given by heartbeat name or service name."""
     services = document["services"]
     names = {name: name for name in services}
     names.update((one["service"], name) for name, one in services.items() if one.get("service"))
@@ -115,5 +115,5 @@ def show_metrics(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def colours() -> bool:
-    """Tell whether the output is a terminal, and nobody has asked for no colours."""
+    """Tell whether to use colours: the output is a terminal, and colours are not disabled."""
     return sys.stdout.isatty() and not os.environ.get("NO_COLOR")

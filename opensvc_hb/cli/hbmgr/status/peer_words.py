@@ -1,4 +1,4 @@
-"""How is it told in which state another node is? In words that need no page; programs read the short ones.
+"""How is a peer's state shown to people? In self-explanatory words; programs get the short names.
 
 Pure. Called by all that hbmgr shows to people.
 """
@@ -26,12 +26,12 @@ _CHANGED = re.compile(r"(?P<head>\S+ is |was )(?P<liveness>.+)")
 
 
 def peer_words(liveness: str) -> str:
-    """Return in a few words whether a node lives, and what is wrong with it."""
+    """Return the readable wording of a peer's liveness state."""
     return WORDS.get(liveness, liveness)
 
 
 def readable_record(record: JournalRecord) -> JournalRecord:
-    """Return a journal entry with the words for people in place of a node's state."""
+    """Return a journal entry in which a peer's state is replaced by its readable wording."""
     if record.kind != "peer":
         return record
     return replace(record, text=_said(record.text), reason=_said(record.reason))

@@ -26,15 +26,15 @@ _MOVING = ("STARTING", "STOPPING", "START_READY")
 def _named(
     status: Mapping[str, Any], services: Optional[Sequence[str]]
 ) -> Iterator[Tuple[str, Mapping[str, Any]]]:
-    """Give these services, by either name; None for all."""
+    """Yield the services given by heartbeat name or service name; all services if `services` is None."""
     for name, service in status["services"].items():
         if services is None or name in services or service["service"] in services:
             yield name, service
 
 
 def down_after(status: Mapping[str, Any], verb: str, services: Optional[Sequence[str]]) -> List[str]:
-    """Return a line for each of these services that no other node takes after the order."""
-    # Behind a `stop` this node may start it again, but not behind `freeze-stop` or `leave`.
+    """Return a line for each of these services that will stay down because no node can take it."""
+    # After a `stop` this node may start it again, but not after `freeze-stop` or `leave`.
     here, lines = status["node"], []
     for name, service in _named(status, services):
         against = service.get("cannot_start", {})
@@ -48,7 +48,7 @@ def down_after(status: Mapping[str, Any], verb: str, services: Optional[Sequence
 
 
 def waiting_text(status: Mapping[str, Any], services: Optional[Sequence[str]]) -> str:
-    """Return what these services are doing, or wait for; None for all."""
+    """Return one line on the action or rule that these services wait for; None means all services."""
     texts, held = [], []
     for name, service in _named(status, services):
         if service["rule"]["id"]:
@@ -76,14 +76,14 @@ def shown(
     services: Optional[Sequence[str]],
     environment: Mapping[str, str],
 ) -> Iterator[None]:
-    """Show what these services are doing while a command waits, if somebody looks."""
+    """Show the progress of these services on stderr while a command waits for the daemon."""
     on_terminal = terminal_of(sys.stderr, environment)
     write, columns = write_at_once(sys.stderr.fileno()), columns_of(sys.stderr.fileno())
     done = threading.Event()
 
     def tell() -> None:
         while not done.wait(STEP_S if on_terminal else LINE_S):
-            with contextlib.suppress(HbError):  # it is the order that tells of a daemon in trouble
+            with contextlib.suppress(HbError):  # the order itself reports a daemon's error
                 status = ask_status()
                 text = waiting_text(status, services) if status else ""
                 if text and not done.is_set():

@@ -34,7 +34,7 @@ _ADDRESS = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{
 
 
 class CannotServe(HbError):
-    """The server cannot begin."""
+    """The server cannot start."""
 
 
 def serve(options: argparse.Namespace, place: Root) -> ExitCode:
@@ -74,7 +74,7 @@ def address_of(text: str) -> Tuple[str, int]:
 
 
 def _password(path: Path) -> str:
-    """Return the first line of a file that only its owner may read."""
+    """Read a password from the first line of a file, which must be readable by its owner only."""
     try:
         with path.open("rb") as file:
             mode = os.fstat(file.fileno()).st_mode
@@ -107,7 +107,7 @@ def _tls(certificate: Optional[Path], key: Optional[Path]) -> Optional[ssl.SSLCo
 
 
 def _become_ordinary() -> None:
-    """Give up root's rights: the pages need none."""
+    """Drop root privileges, which the pages do not need."""
     if os.geteuid() != 0:
         return
     try:
@@ -133,7 +133,7 @@ def _status(place: Root) -> str:
 
 
 def together(outages: Sequence[Tuple[str, Outage]]) -> List[List[Tuple[str, Outage]]]:
-    """Join services that moved the same way at the same time, as after the death of a node."""
+    """Group services that made the same move at the same time, such as after a node died."""
     found: List[List[Tuple[str, Outage]]] = []
     for service, outage in outages:
         last = found[-1][-1][1] if found else outage

@@ -36,7 +36,7 @@ li small { flex-basis: 100%; color: var(--faint) }
 
 
 class Line(NamedTuple):
-    """A name, how it is, whether that is bad, and what else is known."""
+    """One row of the page: a name, its state, whether the state is bad, and details."""
 
     name: str
     told: str
@@ -45,7 +45,7 @@ class Line(NamedTuple):
 
 
 def status_page(document: Mapping[str, Any], moved: Sequence[Line], when: str) -> str:
-    """Return the page: first what is not as usual, last the services that simply run."""
+    """Return the status page: alarms and unusual services first, then the nodes and links."""
     # `document`: the daemon's status, of the time `when`. `moved`: which service moved lately, the newest
     # first.
     document = readable(document)
@@ -94,7 +94,7 @@ def _alarms(alarms: Sequence[Tuple[str, Sequence[str]]]) -> str:
 
 
 def _unusual(name: str, service: Mapping[str, Any]) -> Iterator[Line]:
-    """Describe a service that does not run on exactly one node; it is bad unless that is wanted."""
+    """Yield a row if a service is frozen, changing state, or not running on exactly one node."""
     states = {node: one["state"] for node, one in service["instances"].items()}
     nodes = _runs_on(service)
     changing = [f"{state.lower()} on {node}" for node, state in states.items() if state in _CHANGES]
@@ -115,7 +115,7 @@ def _runs_on(service: Mapping[str, Any]) -> List[str]:
 
 
 def _nodes(document: Mapping[str, Any]) -> Iterator[str]:
-    """Tell how each node is, and what runs there."""
+    """Yield the HTML for each node: its state and the services that run on it."""
     about = {document["node"]: (f"{document['phase']} for {duration_text(document['running_for_s'])}", "")}
     for name, peer in document["peers"].items():
         age = peer["last_beat_age_s"]

@@ -30,7 +30,7 @@ WRONG_PASSWORD_S = 1.0  # an answer to a wrong password takes so long, so that n
 
 
 class Page(NamedTuple):
-    """How a page is made, and for how long it is shown before it is made again."""
+    """The function that builds a page, and how long its result is cached."""
 
     make: Callable[[], str]
     lasts_s: float
@@ -56,11 +56,11 @@ class WebServer(ThreadingHTTPServer):
         super().__init__(address, _Handler)
 
     def server_bind(self) -> None:
-        """Bind, without the question for this machine's name that http.server would ask a name server."""
+        """Bind the socket, but skip the DNS lookup of this machine's name that http.server makes."""
         socketserver.TCPServer.server_bind(self)
 
     def page(self, path: str) -> Optional[str]:
-        """Return the page of a path, None where there is none."""
+        """Return the page for a path, None if there is no such page."""
         kept = self._pages.get(path)
         return None if kept is None else kept.text()
 
@@ -72,7 +72,7 @@ class WebServer(ThreadingHTTPServer):
         super().process_request(request, client_address)
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
-        """Serve a client within its time."""
+        """Serve a client within the time limit of a connection."""
         end = threading.Timer(CONNECTION_S, _hang_up, (request,))
         end.daemon = True
         end.start()
@@ -160,7 +160,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(data)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - http.server's own name
-        """Say nothing: a page that is asked for every few seconds would fill the log."""
+        """Log nothing, because a page that is requested every few seconds would fill the log."""
 
 
 def _is_password(header: str, password: str) -> bool:
@@ -180,7 +180,7 @@ def _host_of(header: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Tell whether only this machine is reached by a name or an address."""
+    """Tell whether a host is `localhost` or a loopback address."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
