@@ -1,4 +1,4 @@
-"""How everyone asks the daemon: one JSON object per line over its control socket.
+"""The client of the daemon's control socket: one JSON object per line.
 
 Commands, the hb driver and tests call `request`. This module imports the standard library
 and our errors only, and little of it: `svcmon` and an agent's driver must start at once.
@@ -65,7 +65,7 @@ class DaemonBusy(DaemonError):
 
 
 class DaemonLost(DaemonError):
-    """The daemon ended, or spoke no sense, before its answer was whole. It may have acted."""
+    """The daemon exited or sent an invalid answer. It may have acted on the request."""
 
     exit_code = ExitCode.UNKNOWN
 
@@ -83,7 +83,7 @@ class DaemonForbidden(DaemonError):
 
 
 def with_address(path: str, use: Callable[[str], None]) -> None:
-    """Call `use` with an address of the socket `path`: itself, or one that is short enough.
+    """Call `use` with the socket's address: `path`, or a shorter alias if `path` is too long.
 
     A root directory may be deep, and a socket's address holds `ADDRESS_BYTES_MAX` bytes: a
     longer one goes through this process's own descriptor of the directory.
@@ -120,7 +120,7 @@ def is_locked(lock_path: str) -> bool:
 
 
 def _is_listed(lock_path: str) -> bool:
-    """Tell whether the kernel lists a lock on a file that only root may open. Source: proc(5)."""
+    """Tell whether /proc/locks lists a lock on a file that we may not open. Source: proc(5)."""
     try:
         end = f":{os.stat(lock_path).st_ino}"  # noqa: PTH116  # a text is enough
         with open("/proc/locks", encoding="ascii", errors="replace") as lines:  # noqa: PTH123
@@ -132,7 +132,7 @@ def _is_listed(lock_path: str) -> bool:
 def request(
     socket_path: str, message: Dict[str, Any], timeout_s: float = 10.0, lock_path: str = ""
 ) -> Dict[str, Any]:
-    """Ask the daemon of this node one thing and return its answer, `ok` or not.
+    """Send one request to this node's daemon and return its answer, whether `ok` or not.
 
     Args:
         socket_path: the daemon's control socket.
@@ -170,7 +170,7 @@ def request(
 
 
 def _connect(connection: socket.socket, path: str, timeout_s: float, lock_path: str) -> None:
-    """Connect, waiting for a daemon that starts or whose queue of callers is full."""
+    """Connect to the daemon; retry while it is starting or its listen queue is full."""
     begin = time.monotonic()
     connection.settimeout(timeout_s)
     while True:
@@ -192,7 +192,7 @@ def _connect(connection: socket.socket, path: str, timeout_s: float, lock_path: 
 
 
 def _read_line(connection: socket.socket, deadline: float) -> bytes:
-    """Return the first line, or what came before the end; raises socket.timeout, OSError."""
+    """Return the first line, which may be incomplete at EOF; raises socket.timeout or OSError."""
     parts = []
     room = ANSWER_BYTES_MAX
     while room >= 0:

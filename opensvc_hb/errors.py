@@ -29,7 +29,7 @@ class ExitCode(enum.IntEnum):
 
 
 class HbError(Exception):
-    """An operator's situation: what is wrong, where, and what to do.
+    """An error for an operator: what is wrong, where, and what to do.
 
     `str(error)` is the one line shown, without a trailing full stop or line end.
     """
@@ -37,12 +37,12 @@ class HbError(Exception):
     exit_code = ExitCode.FAILED
 
     def each_line(self) -> List[str]:
-        """Return everything that is wrong, each in a line."""
+        """Return the error messages, one per line."""
         return str(self).splitlines()
 
 
 class ConfigurationError(HbError):
-    """A file says something that cannot be; nothing was started or changed."""
+    """A configuration file is invalid; nothing was started or changed."""
 
     exit_code = ExitCode.CONFIGURATION
 
@@ -59,7 +59,7 @@ class ConfigurationError(HbError):
 
 
 class ConfigurationErrors(HbError):
-    """Everything that is wrong in what was read, in file order.
+    """All errors in the files that were read, in file order.
 
     `str` has a line for each; of a file with many, such as a web page saved in its place, their number.
     """

@@ -1,6 +1,6 @@
-"""How a small file is replaced: the old content or the new one, never something between.
+"""Atomic replacement of a small file: a reader sees either the old content or the new.
 
-Whoever writes a file that must survive `kill -9`, a power cut or a full disk calls
+Every file that must survive `kill -9`, a power cut or a full disk is written by
 `replace_file`. The store is the one exception: it writes in place, since a replacement
 needs free space (see `daemon/store/store_file.py`, which uses this module only to make its file).
 Nothing here reads, creates directories or takes locks.
@@ -26,7 +26,7 @@ class WriteError(HbError):
 
 
 def sync_directory(directory: Path) -> None:
-    """Make the names in `directory` survive a power cut; raises OSError."""
+    """Fsync a directory, so that its entries survive a power cut; raises OSError."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -35,7 +35,7 @@ def sync_directory(directory: Path) -> None:
 
 
 def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[Tuple[int, int]] = None) -> None:
-    """Give `path` this content and mode: by temporary file, fsync, rename, fsync of the directory."""
+    """Replace `path` atomically and durably with this content and mode; raises WriteError."""
     # A reader sees the old file or the new one, whole. A process killed on the way may leave a `.NAME.*`
     # beside it, which nothing reads.
     # `path`: the file, in a directory that exists; a symbolic link is replaced, not followed. `mode`:

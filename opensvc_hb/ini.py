@@ -42,7 +42,7 @@ _COMMENT = re.compile(r"\s[#;]")
 
 
 class Words(NamedTuple):
-    """What must be known of the keywords to tell an indented one from more of a value."""
+    """The known keywords, needed to distinguish an indented keyword from a continuation line."""
 
     keywords: Container[str] = frozenset()  # those that may stand in such a file, lower case
     # those whose value is for people: it may hold any letter, and lines that look like keywords
@@ -67,12 +67,12 @@ class Entry(NamedTuple):
 
     @property
     def scope(self) -> str:
-        """The scope without its sign: `nodes` of `mnt@nodes`, "" without one."""
+        """The scope without the `@`: `nodes` of `mnt@nodes`; "" if the key has no scope."""
         return self.key.partition("@")[2]
 
 
 class Notice(NamedTuple):
-    """Something odd that is accepted: a key twice, a keyword without effect."""
+    """A warning about something that is accepted, such as a repeated key or a keyword without effect."""
 
     path: str
     line: int
@@ -84,7 +84,7 @@ class Notice(NamedTuple):
 
 
 class Repeated(NamedTuple):
-    """A key that stands in one section twice."""
+    """A key that appears twice in one section."""
 
     section: str
     key: str
@@ -117,7 +117,7 @@ class Line(NamedTuple):
 
 
 class Configuration:
-    """A file as read, and never changed: sections and their entries in file order."""
+    """A parsed file, read-only: sections and their entries in file order."""
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class Configuration:
 
     @functools.cached_property
     def keywords(self) -> FrozenSet[str]:
-        """Return the keywords that are anywhere in the file."""
+        """Return all keywords that the file uses, without their scopes."""
         return frozenset(key.partition("@")[0] for entries in self.sections.values() for key in entries)
 
     @property
@@ -154,17 +154,17 @@ class Configuration:
 
     @functools.cached_property
     def scoped(self) -> FrozenSet[str]:
-        """Return the keywords that the file has with a scope; usually none."""
+        """Return the keywords that appear with a scope in the file; usually none."""
         return frozenset(
             key.partition("@")[0] for entries in self.sections.values() for key in entries if "@" in key
         )
 
     def own(self, section: str, key: str) -> Optional[Entry]:
-        """Return the entry of this very section, ignoring scopes and inheritance."""
+        """Return the section's own entry for a key, ignoring scopes and inheritance."""
         return self.sections.get(section, {}).get(key)
 
     def lookup(self, section: str, keyword: str, scopes: Sequence[str] = ()) -> Optional[Entry]:
-        """Return the entry that holds for a keyword, or None."""
+        """Return the entry that applies for a keyword, considering scopes and [DEFAULT]; else None."""
         # As with the agents, an inherited key with a better scope beats the section's own with a lesser
         # one.
         # `scopes`: what `key@...` may be, in the order tried (see `service_file.scopes`); () for a keyword
@@ -180,12 +180,12 @@ class Configuration:
         return None
 
     def value(self, section: str, keyword: str, scopes: Sequence[str] = ()) -> Optional[str]:
-        """Return the text that applies for a keyword as it is written, or None."""
+        """Return the raw value of the entry that `lookup` finds; None if there is none."""
         entry = self.lookup(section, keyword, scopes)
         return None if entry is None else entry.value
 
     def entries(self, section: str) -> Iterator[Entry]:
-        """Go through the section's own entries in file order."""
+        """Iterate over the section's own entries in file order."""
         return iter(self.sections.get(section, {}).values())
 
 
@@ -202,7 +202,7 @@ def parse(text: str, path: str, words: Words = NO_WORDS) -> Configuration:
 
 
 def read_some(path: Path) -> Tuple[Configuration, Tuple[ConfigurationError, ...]]:
-    """Read the valid lines of a file that other programs write too, and return its errors."""
+    """Return the valid part of a file and its errors; for files that other programs also write."""
     try:
         text = text_file.read(path).text
     except FileNotFoundError:
@@ -216,7 +216,7 @@ def read_some(path: Path) -> Tuple[Configuration, Tuple[ConfigurationError, ...]
 
 
 def read(path: Path, shown: str = "", words: Words = NO_WORDS) -> Configuration:
-    """Read a file; the text `shown` stands in messages instead of its path."""
+    """Read and parse a file; messages name it as `shown`, if that is given."""
     # Raises ConfigurationErrors: the file cannot be read, or says something that cannot be.
     name = shown or str(path)
     try:
@@ -236,7 +236,7 @@ def section_name(written: str) -> str:
 
 
 def lines_of(text: str, words: Words = NO_WORDS) -> Iterator[Line]:
-    """Take a text apart: one record for each piece between line feeds."""
+    """Split a text into lines, and classify each line."""
     section = key = last = ""
     key_indent = 0
     for number, raw in enumerate(text.split("\n"), start=1):
@@ -274,7 +274,7 @@ def lines_of(text: str, words: Words = NO_WORDS) -> Iterator[Line]:
 
 
 def _is_new(content: str, indent: int, key_indent: int, key: str, last: str, words: Words) -> bool:
-    """Tell whether an indented line is a header or a key of its own, and not more of the value above."""
+    """Tell whether an indented line is a header or a key, rather than a continuation of the value."""
     if content[0] == "[":
         return bool(_HEADER.match(content))
     found = _ASSIGNMENT.match(content)
@@ -289,7 +289,7 @@ def _is_new(content: str, indent: int, key_indent: int, key: str, last: str, wor
 
 
 def _assignment(content: str) -> Tuple[str, str]:
-    """Return key and value of a line, the key "" when it has none."""
+    """Return the key and the value of a line; the key is "" if the line has none."""
     place = min((at for at in (content.find("="), content.find(":")) if at >= 0), default=0)
     return content[:place].strip().lower(), content[place + 1 :].strip()
 
@@ -299,7 +299,7 @@ def _short(content: str) -> str:
 
 
 class _Gatherer:
-    """Puts lines together to sections and values, and collects what is wrong."""
+    """Assembles lines into sections and values, and collects the errors."""
 
     def __init__(self, path: str, words: Words) -> None:
         self.path = path
@@ -364,7 +364,7 @@ class _Gatherer:
         self.above = line.key
 
     def _readable(self, line: Line) -> str:
-        """Return a line's part of the value, without a comment behind it that cannot be read."""
+        """Return a line's value; invalid characters drop a trailing comment, or else are an error."""
         if line.key in self.words.prose:
             line = line._replace(text=text_file.in_old_letters(line.text))
         spared = ("Zs", "Cf") if line.key in self.words.prose else ("Zs",)

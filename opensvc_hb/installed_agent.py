@@ -25,11 +25,11 @@ from opensvc_hb.values import Kind, meant
 TREES = ("usr/share/opensvc", "opt/opensvc")
 # Behind the name of a node's flag, where our hook in agent 2.1 saw that no person froze it.
 BY_ITSELF = ".by-itself"
-# What is said of an agent that did not answer in time: it may start services all the same.
+# What is said of an agent that did not answer in time: it may still start services.
 SLOW = "needs more than"
-AT_ONCE_S = 5.0  # so soon behind that mark the flag itself is made; a later one is a person's
-# In `var/lib`: the installed agent that drove the services last. That it is gone is no leave for another
-# one to act on what it may have left running.
+AT_ONCE_S = 5.0  # agent 2.1 makes its flag this soon after the mark; a later flag is an operator's
+# In `var/lib`: the installed agent that drove the services last. Its removal does not permit another
+# agent to act on services that it may have left running.
 LAST = "hb.agent"
 _VERSION = re.compile(r"^version\s*=\s*[\"']([\w.+~-]+)", re.MULTILINE)
 
@@ -67,7 +67,7 @@ class InstalledAgent(NamedTuple):
 
     @property
     def actions_max(self) -> int:
-        """How many of its actions may run at once: with more, addresses were found taken that were not."""
+        """The limit on parallel actions; with more, the agent wrongly reported addresses as in use."""
         return 2 if self.family is Family.TWO else 4
 
     @property
@@ -77,12 +77,12 @@ class InstalledAgent(NamedTuple):
 
     @property
     def node_flag(self) -> Path:
-        """The file that is there while the whole node is frozen."""
+        """The flag file that exists while the whole node is frozen."""
         return self.var / ("node/frozen" if self.family is Family.TWO else "FROZEN")
 
     @property
     def is_node_frozen(self) -> bool:
-        """Tell whether a person froze the whole node; agent 2.1 also does that itself."""
+        """Tell whether an operator froze the node; a freeze by agent 2.1 itself does not count."""
         flag = self.node_flag
         try:
             made_at = flag.stat().st_mtime
@@ -91,17 +91,17 @@ class InstalledAgent(NamedTuple):
             return flag.exists()
 
     def service_flag(self, svcname: str) -> Path:
-        """Return the file that is there while a service is frozen."""
+        """Return the flag file that exists while a service is frozen."""
         if self.family is Family.TWO:
             return self.var / "svc" / svcname / "frozen"
         return self.var / f"FROZEN.{svcname}"
 
     def is_frozen(self, svcname: str) -> bool:
-        """Tell whether the agent refuses to act on a service: an operator froze it, or the node."""
+        """Tell whether an operator froze the service or the node, so that the agent refuses to act."""
         return self.service_flag(svcname).exists() or self.is_node_frozen
 
     def action_lock(self, svcname: str) -> Path:
-        """Return the file that an action on a service holds locked."""
+        """Return the lock file that the agent holds during an action on a service."""
         if self.family is Family.TWO:
             return self.var / "svc" / svcname / "lock.generic"
         return self.var / "lock" / svcname
@@ -118,7 +118,7 @@ class Choice(NamedTuple):
 
     @property
     def driving(self) -> Optional[InstalledAgent]:
-        """The installed agent, if it drives."""
+        """The installed agent if it starts and stops the services; otherwise None."""
         return self.agent if self.driver is Driver.INSTALLED else None
 
 
@@ -146,7 +146,7 @@ def find_agent(top: Path) -> Optional[InstalledAgent]:
 
 
 def _family_of(tree: Path) -> Optional[Tuple[Family, Path, str]]:
-    """Return family, library and version of the agent in a tree."""
+    """Return the family, library directory and version of the agent installed in `tree`; else None."""
     library, later = tree / "lib", tree / "opensvc"
     if (later / "core/objects/svc.py").exists():
         version = _version_in(later / "utilities/version/version.py") or "2.1"
@@ -161,7 +161,7 @@ def _family_of(tree: Path) -> Optional[Tuple[Family, Path, str]]:
 
 
 def _version_three(top: Path) -> Optional[InstalledAgent]:
-    """Version 3 is two programs, and has no tree."""
+    """Return agent 3 if its programs `om` and `ox` are installed; it has no directory of its own."""
     om, ox = (top / "usr/bin" / name for name in ("om", "ox"))
     if not om.exists() or not ox.exists():
         return None
@@ -179,7 +179,7 @@ def _version_in(path: Path) -> str:
 
 def choose(root: Root) -> Choice:
     """Return which agent drives the services of this node."""
-    # What is wrong with hb.conf is said elsewhere; here it counts as if it said nothing.
+    # Errors in hb.conf are reported elsewhere; here an invalid file counts as empty.
     agent = find_agent(root.top)
     word = _configured(root)
     if word in (Driver.EMBEDDED.value, Driver.NONE.value):
@@ -199,7 +199,7 @@ def choose(root: Root) -> Choice:
 
 
 def remember(root: Root, choice: Choice) -> None:
-    """Record who drives, in case the agent is removed; raises WriteError."""
+    """Record which installed agent drives the services, to detect its removal; raises WriteError."""
     name = choice.driving.name if choice.driving is not None else ""
     if name != last_driver(root) and not choice.is_gone:
         replace_file(root.var / LAST, f"{name}\n".encode(), 0o644)

@@ -1,4 +1,4 @@
-"""Who may read what scripts and commands write? Root, and the group of the file: passwords may be in it.
+"""Permissions of logs and script output: only root and the file's group may read, as passwords may be there.
 
 Every log of a service, and every file with the output of what it runs, is opened by `open_output`. Files that
 an earlier release left open to everybody are closed by the first who writes to them, and all at once
@@ -26,13 +26,13 @@ _ATTEMPTS = 10  # so often may somebody be quicker than us
 
 
 class NotOursError(OSError):
-    """Somebody makes a folder again and again in the place of ours."""
+    """Another user keeps creating a directory in the place of ours."""
 
 
 def open_output(path: Union[str, Path], flags: int) -> int:
-    """Open a file for what may hold passwords, and return its descriptor; raises OSError."""
-    # `flags`: as of `os.open`; O_CREAT is added. With O_TRUNC a file that somebody else put there goes: a
-    # pipe would hold us, and he would read on.
+    """Open a file that other users must not read, and return its descriptor; raises OSError."""
+    # `flags`: as of `os.open`; O_CREAT is added. With O_TRUNC another user's file is removed first: a
+    # pipe would block us, and that user could keep reading.
     if flags & os.O_TRUNC:
         with contextlib.suppress(FileNotFoundError):
             if os.lstat(path).st_uid not in (0, os.geteuid()):
@@ -47,8 +47,8 @@ def open_output(path: Union[str, Path], flags: int) -> int:
 
 
 def open_program_output(path: Path, flags: int, say: Callable[[str], None], whose: str) -> Tuple[int, Path]:
-    """Open the file for a program's output; a full disk costs the output, never the start."""
-    # A program that cannot write fails, and the first write tells of a full disk, not the open.
+    """Open the file for a program's output; on a full disk or an error, open /dev/null instead."""
+    # A program that cannot write would fail. A full disk shows only at the first write, not at the open.
     try:
         told = own_folder(path.parent)
         if told:
@@ -66,7 +66,7 @@ def open_program_output(path: Path, flags: int, say: Callable[[str], None], whos
 
 
 def close_to_others(paths: Iterable[Path]) -> None:
-    """Take the rights of everybody from files that are there; those that are not ours stay as they are."""
+    """Remove other users' permissions from those of the files that this user owns."""
     for path in paths:
         try:
             facts = path.lstat()
@@ -77,13 +77,13 @@ def close_to_others(paths: Iterable[Path]) -> None:
 
 
 def close_old_outputs(root: Root) -> None:
-    """Close what an earlier release left open to everybody."""
+    """Remove other users' permissions from the logs that an earlier release left world-readable."""
     close_to_others(root.log.glob("*.log*"))
     close_to_others(root.outputs.glob("svc_*.log*"))
 
 
 def _is_ours_alone(path: Path) -> bool:
-    """Tell whether a folder is there, no link, and nobody else can write to it."""
+    """Tell whether `path` is a real directory, ours or root's, that only its owner can write to."""
     try:
         facts = os.lstat(path)
     except OSError:
@@ -93,7 +93,7 @@ def _is_ours_alone(path: Path) -> bool:
 
 
 def own_folder(path: Path) -> str:
-    """Create a folder, or verify that it is ours; return what was moved out of its way, "" for nothing."""
+    """Create a directory, moving an unsafe one aside; return a message about the move, or ""."""
     # Raises OSError: it cannot be made.
     told = ""
     if _is_ours_alone(path):

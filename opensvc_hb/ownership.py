@@ -1,4 +1,4 @@
-"""What belongs to an instance on its node? How its processes are told from others, what it may hold.
+"""What belongs to an instance on its node: the marks of its processes, and the objects that it may hold.
 
 Whatever an action starts inherits three variables of the environment, and keeps them however it
 daemonises: which service, of which root, started by which verb. Two roots on one machine never
@@ -34,7 +34,7 @@ MARKS = (SERVICE_MARK, ROOT_MARK, ACTION_MARK, RESOURCE_MARK, START_MARK)
 
 
 class HoldingKind(enum.Enum):
-    """What a resource can hold on a node beside processes; the value is the word for people."""
+    """The kinds of object, other than processes, that a resource can hold; the value is used in messages."""
 
     MOUNT_POINT = "mount point"
     ADDRESS = "address"
@@ -54,7 +54,7 @@ class HoldingKind(enum.Enum):
 
     @property
     def endangers(self) -> bool:
-        """Tell whether the service must not run elsewhere while this is held here."""
+        """Tell whether an object of this kind, while active here, forbids a start on another node."""
         # A loop device alone writes nothing: its file system does. What others begin may be anybody's; a
         # container that is noted is known by its processes.
         others = (HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
@@ -72,7 +72,7 @@ class Holding(NamedTuple):
 
 
 def marks_of(top: Path, svcname: str, verb: str) -> Dict[str, str]:
-    """Return the variables that mark what an action starts."""
+    """Return the environment variables that mark the processes of an action."""
     return {SERVICE_MARK: svcname, ROOT_MARK: str(top), ACTION_MARK: verb}
 
 
@@ -85,7 +85,7 @@ def container_notes(runtime: str, svcname: str) -> Path:
 
 
 def scope_part(svcname: str) -> str:
-    """Return a service's name as the scopes of its actions have it: `opensvc-NAME-PID.scope`."""
+    """Return a service's name as it appears in its systemd scopes: `opensvc-NAME-PID.scope`."""
     return "".join(c if c.isalnum() or c in ".-_" else "_" for c in svcname)
 
 

@@ -36,17 +36,17 @@ class Root:
         return self._decided or (OWN if (self.top / "etc" / OWN).is_dir() else SHARED)
 
     def decided(self) -> Root:
-        """Return the same root, whose directories no longer change."""
+        """Return a copy of this root whose directory names are fixed from now on."""
         return Root(self.top, self._name)
 
     @functools.cached_property
     def etc(self) -> Path:
-        """Services: SVC.env or SVC.conf, and their links."""
+        """The directory of the service files (SVC.env or SVC.conf) and their links."""
         return self.top / "etc" / SHARED
 
     @property
     def hb(self) -> Path:
-        """The cluster: nodes, monitor, services, hb.conf, key."""
+        """The directory of the cluster's files: nodes, monitor, services, hb.conf, key."""
         return self.etc / "hb" if self._name == SHARED else self.top / "etc" / OWN
 
     @property
@@ -66,7 +66,7 @@ class Root:
 
     @property
     def outputs(self) -> Path:
-        """Outputs of launchers, and files that are being edited; below a place where everybody writes."""
+        """The directory for launchers' output and files being edited; its parent is world-writable."""
         return self.top / "var/tmp/opensvc"
 
     @property
@@ -76,17 +76,17 @@ class Root:
 
     @property
     def lock(self) -> Path:
-        """Held, by flock, by the one daemon of this root."""
+        """The file that the running daemon locks with flock."""
         return self.run / "hb.lock"
 
     @functools.cached_property
     def locks(self) -> Path:
-        """One lock for each service, held by the action that runs on it."""
+        """The directory of the service locks; a running action holds its service's lock."""
         return self.run / "lock"
 
     @property
     def editing_lock(self) -> Path:
-        """Held by a command that changes a file of the cluster."""
+        """The lock that a command holds while it changes a cluster file."""
         return self.locks / ".hb.editing"
 
     @property
@@ -96,17 +96,17 @@ class Root:
 
     @property
     def guardian_socket(self) -> Path:
-        """Where the daemon gives the guardian its orders."""
+        """The socket on which the guardian receives the daemon's orders."""
         return self.run / "guardian.sock"
 
     @property
     def guardian_lock(self) -> Path:
-        """Held, by flock, by the one guardian of this root; its pid is in it."""
+        """The file that the running guardian locks with flock; it contains the guardian's pid."""
         return self.run / "guardian.lock"
 
 
 def root(environment: Optional[Mapping[str, str]] = None) -> Root:
-    """Return the root that the environment names (default: the process's own)."""
+    """Return the root that `OSVC_ROOT` names in `environment` (default: this process's environment)."""
     variables = os.environ if environment is None else environment
     return Root(Path(variables.get("OSVC_ROOT") or "/").absolute())
 

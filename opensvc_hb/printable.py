@@ -1,4 +1,4 @@
-"""How is text shown that somebody else wrote? Reasons, labels, outputs of scripts, lines of files.
+"""Safe display of untrusted text: reasons, labels, script output, lines of files.
 
 It stays text: on a terminal, in a log and in the journal nothing of it moves the cursor, changes colours,
 turns the direction of writing or begins a line of its own. What is shown as nothing is shown as its number.
@@ -20,18 +20,18 @@ _HARMFUL = re.compile(
 
 
 def visible(text: str) -> str:
-    """Return a text with its control characters written as numbers."""
+    """Return a text with its control characters replaced by escape sequences."""
     return _HARMFUL.sub(lambda found: found[0].encode("unicode_escape").decode("ascii"), text)
 
 
 def printable(text: str, longest: int = SHORT) -> str:
-    """Return a text as one line, and not longer than that."""
+    """Return a text as one printable line of at most `longest` characters."""
     line = visible(" ".join(text.split("\n"))).replace("\t", " ")
     return line if len(line) <= longest else f"{line[: longest - 3]}..."
 
 
 def without_middle(text: str, longest: int) -> str:
-    """Return a text of any number of lines; of one that is too long the beginning and the end."""
+    """Return a text, with its middle cut out if it has more than `longest` characters."""
     excess = len(text) - longest
     if excess <= 0:
         return text
@@ -40,7 +40,7 @@ def without_middle(text: str, longest: int) -> str:
 
 
 def readable(document: Any) -> Any:
-    """Return a document, as JSON has them, whose texts are visible."""
+    """Return a JSON document with the control characters in all its strings escaped."""
     if isinstance(document, str):
         return visible(document)
     if isinstance(document, dict):
@@ -51,7 +51,7 @@ def readable(document: Any) -> Any:
 
 
 def one_for_each_file(lines: Sequence[str], most: int = 1) -> List[str]:
-    """Return complaints with the first lines of each file, `most` at most, and how many more there are."""
+    """Return at most `most` error lines per file, with a count of the lines left out."""
     last: Dict[str, int] = {}
     count: Dict[str, int] = {}
     found: List[str] = []

@@ -1,4 +1,4 @@
-"""Why a ping keeps no service from running twice, wherever somebody names one as a guard.
+"""Guards that are refused because they cannot prevent a double start, such as a ping.
 
 A vote that both nodes can have at once is none: where only the way between them is cut, a gateway answers
 both, and each would take that for leave to start the other's services. Nor is a node off that does not answer
@@ -32,7 +32,7 @@ _YES = frozenset({"1", "true", "yes", "on"})
 
 
 def no_proof(agent: str, options: Mapping[str, str]) -> str:
-    """Return why a fence agent's "off" proves nothing about a node, "" if it does."""
+    """Return why this fence agent's "off" does not prove that a node is off; "" if it does."""
     if agent in _AGENTS:
         return f"{agent} {_AGENTS[agent]}"
     for name, value in options.items():
@@ -42,7 +42,7 @@ def no_proof(agent: str, options: Mapping[str, str]) -> str:
 
 
 def both_would_win(word: str) -> str:
-    """Return why a guard does not protect against a double start; "" if it does."""
+    """Return why a guard is refused if it is a ping or a similar tie-breaker; otherwise ""."""
     name = PurePath(word.partition("#")[0]).name.lower()
     if name not in _PROGRAMS and ("/" in word or name not in _WORDS):
         return ""

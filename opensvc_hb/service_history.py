@@ -1,8 +1,8 @@
-"""Which services have run in this cluster, and from which files? Who of two that want the same goes on.
+"""Which services have run in this cluster, and from which files? This decides conflicts between services.
 
-A copy beside a service's file must not cost the service its start, nor must a file that is edited into
-another one's address. So the daemon keeps in `var/lib/opensvc/hb.ran` which services have run, on whichever
-node, with a mark of each file as it was last free to start. Whoever judges the files of a node asks it.
+A service must still start if its file is copied, or if another file is edited to use the same
+address. So the daemon keeps in `var/lib/opensvc/hb.ran` which services have run, on whichever
+node, with a mark of each file as it was last free to start. The checks of the files read this record.
 Where the record is lost or old, neither of two such services is chosen. A disk that takes nothing has its
 own alarm.
 """
@@ -20,7 +20,7 @@ NAME = "hb.ran"
 ALONE = "/"  # before the name of a service that no heartbeat drives; in the heartbeat no name has it
 
 
-# Of two services that want the same the one with the higher goes on; equal ones are in each other's way.
+# Of two conflicting services the one with the higher rank may start; equal ranks block each other.
 Standing = Tuple[int, bool]
 NEVER_RAN: Standing = (0, False)
 
@@ -35,14 +35,14 @@ class Ran(NamedTuple):
     at: int = 1
 
     def standing(self, svcname: str, file: str) -> Standing:
-        """Return what is recorded about a service with this name in the heartbeat."""
+        """Return the rank of a service in a conflict with another service; the higher rank wins."""
         if self.svcname not in ("", svcname):
             return NEVER_RAN  # another file of the same name in the heartbeat is what has run
         return self.at, bool(self.file) and self.file == file
 
 
 def read(root: Root) -> Dict[str, Ran]:
-    """Return what has run, by name in the heartbeat."""
+    """Return the services that have run, by hb name; empty if the record cannot be read."""
     try:
         said = json.loads((root.var / NAME).read_bytes())
         return {
@@ -54,19 +54,19 @@ def read(root: Root) -> Dict[str, Ran]:
 
 
 def started_alone(root: Root, svcname: str, file: str) -> None:
-    """Take note of a service that was started by hand or at a boot, and that no heartbeat drives."""
+    """Record a service that was started by hand or at boot, outside the heartbeat."""
     known = read(root)
     _write(root, known, {**known, f"{ALONE}{svcname}": Ran(svcname, file)})
 
 
 def learn(root: Root, names: AbstractSet[str]) -> None:
-    """Take note of services that have run, by name in the heartbeat, whatever their files are."""
+    """Record that the services with these hb names have run; existing entries stay."""
     known = read(root)
     _write(root, known, {**dict.fromkeys(names, Ran()), **known})
 
 
 def keep(root: Root, free: Mapping[str, Ran], held: AbstractSet[str], has_run: Callable[[str], bool]) -> None:
-    """Keep which of the services of now have run."""
+    """Update the record from the current services, and drop those that no longer exist."""
     # `free`: by name in the heartbeat, those that may be started from their files. `held`: the others:
     # their files are wrong, or they want what another one has.
     known = read(root)

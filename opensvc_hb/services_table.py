@@ -60,7 +60,7 @@ class ServiceLine:
 
 
 def services_path(root: Root) -> Path:
-    """Return the path of the services file, which may be missing."""
+    """Return the path of the `services` file, which need not exist."""
     return root.hb / "services"
 
 
@@ -73,7 +73,7 @@ class Services(NamedTuple):
     wrong: Optional[FrozenSet[str]] = frozenset()
 
     def may_name(self, name: str) -> bool:
-        """Tell whether a line that is wrong may be about this service."""
+        """Tell whether an invalid line may be about this service."""
         return self.wrong is None or name in self.wrong
 
 
@@ -112,7 +112,7 @@ def read_right_services(path: Path) -> Services:
 
 
 class _Right(NamedTuple):
-    """The lines that are right, whatever the others say: the first of each kind."""
+    """The valid lines, indexed; of duplicates the first counts."""
 
     by_name: Dict[str, ServiceLine]  # by the service's name
     by_link: Dict[str, ServiceLine]  # by the agent's service whose link a script would be, by its name
@@ -120,12 +120,12 @@ class _Right(NamedTuple):
 
 
 def find_service(path: Path, name: str) -> Optional[ServiceLine]:
-    """Return the first valid line of this name, whatever the other lines contain."""
+    """Return the first valid line for the service `name`, ignoring errors in other lines."""
     return _right_lines(path).by_name.get(name)
 
 
 def find_agent_service(path: Path, svcname: str, in_heartbeat: Callable[[], str]) -> Optional[ServiceLine]:
-    """Return the line about a service of the agent; None if there is none, or no line has a check script."""
+    """Return the line for a service of the agent; None if there is none, or no line has a check script."""
     # `in_heartbeat`: tells its name in the heartbeat; asked only where a line may have it.
     lines = _right_lines(path)
     if not lines.checks:
@@ -142,7 +142,7 @@ def find_agent_service(path: Path, svcname: str, in_heartbeat: Callable[[], str]
 
 
 def _right_lines(path: Path) -> _Right:
-    """Return the valid lines, from memory if the file is unchanged: each of a thousand starts asks."""
+    """Return the valid lines, cached while the file is unchanged, because every start reads them."""
     try:
         facts = os.stat(path)  # noqa: PTH116  # some of every start
     except OSError:
@@ -177,7 +177,7 @@ def _read_right(path: Path) -> _Right:
 
 
 def name_problem(name: str) -> str:
-    """Return what is wrong with a service's name, "" for nothing."""
+    """Return why a service name is invalid; "" if it is valid."""
     # The name becomes part of the names of files (log, lock, state), so that it must be one.
     if not name or not name.isprintable() or any(c.isspace() for c in name):
         return f"{name!r} is not a service name: printable characters without blanks are allowed"
@@ -190,7 +190,7 @@ def name_problem(name: str) -> str:
 
 
 def agent_service(script: str) -> Optional[str]:
-    """Return the agent's service of a script that is a link `SVC.cluster` to svcmgr; else None."""
+    """Return SVC if the script is a link `SVC.cluster` to svcmgr; otherwise None."""
     return _linked(script, CLUSTER_SUFFIX)
 
 
@@ -200,7 +200,7 @@ def is_stonith_link(script: str) -> bool:
 
 
 def _linked(script: str, suffix: str) -> Optional[str]:
-    """Return the service of a script that is a link to svcmgr with this suffix; else None."""
+    """Return SVC if the script is a link to svcmgr named SVC plus `suffix`; otherwise None."""
     # The link may lead to svcmgr through other links. Reads links only.
     path = Path(script)
     svcname = path.name[: -len(suffix)]
@@ -229,7 +229,7 @@ def _text(path: Path) -> str:
 def _parse(
     path: str, number: int, columns: Tuple[str, ...], errors: List[ConfigurationError]
 ) -> Optional[ServiceLine]:
-    """Return the service of one line; append what is wrong and return None otherwise."""
+    """Parse one line; if it is invalid, append its errors to `errors` and return None."""
     known_before = len(errors)
 
     def wrong(where: str, what: str) -> None:

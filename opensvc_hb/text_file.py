@@ -42,7 +42,7 @@ _NOT_UTF_8 = re.compile("[\udc80-\udcff]+")
 
 
 class TextFile(NamedTuple):
-    """A file as text, and how to save a changed text as the file was saved."""
+    """A file's text, with the encoding and line ends needed to save it in the same format."""
 
     # lines end with a line feed, a carriage return may stand before it; bytes that are no text stay in it
     # as lone surrogates
@@ -52,7 +52,7 @@ class TextFile(NamedTuple):
     has_returns: bool = False  # its lines end with a carriage return alone
 
     def to_bytes(self, text: str) -> bytes:
-        """Return another text as this file is saved."""
+        """Encode `text` with this file's encoding, byte-order mark and line ends."""
         if self.has_returns:
             text = text.replace("\n", "\r")
         errors = "surrogateescape" if self.encoding == "utf-8" else "strict"
@@ -91,7 +91,7 @@ def _encoding_of(content: bytes) -> Tuple[str, bytes]:
 
 
 def read_bytes(path: Union[str, Path], shown: str = "") -> bytes:
-    """Return the content of a file; a pipe or a device in its place does not block."""
+    """Return the content of a regular file; a pipe or a device is refused without blocking."""
     # `shown`: stands in messages instead of its path. Raises FileNotFoundError: there is none. Raises
     # ConfigurationError: it cannot be read, is no file, or is longer than any of ours.
     name = shown or str(path)
@@ -110,7 +110,7 @@ def read_bytes(path: Union[str, Path], shown: str = "") -> bytes:
 
 
 def _content(descriptor: int) -> bytes:
-    """Read a file in parts: room for the longest one takes ten times as long as a short file."""
+    """Read a file in chunks; one buffer of the maximum size would be ten times slower for short files."""
     content = part = os.read(descriptor, _PART_BYTES)
     while part and len(content) <= MAX_BYTES:
         part = os.read(descriptor, _PART_BYTES)
@@ -126,14 +126,13 @@ def within_limit(content: bytes, path: str) -> bytes:
 
 
 def read(path: Path, shown: str = "") -> TextFile:
-    """Read a file; raises as `read_bytes` and `decode`."""
+    """Read and decode a file; raises FileNotFoundError or ConfigurationError."""
     return decode(read_bytes(path, shown), shown or str(path))
 
 
 def cannot_be(text: str, spared: Tuple[str, ...] = ()) -> str:
-    """Return why an important text cannot be what its writer sees; "" if it can."""
-    # `spared`: Unicode's categories that may be in it: `Zs`, blanks beside the space; `Cf`, what joins
-    # letters.
+    """Return an error message if a text has invisible characters or is not UTF-8; otherwise ""."""
+    # `spared`: the Unicode categories to allow: `Zs` for blanks other than the space, `Cf` for joiners.
     if _PLAIN.match(text):
         return ""
     import unicodedata
@@ -155,7 +154,7 @@ def cannot_be(text: str, spared: Tuple[str, ...] = ()) -> str:
 
 
 def in_old_letters(text: str) -> str:
-    """Return a text for people with what is not UTF-8 as its writer most likely sees it, in Western letters.
+    """Return free text with any bytes that are not UTF-8 decoded as Windows-1252.
 
     Nothing depends on it, so no service is refused for the accent in its description.
     """
@@ -167,8 +166,8 @@ def _western(found: Match[str]) -> str:
 
 
 def lookalike(text: str) -> str:
-    """Return the name of a letter that only looks like an ASCII letter; "" for none."""
-    # One of full width, or a Cyrillic or Greek one in a word of Latin letters.
+    """Return the code and name of the first character that imitates an ASCII letter; "" for none."""
+    # That is a full-width character, or a Cyrillic or Greek letter in a word of Latin letters.
     if text.isascii():
         return ""
     import unicodedata
@@ -183,7 +182,7 @@ def lookalike(text: str) -> str:
 
 
 def stranger(text: str) -> str:
-    """Return a remark for an error about a text with letters beyond ASCII; "" if it has none."""
+    """Return a suffix for an error message that names the first non-ASCII character; "" for none."""
     letter = next((letter for letter in text if not letter.isascii()), "")
     if not letter:
         return ""
@@ -193,7 +192,7 @@ def stranger(text: str) -> str:
 
 
 def columns_of(text: str) -> List[Tuple[int, Tuple[str, ...]]]:
-    """Return number and columns of each line with content, in a file of columns."""
+    """Return the line number and the columns of each line that is not blank or a comment."""
     # Columns are separated by blanks; quotes around one, and a comma behind it, are no part of it. One that
     # begins with `#` or `;` opens a comment.
     lines: List[Tuple[int, Tuple[str, ...]]] = []

@@ -80,7 +80,7 @@ class Meant(NamedTuple):
 
 @functools.lru_cache(_KEPT)
 def meant(written: str, kind: Optional[Kind]) -> Meant:
-    """Return the intended value for a keyword of this kind; None: as it is written."""
+    """Interpret quotes, comments and list separators in a value; with `kind` None, keep it as written."""
     if kind is None or SIMPLE.match(written):
         return Meant(written)
     kind = _of_a_call(written) if kind is Kind.CALL else kind
@@ -143,7 +143,7 @@ def _may_be_meant(behind: str, kind: Optional[Kind]) -> bool:
 
 @functools.lru_cache(_KEPT)
 def is_impossible(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str:
-    """Return why a value, as intended, is invalid for its kind; "" if it is valid."""
+    """Return why a value from `meant` is invalid for its kind; "" if it is valid."""
     # `is_quoted`: as `Meant` has it.
     kind = _of_a_call(text) if kind is Kind.CALL else kind
     if kind in (None, Kind.TEXT):
@@ -185,7 +185,7 @@ def _is_too_long(path: str) -> bool:
 
 
 def _impossible_path(text: str, kind: Optional[Kind]) -> str:
-    """Return why a path that stands there without quotes cannot be one."""
+    """Return why an unquoted path is invalid; "" if it is valid."""
     if kind not in _PLACES:
         return ""
     if _SECOND_PATH.search(text):
@@ -200,8 +200,8 @@ def _impossible_path(text: str, kind: Optional[Kind]) -> str:
 
 
 def one_word(written: str) -> str:
-    """Return the one word, number or path that a value is."""
-    # Raises ValueError: it can be none.
+    """Return a value as a single word, without quotes or comment."""
+    # Raises ValueError if the value is invalid.
     text = meant(written, Kind.WORD).text
     reason = is_impossible(text, Kind.WORD)
     if reason:
@@ -210,8 +210,8 @@ def one_word(written: str) -> str:
 
 
 def number_of(text: str, unit: str) -> float:
-    """Convert a number, with a fraction or without."""
-    # Raises ValueError: it is none, or is one number to some people and another to others.
+    """Parse an integer or decimal number; `unit` is used in the error message."""
+    # Raises ValueError if the text is not a number, or is ambiguous, such as `1.000`.
     if _GROUPED.fullmatch(text.strip()):
         few, many = text.strip().partition(".")[0], text.strip().replace(".", "")
         raise ValueError(f"'{text}' is {few} to some and {many} to others: write one of these")
@@ -224,7 +224,7 @@ def number_of(text: str, unit: str) -> float:
 
 
 def _without_unit(text: str, unit: str) -> str:
-    """Return what to write instead of `10s` or `1m`, for an error; "" if that is not the problem."""
+    """Return a hint with the plain number to write instead of `10s` or `1m`; "" for other texts."""
     found = _WITH_UNIT.fullmatch(text.strip().lower())
     each = _UNITS_S.get(unit[:1])
     if found is None or each is None:
@@ -233,8 +233,8 @@ def _without_unit(text: str, unit: str) -> str:
 
 
 def seconds(text: str) -> float:
-    """Convert how long something may take: a positive number of seconds; a long one is as good as none."""
-    # Raises ValueError: it is none.
+    """Parse a time limit: a positive number of seconds, capped at `LONGEST_S`."""
+    # Raises ValueError if the text is not a positive number.
     value = number_of(text, "seconds")
     if not value > 0:
         raise ValueError(f"'{text}' is not a positive number of seconds")
@@ -242,9 +242,9 @@ def seconds(text: str) -> float:
 
 
 def as_written(text: str, kind: Optional[Kind]) -> str:
-    """Return how a value is written that somebody sets: as it is typed, which may have a comment behind it.
+    """Return a value that a command sets as it must be written to the file; a trailing comment stays.
 
-    In quotes where `#1` would be taken for one: whoever sets a value by a command means that.
+    The value is quoted if a part such as `#1` would otherwise be mistaken for a comment.
     """
     kind = _of_a_call(text) if kind is Kind.CALL else kind
     if kind is None or kind in (*_WHOLE, *_LISTS) or "\n" in text or '"' in text:
@@ -254,7 +254,7 @@ def as_written(text: str, kind: Optional[Kind]) -> str:
 
 
 def _without_comment(line: str) -> str:
-    """Return a line without its comment; a sign between quotes begins none."""
+    """Return a line without its comment; `#` or `;` between quotes does not begin a comment."""
     at, single, double = 0, 0, 0
     for comment in _COMMENT.finditer(line):
         single += line.count("'", at, comment.start())
@@ -266,12 +266,12 @@ def _without_comment(line: str) -> str:
 
 
 def _of_a_call(text: str) -> Kind:
-    """Return whether a text is a position or a command, which has a path in it."""
+    """Return `Kind.COMMAND` if the value contains a slash, otherwise `Kind.NUMBER`."""
     return Kind.COMMAND if "/" in _without_comment(text) else Kind.NUMBER
 
 
 def _are_closed(command: str) -> bool:
-    """Tell whether each quote of a command line has its second, as a shell sees them."""
+    """Tell whether all quotes in a command line are closed, by the shell's rules."""
     if '"' not in command and "'" not in command:
         return True
     import shlex
@@ -284,7 +284,7 @@ def _are_closed(command: str) -> bool:
 
 
 def _inside_quotes(text: str) -> Optional[str]:
-    """Return the text between quotes; None if there are none."""
+    """Return the text inside the quotes if the whole text is quoted; otherwise None."""
     closing = _QUOTES.get(text[:1])
     if closing is None or len(text) < 2 or text.find(closing, 1) != len(text) - 1:
         return None

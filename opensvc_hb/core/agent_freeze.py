@@ -31,7 +31,7 @@ def is_frozen(turn: Turn, name: str) -> bool:
 
 
 def follow(turn: Turn, name: str) -> None:
-    """Freeze what the agent refuses to start, and unfreeze it when the agent accepts it again."""
+    """Freeze a stopped service while it is frozen in the agent; unfreeze it once it is thawed there."""
     instance = turn.instances[name]
     if turn.state.frozen_in_agent is None or not instance.verified or instance.action is not None:
         return

@@ -1,4 +1,4 @@
-"""When did a beat arrive? The silence of its link counts from then, and the age of its node's lease.
+"""When did a beat arrive? The silence of its link and the age of its node's lease count from then.
 
 A busy monitor takes beats in late, which would delay a takeover. So a listener reports when a beat arrived,
 and a beat that arrives on several links counts from its first arrival.
@@ -41,7 +41,7 @@ def arrived_at(peer: Peer, event: Union[BeatReceived, LegacyBeat], now: float) -
 
 
 def silence_ended(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
-    """Record in the journal that a link works again just before its timeout."""
+    """If a link's silence came close to its timeout, journal that; return the updated link."""
     if not link.up or link.heard_at is None:
         return link
     silent_s = at - max(link.heard_at, peer.silent_from)
@@ -56,7 +56,7 @@ def silence_ended(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink
 
 
 def since_its_beat(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optional[SlotView]:
-    """Return the peer's slot as read, if it has not changed since its beat first arrived."""
+    """Return the peer's slot, with `unchanged_since` moved back to the first arrival of its beat."""
     # The node's lease counts from before that beat was sent, whenever the slot was written.
     if slot is None or slot.problem or not slot.sequence or slot.incarnation != peer.incarnation:
         return slot
@@ -67,7 +67,7 @@ def since_its_beat(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Option
 
 
 def _first_at(peer: Peer, sequence: int) -> Optional[float]:
-    """Return when this beat of the peer's present life, or a later one, first arrived on any link."""
+    """Return when a beat of the peer with at least this sequence first arrived on any link."""
     links = [link for link in peer.links.values() if link.sequence >= sequence]
     return min((link.heard_at for link in links if link.heard_at is not None), default=None)
 

@@ -1,4 +1,4 @@
-"""May what a silent peer ran start here? Its lease must have run out, and its slot on the disk shows it.
+"""May a silent peer's services start here? Only if its slot on the disk shows that its lease has expired.
 
 A contender writes its own slot, reads that back, and then looks at the silent peer's with a new read:
 unchanged for T, the peer's lease has run out. Two that do so at once cannot both see the other's slot
@@ -44,7 +44,7 @@ _ASKS_FOR_IT = (Verb.START, Verb.FREEZE_START)
 
 
 def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
-    """Return how far the proof is that a start against this peer needs."""
+    """Return the state of the lease claim that must succeed before a takeover from this peer."""
     if not lease.is_leased(state) or peer.confirmed_dead:
         return ProofState.NONE
     claim = peer.claim
@@ -70,7 +70,7 @@ def passed_until(state: NodeState, peer: Peer) -> Optional[float]:
 
 
 def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    """Return when time alone may next change an answer of this module; None for never."""
+    """Return when a claim's next deadline or retry is due; None if there is none."""
     if not lease.is_leased(state):
         return None
     times: List[float] = []
@@ -95,7 +95,7 @@ def next_change_at(state: NodeState, now: float) -> Optional[float]:
 
 def begin(turn: Turn, node: str, after: float = 0.0) -> None:
     """Begin to claim a silent peer's lease, with a recent read of its slot or a new one."""
-    # What was seen up to `after` does not count.
+    # Reads of the slot up to the time `after` do not count.
     peer = turn.peers[node]
     timeout_s = contender_timeout_s(turn.state, peer)
     last = peer.claim if peer.claim is not None and peer.claim.refused else None
@@ -123,7 +123,7 @@ def _claims_already(state: NodeState, written: Written, now: float) -> bool:
 
 
 def slot_written(turn: Turn, event: SlotWritten) -> None:
-    """Our slot was written and read back: the lease is renewed, and a claim in it is made."""
+    """Handle a verified write of our slot: renew the lease, and continue the claims that waited for it."""
     if not lease.slot_written(turn, event):
         return
     for peer in list(turn.peers.values()):
@@ -135,7 +135,7 @@ def slot_written(turn: Turn, event: SlotWritten) -> None:
 
 
 def slot_seen(turn: Turn, node: str, event: LinkDrained) -> None:
-    """A peer's listener answers a question: record what it says of the slot."""
+    """Record a listener's answer to `AskLinks`, including what it read from the peer's slot."""
     peer = turn.peers[node]
     link = turn.config.lease_links.get(node)
     if link is not None and link.id == event.link_id:
@@ -148,8 +148,8 @@ def slot_seen(turn: Turn, node: str, event: LinkDrained) -> None:
 
 
 def looked(turn: Turn, node: str) -> None:
-    """A listener has answered, or its time is over: continue the claim if all necessary answers are there."""
-    # The lease link must answer; any other that does not is silent all the same.
+    """Continue the claim if the lease link has answered and the other links have answered or timed out."""
+    # The lease link must answer; any other link that does not answer counts as silent.
     peer = turn.peers[node]
     claim = peer.claim
     if claim is None or claim.refused or claim.passed or claim.look is None:
@@ -166,7 +166,7 @@ def looked(turn: Turn, node: str) -> None:
 
 
 def progress(turn: Turn) -> None:
-    """Give up claims whose disk does not answer; begin those that are due."""
+    """Refuse claims whose disk does not answer, continue the others, and re-evaluate if one is due."""
     for peer in list(turn.peers.values()):
         claim = peer.claim
         if peer.liveness in GIVEN_UP and guard_answer(turn.state, peer, turn.now) is ProofState.WANTED:
@@ -198,8 +198,8 @@ def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
 
 
 def _weigh(turn: Turn, peer: Peer, claim: Claim) -> None:
-    """After the first read: if the slot has been unchanged for long enough, write our claim."""
-    # What keeps two nodes from taking each other's lease is the order alone: each has written, then looks.
+    """Evaluate the first read of the peer's slot: if it was unchanged for T, continue the claim."""
+    # Only the order keeps two nodes from taking each other's lease: each writes first, and then reads.
     # So after a write that is new enough this look may be the last one, or one more is; else a claim is
     # written. After a refusal it always is: the disk has to show that it takes one.
     slot, problem = peer.slot, slot_problem(peer)
@@ -226,7 +226,7 @@ def _weigh(turn: Turn, peer: Peer, claim: Claim) -> None:
 
 
 def _conclude(turn: Turn, peer: Peer, claim: Claim) -> None:
-    """After the second read, which began after our claim was written: is the slot still unchanged?"""
+    """Acquire the lease if the peer's slot is still unchanged in a read that began after our write."""
     slot, problem, seen = peer.slot, slot_problem(peer), claim.seen
     assert seen is not None, "a claim is written after a first look"
     assert claim.written_at is not None, "the second look follows the write"
@@ -272,7 +272,7 @@ def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, lives: bool = False)
 
 
 def _answer_called(turn: Turn, instance: Instance, why: str) -> None:
-    """Answer the operator who ordered this takeover: nothing starts later, unattended."""
+    """Refuse the operator's takeover order, so that the service does not start later unattended."""
     for waiter in instance.waiting:
         if waiter.verb in _ASKS_FOR_IT:
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {why}")

@@ -1,4 +1,4 @@
-"""In which order did things happen, when several nodes wrote them down?
+"""In which order did the events in the journals of several nodes happen?
 
 Within a boot a node's own clock never jumps: a *life* is what a node wrote in one. Its wall clock, which
 people set, only says when that life was, as it stood at its end. The first journal's wall clock is the
@@ -36,7 +36,7 @@ class Moment(NamedTuple):
 
 
 class _Life:
-    """What a node wrote between two boots, and how its clock is read."""
+    """A node's journal entries between two boots, and the offset of its clock."""
 
     def __init__(self, node: str) -> None:
         self.node = node
@@ -48,15 +48,15 @@ class _Life:
         self.bounds: List[Tuple[float, float, bool]] = []
 
     def spans(self, at_s: float) -> bool:
-        """Tell whether the node's own clock may have shown this in this life."""
+        """Tell whether a reading of the node's own clock may belong to this boot."""
         return self.records[0].at_s - _BEYOND_S <= at_s <= self.records[-1].at_s + _BEYOND_S
 
     def wall_ahead_s(self) -> float:
-        """Return what the wall clock was ahead of the node's own clock; its last digits are cut off."""
+        """Return the offset of the wall clock from the node's own clock: the largest of the last entries."""
         return max(wall_s(record.wall) - record.at_s for record in self.records[-_LAST:])
 
     def settle(self, ahead_s: float, is_sure: bool) -> None:
-        """Return the correction of a clock if it is certain, as far as the bounds of each hour allow."""
+        """Set the clock's offset for each hour within its bounds; start from `ahead_s` if `is_sure`."""
         self.points = [(self.records[0].at_s, ahead_s)]
         for hour in sorted({int(at_s // _HOUR_S) for at_s, _by_s, _is_most in self.bounds}):
             known = [bound for bound in self.bounds if bound[0] // _HOUR_S == hour]
@@ -71,7 +71,7 @@ class _Life:
         self.points = self.points[1:] or self.points
 
     def moment_s(self, at_s: float) -> float:
-        """Return when the node's own clock showed this."""
+        """Convert a reading of the node's own clock to the wall clock of the first journal."""
         points = self.points
         place = bisect_left(points, (at_s,))
         if place in (0, len(points)):
@@ -82,7 +82,7 @@ class _Life:
 
 
 def wall_s(wall: str) -> float:
-    """Return the seconds since 1970 of a record's wall clock (`2014-06-12T08:01:02.123Z`); 0 for no time."""
+    """Convert a wall clock text (`2014-06-12T08:01:02.123Z`) to seconds since 1970; 0 if it is invalid."""
     try:
         year, month, day = int(wall[:4]), int(wall[5:7]), int(wall[8:10])
         seconds = int(wall[11:13]) * 3600 + int(wall[14:16]) * 60 + float(wall[17:].rstrip("Z"))
@@ -94,7 +94,7 @@ def wall_s(wall: str) -> float:
 
 
 def in_one_order(journals: Sequence[Sequence[JournalRecord]]) -> Tuple[List[Moment], List[str]]:
-    """Return all entries in the order in which they were written, and a line on each clock that is off."""
+    """Return all entries in chronological order, and a warning for each wall clock that is wrong."""
     lives = [life for journal in journals for life in _lives(journal)]
     if not lives:
         return [], []

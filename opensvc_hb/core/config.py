@@ -22,12 +22,12 @@ class LinkType(enum.Enum):
 
     @property
     def is_disk(self) -> bool:
-        """Tell whether a line of this type names a device of this machine, with slots in blocks."""
+        """Tell whether a link of this type uses a local device whose blocks hold the slots."""
         return self in (LinkType.DIO, LinkType.DISK)
 
     @property
     def is_slot(self) -> bool:
-        """Tell whether a beat of this type replaces the previous one in a slot, which can carry a lease."""
+        """Tell whether this type of link writes its beats to a slot, and so can carry a lease."""
         return self.is_disk or self is LinkType.ETCD
 
 
@@ -79,14 +79,14 @@ class Protocol(enum.Enum):
 
 
 class HealPolicy(enum.Enum):
-    """What the lower side of a double start does when its stop has ended and the higher is heard."""
+    """What the node that loses a split brain does after its stop, if it still hears the winner."""
 
     FREEZE = "freeze"
     STOP = "stop"
 
 
 class LeasePolicy(enum.Enum):
-    """Whether what runs here needs the lease of the shared disk, or of etcd."""
+    """Whether services need a lease on the shared disk or in etcd to run here."""
 
     AUTO = "auto"  # yes where every node has a link with a slot
     NO = "no"
@@ -111,7 +111,7 @@ class TakeoverPolicy(enum.Enum):
 
 
 class MonitorAction(enum.Enum):
-    """What becomes of a service of which a monitored resource is down and no restart helped."""
+    """What happens to a service if a monitored resource is down and restarts did not help."""
 
     FREEZE_STOP = "freezestop"  # it stops here and stays frozen; another node may start it
     SWITCH = "switch"  # it stops here and another node goes first; nothing is frozen
@@ -148,7 +148,7 @@ NOTHING_WATCHED = Monitoring()
 
 @dataclass(frozen=True)
 class Service:
-    """A service under our care."""
+    """A service that the heartbeat manages."""
 
     name: str  # the hb name (wire, OpenHA's commands)
     svcname: str  # the agent's name of the service
@@ -157,8 +157,8 @@ class Service:
     start_limit_s: float = 600.0
     stop_limit_s: float = 600.0
     monitoring: Monitoring = NOTHING_WATCHED  # how its resources are watched here; each node has its own
-    # why it cannot be started anew here, for people; "" when it can: its file is gone or wrong, or another
-    # service here has what it wants. What runs goes on.
+    # why it cannot be started here; "" if it can. Its file is gone or invalid, or it conflicts with another
+    # service here. A running instance keeps running.
     obstacle: str = ""
     # a mark of what its file says, the same for the same words; "" where it has none of its own
     file: str = ""
@@ -178,7 +178,7 @@ class Service:
 
 @dataclass(frozen=True)
 class Policies:
-    """Settings of `hb.conf`, seconds where a unit is meant."""
+    """Settings of `hb.conf`; durations are in seconds."""
 
     wait_for_peer_s: float = 90.0
     takeover: TakeoverPolicy = TakeoverPolicy.AUTOMATIC
@@ -233,7 +233,7 @@ class Config:
 
     @cached_property
     def lease_links(self) -> Mapping[str, Link]:
-        """By node, the first link with a slot, which carries its lease. Empty if a node has none."""
+        """Each node's first link with a slot, which carries its lease; empty if any node has none."""
         if self.policies.lease is LeasePolicy.NO or len(self.nodes) < 2:
             return {}
         if self.protocol is not Protocol.NATIVE:
@@ -245,7 +245,7 @@ class Config:
         return found if all(node in found for node in self.nodes) else {}
 
     def is_for_one(self, link: Link) -> bool:
-        """Tell whether one of several other nodes hears a link: it has the address of the line."""
+        """Tell whether a link reaches only one of several peers: unicast, with more than two nodes."""
         return link.type is LinkType.UNICAST and len(self.nodes) > 2
 
     def links_from(self, node: str) -> Tuple[Link, ...]:

@@ -1,4 +1,4 @@
-"""What a node remembers while it listens whether another machine speaks in its name. See `duplicate_node`."""
+"""The state of the check for a duplicate node name. See `duplicate_node`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from opensvc_hb.core.messages import Beat
 
 @dataclass(frozen=True)
 class DuplicateCheck:
-    """A node has been switched on, or was outdone, and says nothing until it knows that its name is free."""
+    """A node that has booted, or suspects a duplicate, sends no beats until its name proves free."""
 
     since: float  # when it began
     # its own lines to which it listens, with since when; None: it cannot now
@@ -29,7 +29,7 @@ class DuplicateCheck:
 
 
 def call(config: Config) -> Beat:
-    """Return the message by which a node that only listens asks for another machine of its name."""
+    """Return the message with which a listening node asks whether another machine has its name."""
     # It is no sign of life. It is older than every beat, so a release that does not know such calls ignores
     # it.
     return Beat(

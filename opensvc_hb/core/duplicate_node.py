@@ -47,7 +47,7 @@ _TWIN = "another machine sends beats in its name"
 
 
 def first_look(event: DaemonStarted, now: float) -> Optional[DuplicateCheck]:
-    """Return this daemon's first check for other machines of its name; None if it may send at once."""
+    """Return the duplicate name check with which a daemon begins; None if it may send beats at once."""
     # If the guardian holds a deadline, services run here and need our beats. If the other node runs the C
     # program, nobody can tell us anything, and there is no lease. A node without a store begins below every
     # other machine of its name: nobody mistakes its beats for theirs, and its slot shows them that it is
@@ -73,7 +73,7 @@ def line_heard(turn: Turn, event: OwnLineHeard) -> None:
 
 
 def heard(turn: Turn, event: NamesakeHeard) -> None:
-    """Another machine sends on our line, has written our slot, or calls on a peer's line."""
+    """Handle a duplicate name: another machine sends on our link, or calls on a peer's link."""
     if event.link_id in [link.id for link in turn.config.links_from(turn.config.node)]:
         if turn.state.look is None:
             _met(turn, f"it writes to {event.link_id}")
@@ -91,7 +91,7 @@ def heard(turn: Turn, event: NamesakeHeard) -> None:
 
 
 def spoke_on(turn: Turn, peer: Peer) -> Peer:
-    """Return the peer; if another machine used its name before this beat, there are two."""
+    """Return the peer; if another machine called in its name before this beat, raise an alarm."""
     if peer.called_at is None:
         return peer
     if peer.twin_at is None:
@@ -101,7 +101,7 @@ def spoke_on(turn: Turn, peer: Peer) -> Peer:
 
 
 def warned(turn: Turn, peer: Peer) -> None:
-    """A peer reports that another machine uses our name: our services continue."""
+    """Raise an alarm because a peer hears another machine with our name; our services keep running."""
     if turn.state.look is None:
         if turn.state.twin_at is None:
             text = f"another machine was switched on as {turn.config.node}"
@@ -112,7 +112,7 @@ def warned(turn: Turn, peer: Peer) -> None:
 
 
 def note_report(turn: Turn, peer: Peer, hearing: Hearing) -> None:
-    """Record a peer's report on a node of our name, while this node only listens."""
+    """Record what a peer reports about our node name during the duplicate name check."""
     look = turn.state.look
     assert look is not None, "asked by `membership`"
     node = peer.node
@@ -165,7 +165,7 @@ def over_at(state: NodeState) -> float:
 
 
 def progress(turn: Turn) -> None:
-    """Begin to send once the check is over."""
+    """Begin to send beats once the duplicate name check is over."""
     look = turn.state.look
     if look is None or turn.now < over_at(turn.seen()):
         return
@@ -193,7 +193,7 @@ def next_change_at(state: NodeState, now: float) -> Optional[float]:
 
 
 def outdone(turn: Turn, peer: Peer, hearing: Hearing) -> Peer:
-    """Act on a peer that accepted beats in our name that we never sent; return its new record."""
+    """Handle a peer that accepted beats in our name that we never sent; return the updated peer."""
     # Either our own record of our lives was lost, or another machine sends them. It is another machine if
     # that one is heard, or if the peer had acknowledged us in this life.
     state = turn.state
@@ -212,13 +212,13 @@ def outdone(turn: Turn, peer: Peer, hearing: Hearing) -> Peer:
 
 
 def _is_unclear(state: NodeState) -> bool:
-    """Tell whether a daemon without this check is still finding out what runs here."""
+    """Tell whether a daemon that skipped the duplicate name check is still probing its services."""
     had_leave = bool(state.left_guarded) and not state.lease.is_broken
     return state.phase is Phase.VERIFYING and not state.has_looked and not had_leave
 
 
 def _met(turn: Turn, how: str) -> None:
-    """Fall silent if this node runs nothing, else raise an alarm: another machine uses its name."""
+    """Handle a duplicate of our name: raise an alarm, and stop sending beats if nothing runs here."""
     _excuse_nothing(turn)
     if _runs_something(turn):
         if turn.state.twin_at is None:
@@ -231,7 +231,7 @@ def _met(turn: Turn, how: str) -> None:
 
 
 def _excuse_nothing(turn: Turn) -> None:
-    """Maintenance needs the lease again: what the peers heard of it last may be another machine's word."""
+    """Make services in maintenance need the lease again: the peers may have heard the duplicate."""
     for instance in list(turn.instances.values()):
         if instance.excused:
             turn.put(replace(instance, excused=False, frozen_at=turn.next_sequence))
@@ -239,14 +239,14 @@ def _excuse_nothing(turn: Turn) -> None:
 
 
 def _listen(turn: Turn, highest: int, why: str) -> None:
-    """Send nothing more until it is clear which machine has our name."""
+    """Stop sending beats, and begin the duplicate name check."""
     turn.update(look=DuplicateCheck(turn.now, highest=highest))
     turn.journal("", "node", f"listens whether another machine uses the name {turn.config.node}", why)
     turn.all_dirty()
 
 
 def _runs_something(turn: Turn) -> bool:
-    """Tell whether anything may run here or is under way."""
+    """Tell whether any service may be running here, or has an action in progress."""
     state = turn.seen()
     return any(
         not i.verified
@@ -259,14 +259,14 @@ def _runs_something(turn: Turn) -> bool:
 
 
 def _has_leave(state: NodeState, instance: Instance) -> bool:
-    """Tell whether an instance may go on here."""
-    # What has lost the lease is being ended. The other machine may have taken it over while this one stood
-    # still: if we went on to speak, our STOPPED would let a peer start it a second time.
+    """Tell whether an instance is still permitted to run here."""
+    # An instance without a lease is being stopped. The duplicate may have taken it over while this machine
+    # was stalled: if we kept sending beats, our STOPPED would let a peer start it a second time.
     return lapse(state, instance, state.last_at) is LeaseLoss.NONE
 
 
 def slot_found(turn: Turn, event: SlotFound) -> None:
-    """Take an incarnation above the one in our own slot, if that is above all that we sent."""
+    """Handle a beat in our slot that we never sent: check for a duplicate, or raise our incarnation."""
     # If our record of our lives was lost and the nodes share disks only, no peer may be able to tell us: a
     # peer that also began without a record never heard us, and accepts only what is above what it found in
     # our slot. The slot is no peer's word: it acknowledges, permits and renews nothing.
@@ -288,7 +288,7 @@ def slot_found(turn: Turn, event: SlotFound) -> None:
 
 
 def _has_just_looked(state: NodeState, now: float) -> bool:
-    """Tell whether our first beats follow a check, which another machine may have ended as well."""
+    """Tell whether our duplicate name check has only just ended, as another machine's may have."""
     # Then a newer beat in our slot means a lost store only after another check has found nobody. The same
     # holds until the disk has taken one of our beats, because nobody can have heard us there.
     if state.looked_at is None or state.phase is not Phase.RUNNING:
@@ -305,7 +305,7 @@ def _is_too_soon(raised_at: Optional[float], now: float) -> bool:
 
 
 def _begin_anew(turn: Turn, above: int, why: str, is_twin: bool = False) -> None:
-    """Take the next incarnation above a known one; sequences and claims begin again."""
+    """Take the incarnation `above` + 1, and reset sequences, acknowledgements and claims."""
     state = turn.state
     turn.update(incarnation=above + 1, sequence=0, sent=(), longer_from=0, written=None)
     if is_twin:
@@ -329,7 +329,7 @@ def _begin_anew(turn: Turn, above: int, why: str, is_twin: bool = False) -> None
 
 
 def _unacknowledged(peer: Peer) -> Peer:
-    """Return a peer that has not acknowledged our present incarnation yet."""
+    """Return the peer with its acknowledgements and our claim on its lease cleared."""
     # That we acquired its lease is forgotten as well: this node may have been restored from a snapshot, and
     # the peer may have acquired ours since.
     return replace(peer, holds_digest=b"", acked=0, acked_at=None, trusted_until=0.0, claim=None, taken=None)

@@ -28,7 +28,7 @@ from opensvc_hb.core.link_events import (
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, Verb
 from opensvc_hb.core.stored_state import Stored, StoredInstance, StoredPeer
 
-# What is defined elsewhere and found here, too.
+# Names that are defined elsewhere and re-exported here.
 __all__ = [
     "BeatReceived",
     "BeatRefused",
@@ -64,7 +64,7 @@ class Ticked:
 
 @dataclass(frozen=True)
 class StatesStored:
-    """States that were on their way to the disk for long are there: they may be announced."""
+    """A slow write of the store has finished: its states may be announced."""
 
 
 class ActionResult(enum.Enum):
@@ -93,7 +93,7 @@ class ActionFinished:
 
 @dataclass(frozen=True)
 class StartAwaits:
-    """A start action has ended well, and not everything is up yet: it has some time left for that.
+    """A start action has succeeded, but some resources are not up yet and still have time to get ready.
 
     Its `ActionFinished` still follows: when all is up, when the time is over, or when it is cancelled.
     """
@@ -122,7 +122,7 @@ class CommandGiven:
 
 @dataclass(frozen=True)
 class OrderGiven:
-    """Somebody gave this node an order whose own event does not name him: `what`, such as "leave"."""
+    """Records who gave an order whose own event has no such field; `what` is the order, such as "leave"."""
 
     what: str
     who: str
@@ -130,7 +130,7 @@ class OrderGiven:
 
 @dataclass(frozen=True)
 class PeerConfirmedDead:
-    """An operator vouches that a node is dead (the one audited way around a guard)."""
+    """An operator confirms that a node is dead (the one audited way around a guard)."""
 
     command_id: int
     node: str
@@ -158,7 +158,7 @@ class ResourcesReported:
     service: str
     avail: Avail
     resources: Tuple[ResourceReport, ...] = ()  # the monitored ones; one that is missing could not be asked
-    restarts_spent: bool = False  # whoever reports has restarted in vain what is down
+    restarts_spent: bool = False  # the reporter has already restarted them without success
     # the needed resources that are down, or cannot tell; None: nothing is said of them, since somebody else
     # had the service in hand
     ailing: Optional[Tuple[ResourceReport, ...]] = None
@@ -180,7 +180,7 @@ class DisksTaken:
 
 @dataclass(frozen=True)
 class DisksGivenBack:
-    """No other node has reserved disks of a service that stays away from here for that.
+    """No other node has reserved the disks any more of a service that was blocked here for that reason.
 
     Told again and again as long as it is so.
     """
@@ -191,7 +191,7 @@ class DisksGivenBack:
 
 @dataclass(frozen=True)
 class ReplicaTold:
-    """What was seen of this node's copy of a service's replicated disks: with each change."""
+    """The state of this node's replica of a service's disks has changed."""
 
     service: str
     lacks: str = ""  # why it cannot be used without the other node's: it is old, or not whole; "" for nothing
@@ -223,7 +223,7 @@ class NodeNotReset:
 
 @dataclass(frozen=True)
 class PowerTold:
-    """What powers a node has answered `SwitchOff`; `detail` is one line."""
+    """The fencing device has answered `SwitchOff`; `detail` is one line."""
 
     token: int
     node: str
@@ -235,7 +235,7 @@ class PowerTold:
 
 @dataclass(frozen=True)
 class CardsSeen:
-    """The hardware addresses from which this node answers on its networks, one behind the other."""
+    """The MAC addresses of this node's network interfaces, concatenated."""
 
     cards: bytes
 
@@ -249,17 +249,17 @@ class NodeAils:
 
 @dataclass(frozen=True)
 class ConfigurationChanged:
-    """The configuration was read anew, and is valid."""
+    """The configuration was reloaded, and is valid."""
 
     config: Config
     is_whole: bool = True  # as in `DaemonStarted`
     is_final: bool = False  # an operator wants that forgotten which is not in it, whatever runs
-    has_new_links: bool = False  # this node has closed all links, and listens anew
+    has_new_links: bool = False  # this node has closed all links and reopened them
 
 
 @dataclass(frozen=True)
 class DaemonStarted:
-    """A daemon begins its life. `booted` tells a boot of the node from a restart of the daemon."""
+    """A daemon has started. `booted` distinguishes a boot of the node from a restart of the daemon."""
 
     config: Config
     stored: Stored
@@ -271,7 +271,7 @@ class DaemonStarted:
     # hb name and svcname of each instance that it is held for
     lease_services: Tuple[Tuple[str, str], ...] = ()
     # the agent has said of every service's file what it is; else a service that is not in the configuration
-    # may run here all the same
+    # may still run here
     is_whole: bool = True
     was_off: bool = False  # this machine has said nothing since it was switched on: another may have its name
 

@@ -1,4 +1,4 @@
-"""What did a decision about a lease look at? Told with it in the journal, for whoever asks why."""
+"""The inputs of a decision about a lease, which the journal records with the decision."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from opensvc_hb.core.node_state import NodeState, Peer
 
 
 def age_text(at: Optional[float], now: float) -> str:
-    """Return the age of a moment for people: `3.2 s`, or `never`."""
+    """Return the time since `at` as text: `3.2 s`, or `never`."""
     return "never" if at is None else f"{max(0.0, now - at):.1f} s"
 
 

@@ -3,7 +3,7 @@
 `daemon/failure_forecast.py` tells it of a pair as it is configured, `sim/failures.py` sees it happen to a
 simulated one. The tests compare the two.
 
-Each node runs a service of its own. What befalls the one that fares worse is the fate.
+Each node runs a service of its own. The worse of the two outcomes is the `Fate`.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ class FailureOutcome(enum.Enum):
     STAYS = "stays"  # it runs on where it is
     STARTS = "starts"  # it ran nowhere, and starts again by itself
     MOVES = "moves"  # it starts on the other node
-    STOPS = "DOWN"  # it runs nowhere, until something is mended or somebody decides
+    STOPS = "DOWN"  # it runs nowhere, until something is fixed or somebody decides
     TWICE = "TWICE"  # both nodes run it: its data are at risk
 
 
 @dataclass(frozen=True)
 class Fate:
-    """What becomes of a service."""
+    """The outcome of a failure for a service, and how long it takes."""
 
     outcome: FailureOutcome
     after_s: int = 0  # from the failure, or from the boot where both were off

@@ -44,7 +44,7 @@ _PAST_THE_LEASE = frozenset({ProofState.NONE, ProofState.PASSED})
 
 
 def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
-    """Return how far the proofs are that a start against this peer needs: its lease, then fencing."""
+    """Return the state of the proofs needed for a takeover from this peer: its lease, then fencing."""
     if peer.confirmed_dead or peer.node not in state.config.fenced:
         return claim.guard_answer(state, peer, now)
     fence = peer.fence
@@ -58,7 +58,7 @@ def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
 
 
 def is_kept_there(state: NodeState, peer: Peer, service: str) -> bool:
-    """Tell whether a silent peer keeps a service by its last beat, until a person decides."""
+    """Tell whether a service that a silent peer froze or could not stop must not be taken over."""
     # A service that was frozen while started is somebody's work. A service that failed to stop while the
     # node left is different: it has ended once the node's lease has expired, which its guardian ensures, or
     # once the node is powered off.
@@ -72,7 +72,7 @@ def is_kept_there(state: NodeState, peer: Peer, service: str) -> bool:
 
 
 def order_power_off(turn: Turn, node: str) -> None:
-    """Begin to have a silent peer powered off; if the other node goes first, after a delay."""
+    """Order the fencing of a silent peer, after a delay if the peer has precedence."""
     peer = turn.peers[node]
     last = peer.fence
     wait_s = waits_s(turn.state, peer) if last is None and _acts(turn.state, peer) else 0.0
@@ -92,7 +92,7 @@ def order_power_off(turn: Turn, node: str) -> None:
 
 
 def waits_s(state: NodeState, peer: Peer) -> float:
-    """Return how long this node waits before it powers a peer off, so that not both do it at once."""
+    """Return this node's fencing delay, which keeps two nodes from powering each other off at once."""
     # A node that was stalled until its services ended knows nothing of that time, and the peer may be about
     # to act. So it comes after a peer that lived; if both were stalled, their order decides. A peer that
     # was heard but did not hear us has waited longer than we have, so this node comes after it as well.
@@ -114,7 +114,7 @@ def waits_s(state: NodeState, peer: Peer) -> float:
 
 
 def defend(turn: Turn) -> None:
-    """Have a silent peer powered off that would do the same to this node, to protect the services here."""
+    """Without a lease, fence a silent peer that could fence this node to take over its services."""
     state = turn.state
     if lease.is_leased(state) or state.config.policies.takeover is TakeoverPolicy.ASK:
         return
@@ -126,7 +126,7 @@ def defend(turn: Turn) -> None:
 
 
 def _said_goodbye(peer: Peer) -> bool:
-    """Tell whether the peer's daemon ended cleanly: its next one may act only after it hears this node."""
+    """Tell whether the peer's daemon exited cleanly; a new daemon fences only after hearing this node."""
     return peer.left_until is not None or peer.promise_s > 0
 
 
@@ -136,12 +136,12 @@ def _runs_what_is_also(turn: Turn, peer: Peer) -> bool:
 
 
 def _acts(state: NodeState, peer: Peer) -> bool:
-    """Tell whether this node knows enough to power a peer off, and not only to query its device."""
+    """Tell whether this node may power a peer off; otherwise it only queries the power state."""
     return lease.is_leased(state) or (peer.heard and peer.liveness is Liveness.UNKNOWN)
 
 
 def _goes_first(state: NodeState, peer: Peer) -> bool:
-    """Tell whether this node should survive if both are alive."""
+    """Tell whether this node should win a fencing race against the peer."""
     # Each node knows the last beats of both. The peer cannot know what was started or stopped here since,
     # or what the agent is still asked about.
     if lease.is_leased(state):
@@ -154,7 +154,7 @@ def _goes_first(state: NodeState, peer: Peer) -> bool:
 
 
 def progress(turn: Turn) -> None:
-    """Ask the devices that are due; check services that wait for a device."""
+    """Send the fencing orders that are due, cancel obsolete ones, and re-evaluate waiting services."""
     for peer in list(turn.peers.values()):
         fence = peer.fence
         if fence is None:
@@ -178,7 +178,7 @@ def progress(turn: Turn) -> None:
 
 
 def woke(turn: Turn) -> None:
-    """This node was stalled: what a device reported meanwhile is outdated, and the peer may be back."""
+    """Cancel all fencing after a stall of this node: the results are outdated, and a peer may be back."""
     for peer in list(turn.peers.values()):
         if peer.fence is not None:
             _call_off(turn, peer, "its silence is counted from zero")
@@ -186,7 +186,7 @@ def woke(turn: Turn) -> None:
 
 
 def _call_off(turn: Turn, peer: Peer, why: str) -> None:
-    """Cancel what is in progress with a peer's power."""
+    """Cancel a pending power-off order or power query for a peer."""
     fence = peer.fence
     if fence is None or not fence.token:
         return
@@ -225,7 +225,7 @@ def note_power_answer(turn: Turn, event: PowerTold) -> None:
 
 
 def pronounce_dead(turn: Turn, peer: Peer) -> None:
-    """A silent peer is confirmed dead: what waited for that continues."""
+    """Mark a silent peer as confirmed dead, and re-evaluate all services."""
     silence_s = max((link.timeout_s for link in peer.links.values()), default=0.0)
     _call_off(turn, peer, "somebody confirms that it is dead")
     turn.put_peer(

@@ -1,7 +1,7 @@
-"""When may a service be forgotten? When nothing of it runs here, or when an operator says so.
+"""When may a service be dropped? When none of its resources runs here, or when an operator orders it.
 
-A file that is moved away, empty, or half written must cost nobody the care for what runs: it would have no
-lease and no guardian, and another node could start it meanwhile. Pure.
+A running service must stay managed if its file is moved away, empty or half written. Otherwise it would have
+no lease and no guardian, and another node could start it a second time. Pure.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ GONE = "its file is gone, or does not give it to the heartbeat any more"
 
 
 def may_be_forgotten(instance: Instance) -> bool:
-    """Tell whether it is certain that nothing of an instance runs here or is about to."""
+    """Tell whether an instance is certainly stopped here, with no action in progress."""
     is_down = instance.state in (State.STOPPED, State.FROZEN_STOP)
     return is_down and instance.action is None and not instance.doubtful
 
 
 def with_what_runs(config: Config, before: Config, instances: Mapping[str, Instance]) -> Config:
-    """Return a configuration that keeps those services of the previous one that must not be forgotten."""
+    """Return `config` plus the services of the previous configuration that may still run here."""
     kept = {
         name: replace(before.services[name], obstacle=before.services[name].obstacle or GONE)
         for name, instance in instances.items()

@@ -1,4 +1,4 @@
-"""An operator switches a service: it stops here, and another node goes first.
+"""An operator switches a service: it stops here, and another node gets the first chance to start it.
 
 That is the named node, or the next one in the service's list that can take it. It starts the service by its
 own rules. This node only waits until the service runs there, that node fails, or time is up; then the
@@ -20,14 +20,14 @@ from opensvc_hb.errors import ExitCode
 
 
 def is_up_there(peer: Peer, service: str) -> bool:
-    """Tell whether all of a service is up on a node that reports it as stopped."""
+    """Tell whether all resources of a service are up on a peer that reports the service as stopped."""
     entry = peer.table.get(service)
     is_stopped = entry is not None and entry.state in PERMISSIVE and entry.resources_up
     return is_stopped and peer.follows_wishes and not peer.confirmed_dead
 
 
 def holds_nothing(peer: Peer, service: str) -> bool:
-    """Tell whether a peer reports that nothing of a service is active there, whatever has failed."""
+    """Tell whether a peer reports that no resource of a service is active there, even after a failure."""
     # A node of release 0.1.0 reports so even if nobody could look after a failed start: its word does not
     # count.
     entry = peer.table.get(service)
@@ -35,7 +35,7 @@ def holds_nothing(peer: Peer, service: str) -> bool:
 
 
 def hand_over(turn: Turn, instance: Instance) -> Instance:
-    """After the stop: start nothing here while the other node may need time to start."""
+    """Block the service here after its stop, for as long as the target node may need to start it."""
     limit_s = turn.config.services[instance.service].start_limit_s
     goal = _goal(instance.handed_to) if instance.handed_to else ""
     return turn.put(
@@ -51,7 +51,7 @@ def hand_over(turn: Turn, instance: Instance) -> Instance:
 
 
 def _next_taker(turn: Turn, name: str, wanted: str = "") -> str:
-    """Return the node that goes first: the requested one if it can, otherwise the next one that can."""
+    """Return the target of a switch: `wanted` if it can take the service, else the next node that can."""
     service = turn.config.services[name]
     behind = service.nodes.index(turn.config.node) + 1
     nodes = (wanted, *service.nodes[behind:], *service.nodes[:behind])
@@ -65,9 +65,9 @@ def _tells(peer: Peer, name: str) -> bool:
 
 
 def is_late(instance: Instance, now: float) -> bool:
-    """Tell whether the time for a hand-over has passed."""
-    # Until then only reports of the other node do: a node that switches a thousand services would otherwise
-    # look at all of them in each turn.
+    """Tell whether a hand-over has timed out."""
+    # Before that, only a peer's report triggers a check: a node that switches a thousand services would
+    # otherwise check all of them in each turn.
     return instance.handing_until is not None and now >= instance.handing_until
 
 
@@ -107,12 +107,12 @@ def _runs(peer: Peer, name: str) -> bool:
 
 
 def _goal(node: str) -> str:
-    """Return the goal for an operator who named a node, if the service goes to another one."""
+    """Return the phrase that names the requested node, for the answer if the service went elsewhere."""
     return f"it was to go to {node}"
 
 
 def _answer(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: Sequence[str] = ()) -> None:
-    """End the hand-over and answer the operators who wait: it succeeds only on the requested node."""
+    """End the hand-over and answer the waiting operators; a start on the wrong node counts as failure."""
     for waiter in instance.waiting:
         if waiter.verb is Verb.SWITCH:
             is_astray = bool(runs_on and waiter.meanwhile) and waiter.meanwhile not in map(_goal, runs_on)

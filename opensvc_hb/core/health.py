@@ -1,10 +1,10 @@
-"""What do a service's resources say of it here: does it run, is all of it up, has something of it died?
+"""What is a service's status on this node, given the status of its resources?
 
 A resource that is `optional` fails no service, one that warns fails nothing, and one that cannot tell
 is named as such. `always_on` resources are up where the service does not run: they are part of what a
 running service needs, and no sign that it runs.
 
-Pure. Called by the agent behind each action, and by the daemon for each evaluation.
+Pure. Called by the agent after each action, and by the daemon for each evaluation.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class ResourceProbe:
 
 @dataclass(frozen=True)
 class Health:
-    """What all of them say together."""
+    """The combined status of a service's resources."""
 
     avail: Avail  # whether the service runs here
     ailing: Tuple[ResourceReport, ...] = ()  # the needed resources that are down, or cannot tell
@@ -84,15 +84,15 @@ _SAYS: Mapping[str, Reported] = {
     "n/a": Reported.NOTHING,
     "undef": Reported.NOTHING,
 }
-# So begins a message of a resource that is no matter of its status, and an alarm of the node.
+# Prefix of a resource's message that does not affect its status, but raises an alarm on the node.
 ALARM = "alarm: "
-# So begins the message of a resource that is down for no failure; behind it stands who is at work on it.
+# Prefix of the message of a resource that was stopped cleanly; the rest names who is working on it.
 STOPPED = "stopped cleanly, not by the cluster"
 _NO_PARTS = ("hb#", "sync#", "stonith#")
 
 
 def parts_of(document: Mapping[str, Any]) -> Tuple[ResourceProbe, ...]:
-    """Return the resources in a status document of the agent, as far as the service consists of them."""
+    """Return the resources in the agent's status document, except disabled, hb, sync and stonith ones."""
     unknown = document.get("unknown", ())
     return tuple(
         ResourceProbe(
@@ -122,7 +122,7 @@ def answer_of_down(detail: str) -> ProbeStatus:
 
 
 def alarms_of(document: Mapping[str, Any]) -> Tuple[str, ...]:
-    """Return the problems of resources in a status document that need attention, whatever their status."""
+    """Return the alarms that resources report in a status document, whatever their status."""
     return tuple(
         f"{rid}: {text[len(ALARM) :]}"
         for rid, resource in document.get("resources", {}).items()
@@ -136,7 +136,7 @@ def _messages(log: str) -> List[str]:
 
 
 def named(reports: Iterable[ResourceReport]) -> str:
-    """Return the problems for people: `app#1 is down, ip#2 cannot tell (no answer within 30 s)`."""
+    """Return the reports as one line: `app#1 is down, ip#2 is down (no such interface)`."""
     words = {
         ProbeStatus.UP: "is up",
         ProbeStatus.DOWN: "is down",
@@ -154,7 +154,7 @@ def named(reports: Iterable[ResourceReport]) -> str:
 
 @dataclass(frozen=True)
 class ProbeResult:
-    """What was found of a service on this node, behind an action or before a new daemon speaks."""
+    """The result of probing a service on this node, after an action or at a daemon's start."""
 
     avail: Avail  # DOWN only where nothing of it is held; MIXED where anything is
     because: str = ""  # what that rests on, one line for people, or ""

@@ -1,4 +1,4 @@
-"""Which operators' orders wait for a moment, and for what?
+"""Which operator commands must wait for a moment, and for what?
 
 A daemon that has just started, or was stalled, does not know yet what runs here and on the other node. An
 order that depends on that waits: a refusal would break a script that restarts a daemon and goes on.
@@ -42,7 +42,7 @@ NEWS_S = 5.0  # a service's file that was just copied to another node is read th
 
 
 def take(turn: Turn, order: Order) -> None:
-    """Add an order; `release` follows in the same turn."""
+    """Queue an operator's order; `release` is called in the same turn."""
     if isinstance(order, CommandGiven):
         order = replace(order, at=turn.now)
     turn.update(held=(*turn.state.held, order))
@@ -64,7 +64,7 @@ def release(turn: Turn) -> None:
 
 
 def _without_overtaken(turn: Turn, held: List[Order], newer: CommandGiven) -> List[Order]:
-    """Drop earlier orders for the same service, answer their operators, and return the others."""
+    """Fail the queued orders that `newer` supersedes, and return the remaining ones."""
     staying: List[Order] = []
     for order in held:
         if not isinstance(order, CommandGiven) or order.service != newer.service or order.verb is newer.verb:
@@ -89,7 +89,7 @@ def _waits(turn: Turn, order: Order) -> bool:
 
 
 def _peers_are_known(turn: Turn, instance: Instance, order: CommandGiven) -> bool:
-    """Tell whether the other nodes have reported what the order depends on, or are silent."""
+    """Tell whether the order need not wait for any peer's report on the service."""
     if order.force or turn.going or instance.state not in _LOOKS_AT_PEERS.get(order.verb, ()):
         return True
     name = instance.service
@@ -106,18 +106,18 @@ def _peers_are_known(turn: Turn, instance: Instance, order: CommandGiven) -> boo
 
 
 def _lacks(peer: Peer, service: str) -> bool:
-    """Tell whether a living peer does not know a service, whose file may be on its way there."""
+    """Tell whether a live peer does not know a service; the file may not have been copied there yet."""
     return peer.liveness is Liveness.ALIVE and not peer.is_legacy and service not in peer.table
 
 
 def _may_speak_soon(turn: Turn, peer: Peer) -> bool:
-    """Tell whether a peer may live and be heard soon: this daemon has just started, or was stalled."""
+    """Tell whether a peer may be alive but unheard because this daemon has just started or was stalled."""
     listens_anew = not peer.heard or turn.state.stalled_at is not None
     return listens_anew and peer.liveness is Liveness.UNPROVEN
 
 
 def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
-    """Tell whether a restart of a resource runs, which the operator's command cancels first."""
+    """Cancel a running resource restart that blocks the command; tell whether the command must wait."""
     # The start of what was down is no obstacle either, but `on` asks for just that.
     action = instance.action
     mends = action is not None and action.purpose is Purpose.MEND and action.verb is ActionVerb.START
@@ -132,7 +132,7 @@ def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
 
 
 def _lease_is_known(turn: Turn, instance: Instance) -> bool:
-    """Tell whether a new daemon knows its lease, if a command on this instance needs that."""
+    """Tell whether a command on this instance need not wait for a new daemon to learn its lease."""
     # That is a matter of one beat, and an operator need not repeat the command for it.
     late = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
     return late or instance.state is not State.FROZEN_START or lease.is_known(turn.state)

@@ -1,6 +1,6 @@
-"""Which node ran a service, from when to when, and why was it up nowhere? The event journals, as one history.
+"""Which node ran a service when, and what caused each outage? The event journals, merged into one history.
 
-What a node writes of itself is true. What others heard of it counts where its own journal does not reach. A
+A node's own journal is trusted. Other nodes' reports about it count only for times that it does not cover. A
 node that fell silent ran nothing from its last beat on, unless its own journal, or its return, says
 otherwise. Where nobody saw the end of a run, two moments are known between which it was: see `When`.
 
@@ -27,7 +27,7 @@ _HEARD_AGAIN = frozenset({"alive", "one-way"})
 
 
 class When(NamedTuple):
-    """A moment, in seconds since 1970: `at_s`, as well as is known; it was between the other two."""
+    """A time in seconds since 1970: `at_s` is the best estimate, `after_s` and `before_s` are its bounds."""
 
     at_s: float
     after_s: float
@@ -35,7 +35,7 @@ class When(NamedTuple):
 
     @property
     def is_known(self) -> bool:
-        """Tell whether it is known to the second."""
+        """Tell whether the time is known to within a second."""
         return self.before_s - self.after_s <= _NEAR_S
 
 
@@ -58,7 +58,7 @@ class Cause(NamedTuple):
 
 
 class Run(NamedTuple):
-    """A service was up on a node."""
+    """A period in which a service was up on one node."""
 
     node: str
     begin: When
@@ -70,7 +70,7 @@ class Run(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """Something did not start or stop on a node, or what was restarted there was still down."""
+    """A start or stop failed on a node, or a resource was still down after its restart."""
 
     at_s: float
     node: str
@@ -82,7 +82,7 @@ class Failure(NamedTuple):
 
 
 class Outage(NamedTuple):
-    """A service was up nowhere, or what is monitored of it was down."""
+    """A period in which a service was up on no node, or a monitored resource was down."""
 
     begin: When
     end: Optional[When]  # None: it still is
@@ -95,21 +95,21 @@ class Outage(NamedTuple):
 
     @property
     def is_takeover(self) -> bool:
-        """Tell whether it was taken from a node that was silent."""
+        """Tell whether the outage ended with a takeover from a silent node."""
         return self.start.taken_from == self.source
 
     def away_s(self, now_s: float) -> float:
-        """Return how long a service was away, as far as known; until `now_s` if it still is."""
+        """Return the estimated length of the outage; an open outage counts until `now_s`."""
         return max(0.0, (now_s if self.end is None else self.end.at_s) - self.begin.at_s)
 
     def away_between(self, now_s: float) -> Tuple[float, float]:
-        """Return the shortest and the longest time for which a service may have been away."""
+        """Return the shortest and the longest possible length of the outage."""
         end = _at(now_s) if self.end is None else self.end
         return max(0.0, end.after_s - self.begin.before_s), max(0.0, end.before_s - self.begin.after_s)
 
 
 class History(NamedTuple):
-    """What became of a service, the oldest first."""
+    """The runs and outages of a service, the oldest first."""
 
     service: str
     runs: Tuple[Run, ...] = ()
@@ -152,12 +152,12 @@ class _Node:
     unheard_s: float = 0.0  # from then to the begin of its present daemon it heard nothing of others
     tells_often: bool = False  # it writes at least once a minute that it lives
     silent_s: Optional[float] = None  # since when it is silent, as another one says; None where nobody does
-    has_left: bool = False  # in order: what it left behind runs on
+    has_left: bool = False  # cleanly: services that it did not stop keep running
     is_new: bool = False  # a new daemon of it was heard, which has not said yet what runs there
 
 
 class _Service:
-    """What is known of a service so far. Where a node is the key, what there is of it."""
+    """A service's history so far. The dictionaries are keyed by node."""
 
     def __init__(self, kept: Optional[int]) -> None:
         self.over: Deque[Run] = deque(maxlen=kept)
@@ -170,37 +170,37 @@ class _Service:
         self.order = ""  # the last one, in the words of who gave it
 
     def begins(self, node: str, begin: When) -> None:
-        """The service is up on a node; record when it came up, if that is new."""
+        """Record that the service is up on a node; a new run begins unless one is open there."""
         self.goes_on(node)
         if node not in self.up:
             self.up[node] = Run(node, begin, start=self.starts.pop(node, Start()))
 
     def goes_on(self, node: str) -> None:
-        """The service still runs on a node that was not heard."""
+        """Reopen a run that was closed only because its node was silent."""
         if node in self.doubt:
             self.up[node] = self.doubt.pop(node)._replace(end=None, missed=None, cause=Cause())
 
     def ends(self, node: str, end: When, cause: Cause) -> None:
-        """The service is no longer up on a node."""
+        """Close the service's run on a node, if one is open."""
         if node in self.up:
             missed = min((outage.begin for outage in self.broken.pop(node, {}).values()), default=None)
             self.over.append(self.up.pop(node)._replace(end=end, missed=missed, cause=cause))
 
     def falls_silent(self, node: str, since_s: float) -> None:
-        """The node is silent: the service has ended there, or will be known to continue."""
+        """Close the run on a silent node provisionally; `goes_on` or `stays_over` settles it."""
         self.ends(node, When(since_s, since_s, float("inf")), Cause(f"{node} was silent", is_lost=True))
         run = self.over.pop()
         self.doubt[node] = run._replace(missed=min(run.missed or _at(since_s), _at(since_s)))
 
     def stays_over(self, node: str, before_s: float) -> None:
-        """A run in doubt has ended, by this moment at the latest."""
+        """Confirm that a provisionally closed run has ended, at `before_s` at the latest."""
         run = self.doubt.pop(node, None)
         if run is not None and run.end is not None:
             self.over.append(run._replace(end=run.end._replace(before_s=before_s)))
 
 
 class Historian:
-    """Takes entries in their order, and knows at each what became of every service."""
+    """Builds the history of every service from journal entries in chronological order."""
 
     def __init__(
         self,
@@ -213,7 +213,7 @@ class Historian:
         self._nodes: Dict[str, _Node] = {}
 
     def take(self, at_s: float, record: JournalRecord) -> None:
-        """Add the next entry, written at this moment."""
+        """Add the next journal entry, which was written at `at_s`."""
         facts = record.facts
         known = self._node(record.node, at_s)
         if record.kind == "node" and facts.after in (BOOTED, RESTARTED):
@@ -241,7 +241,7 @@ class Historian:
     # -- nodes come and go ------------------------------------------------------------------
 
     def _went_down(self, node: str, known: _Node, at_s: float) -> None:
-        """The node was booted: nothing that ran before runs there."""
+        """Close all runs on a node, because the node has booted."""
         before_s = min(at_s, known.word_s + _SIGN_MAX_S) if known.tells_often else at_s
         end = When(known.word_s if known.tells_often else at_s, known.word_s, before_s)
         for service in self.services.values():
@@ -250,7 +250,7 @@ class Historian:
             service.ends(node, end, Cause(f"{node} went down", is_lost=True))
 
     def _lives_on(self, node: str, known: _Node) -> None:
-        """The node was silent for others only: its services continued."""
+        """Reopen the runs on a node that turns out to have been alive while it was silent."""
         known.silent_s = None
         for service in self.services.values():
             service.goes_on(node)
@@ -275,14 +275,14 @@ class Historian:
             known.word_s = at_s
 
     def _falls_silent(self, service: _Service, node: str, since_s: float) -> None:
-        """A silent node runs nothing from its last beat on, unless it has written something since."""
+        """Close the run on a silent node at its last beat, unless the node has journaled something since."""
         known = self._node(node, since_s)
         if node in service.up and known.word_s <= since_s + _NEAR_S:
             known.silent_s = since_s
             service.falls_silent(node, since_s)
 
     def _is_taken(self, service: _Service, node: str, since_s: float) -> None:
-        """The service starts here because a silent node had it, even if no entry says so."""
+        """Record a takeover from a silent node; infer the run there if no journal shows it."""
         if not (service.over or service.up or service.doubt or self._is_told(node, since_s)):
             first_s = min(self._node(node, since_s).first_s, since_s)
             service.begins(node, When(first_s, first_s, since_s))
@@ -321,7 +321,7 @@ class Historian:
     def _changes(
         self, service: _Service, node: str, at_s: float, facts: Facts, cause: Cause, unheard_s: float
     ) -> None:
-        """Add a change of a node's instance."""
+        """Record a state change of the service on a node."""
         # What was UNKNOWN before was not heard, and may have changed at any time since `unheard_s`.
         since_s = at_s if facts.before != "UNKNOWN" else min(unheard_s, at_s)
         if facts.after in UP:
@@ -337,7 +337,7 @@ class Historian:
             service.failures.append(Failure(at_s, node, facts.after, cause.why))
 
     def _is_found(self, service: _Service, node: str, at_s: float, facts: Facts) -> None:
-        """Add what a new daemon found on its node."""
+        """Record the state in which a new daemon found the service on its node."""
         known, run = self._nodes[node], service.up.get(node) or service.doubt.get(node)
         last_s = service.starts.get(node, Start()).at_s if run is None else run.begin.at_s
         since_s = known.unheard_s if 0 < last_s <= known.unheard_s else known.word_s
@@ -349,7 +349,7 @@ class Historian:
         service.stays_over(node, at_s)  # its guardian ended it, behind the last beat
 
     def _of_part(self, service: _Service, at_s: float, record: JournalRecord, facts: Facts) -> None:
-        """Add what the monitor saw of a resource."""
+        """Record that a monitored resource went down or came back up."""
         broken = service.broken.setdefault(record.node, {})
         known = broken.get(facts.part)
         if known is not None and facts.after == "up":
@@ -388,7 +388,7 @@ class Historian:
 
 
 def _apart(gone: Run, end: When, run: Run) -> Tuple[Run, Run]:
-    """Separate two runs of a service that would overlap, because a moment is not known exactly."""
+    """Adjust two runs of a service that overlap only because their times are inexact."""
     at_s = max(end.after_s, min(end.at_s, run.begin.at_s))
     begin = run.begin._replace(at_s=max(at_s, run.begin.at_s))
     return gone._replace(end=end._replace(at_s=at_s)), run._replace(begin=begin)
@@ -399,7 +399,7 @@ def _at(at_s: float) -> When:
 
 
 def _between(service: _Service, gone: Run, back: Optional[Run]) -> Outage:
-    """Return the outage between two runs; `back` is None for one that is not over."""
+    """Return the outage between two runs; `back` is None if the outage is not over."""
     assert gone.end is not None, "it is over"
     begin = gone.missed or gone.end  # nobody had it since then
     if back is not None and 0 < back.start.at_s < begin.before_s:

@@ -1,4 +1,4 @@
-"""What stands in the event journal? A text and a reason for people, and the same as facts for programs.
+"""What does a journal entry contain? A text and a reason for people, and the same as facts for programs.
 
 Core gives the facts with each entry. What earlier releases wrote has none: `daemon/released_entries` reads
 their sentences instead, into the same facts, and nobody else does.
@@ -19,7 +19,7 @@ _TEXTS = ("node", "part", "before", "after", "who")
 
 @dataclass(frozen=True)
 class Facts:
-    """What an entry tells programs; what is not told has its default."""
+    """The machine-readable fields of an entry; a field that does not apply has its default."""
 
     node: str = ""  # the other node that it is about; of a start: the silent one that had the service
     part: str = ""  # the link, the resource, or the action that it is about
@@ -31,7 +31,7 @@ class Facts:
     who: str = ""  # who gave the order
 
     def as_json(self) -> Dict[str, Any]:
-        """Return what is told, as the journal has it."""
+        """Return the fields that differ from their defaults, as the journal stores them."""
         return {name: value for name, value in self.__dict__.items() if value != getattr(Facts, name)}
 
 
@@ -39,7 +39,7 @@ NOTHING = Facts()
 
 
 def facts_from(fields: Mapping[str, Any]) -> Facts:
-    """Return the facts of an object that `as_json` made; raises ValueError or TypeError for another."""
+    """Parse the result of `as_json`; raises ValueError or TypeError for an invalid object."""
     seconds, sent_at_s = (
         None if (n := fields.get(k)) is None else float(n) for k in ("seconds", "sent_at_s")
     )
@@ -67,7 +67,7 @@ class JournalRecord:
     facts: Facts = NOTHING
 
     def as_json(self) -> Dict[str, Any]:
-        """Return the object of the line; commands print the same."""
+        """Return the JSON object of the journal line, which commands also print."""
         words = {name: getattr(self, name) for name in WORDS}
         rest = {"inputs": dict(self.inputs), "facts": self.facts.as_json()}
         return {"version": VERSION, "at": self.at_s, **words, **rest}

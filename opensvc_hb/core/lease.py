@@ -39,14 +39,14 @@ def is_leased(state: NodeState) -> bool:
 
 
 def is_vouched(state: NodeState) -> bool:
-    """Tell whether operators have confirmed that every peer is dead."""
+    """Tell whether every peer is confirmed dead, by an operator or by fencing."""
     # What runs here then needs no disk, since nobody acknowledges and nobody claims. The guardian still
     # watches this daemon: nobody else would hear that a dead node is back.
     return bool(state.peers) and all(peer.confirmed_dead for peer in state.peers.values())
 
 
 def lapse(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
-    """Tell whether the permission to run this instance has expired, and why."""
+    """Return why this instance has lost its permission to run; `LeaseLoss.NONE` if it has not."""
     if not needs_lease(state, instance):
         return LeaseLoss.NONE
     if state.lease.had_by:
@@ -70,7 +70,7 @@ def deadline(state: NodeState) -> Optional[float]:
 
 
 def holds(state: NodeState, now: float) -> bool:
-    """Tell whether this node may run what needs its lease."""
+    """Tell whether this node's lease is valid, or no lease is needed."""
     lease = state.lease
     if lease.until is None:
         return not is_leased(state)
@@ -86,7 +86,7 @@ def is_known(state: NodeState) -> bool:
 
 
 def inherited(until: Optional[float], timeout_s: float, is_unknown: bool) -> Lease:
-    """Return the lease at a daemon's start: only the guardian's deadline `until` counts."""
+    """Return the lease with which a daemon starts, taken from the guardian's deadline `until`."""
     # `timeout_s` is T as the guardian counts it (0: the present one). `is_unknown`: something may run here
     # for which nobody held a deadline.
     by = "the guardian kept it" if until is not None else ""
@@ -94,7 +94,7 @@ def inherited(until: Optional[float], timeout_s: float, is_unknown: bool) -> Lea
 
 
 def check(state: NodeState, now: float) -> Lease:
-    """Return the lease as it is at `now`, before waiting events are processed."""
+    """Return the lease at `now`, marked as broken if it has expired while instances need it."""
     # After a pause these may be outdated: a lease that has expired stays so until what needed it has ended.
     lease = state.lease
     if not guarded(state):
@@ -125,13 +125,13 @@ def _renew(state: NodeState, counts_from: float, by: str, timeout_s: float) -> L
 
 
 def _told_timeout_s(state: NodeState, sequence: int) -> float:
-    """Return T from our beat with this sequence, or a shorter one."""
+    """Return the T that our beat with this sequence announced, or a lower bound of it."""
     timeout_s = state.config.longest_timeout_s
     return min(timeout_s, state.shorter_timeout_s) if sequence < state.longer_from else timeout_s
 
 
 def reconfigured(turn: Turn, before: Config) -> None:
-    """T may have changed with the configuration: what our earlier beats announced still counts."""
+    """Adjust the lease to a changed T: a shorter T applies at once, a longer one from the next beat."""
     # A contender learns of a shorter T from a beat that this turn makes, or a later one.
     old_s, new_s = before.longest_timeout_s, turn.config.longest_timeout_s
     lease = turn.state.lease
@@ -146,7 +146,7 @@ def reconfigured(turn: Turn, before: Config) -> None:
 
 
 def slot_written(turn: Turn, event: SlotWritten) -> bool:
-    """Our slot was written and read back: renew the lease. Tells whether this slot carries it."""
+    """Renew the lease after a verified write of our slot; return False if the write does not count."""
     state = turn.state
     link = state.config.lease_links.get(state.config.node)
     if link is None or link.id != event.link_id or event.incarnation != state.incarnation:
@@ -163,7 +163,7 @@ def _renew_by_slot(turn: Turn, written: Written) -> None:
 
 
 def healed(turn: Turn) -> None:
-    """What ran here without permission has ended: beats that arrived meanwhile renew the lease."""
+    """Renew an expired lease from our recent beats, now that its services have stopped."""
     # Otherwise a service that starts before the next renewal would be ended at once by the old deadline.
     state = replace(turn.state, peers=turn.peers)
     if is_leased(state) and not is_vouched(state):
@@ -193,7 +193,7 @@ def acknowledged(turn: Turn) -> None:
 
 
 def beat_made(state: NodeState, now: float) -> Lease:
-    """Return the lease after a beat was made: without a disk, this alone may renew it."""
+    """Return the lease after a beat; the beat renews it if there is no disk or all peers are dead."""
     # The first beat of this daemon also ends a restart promise: from then on a silence is a silence.
     until = now + END_SHARE * state.config.longest_timeout_s
     lease = state.lease
@@ -207,7 +207,7 @@ def beat_made(state: NodeState, now: float) -> Lease:
 
 
 def vouched(state: NodeState, now: float) -> Lease:
-    """Return the lease after operators have confirmed that every peer is dead; otherwise unchanged."""
+    """Return the lease, renewed if every peer is confirmed dead."""
     if not is_vouched(state):
         return state.lease
     by = "every other node is known to be dead"
@@ -215,7 +215,7 @@ def vouched(state: NodeState, now: float) -> Lease:
 
 
 def promised(turn: Turn) -> None:
-    """Every peer has acknowledged that we restart: services may run for most of the promised time."""
+    """If every peer has acknowledged our restart, extend the lease to most of the promised time."""
     state = turn.state
     farewell_at = None if state.farewell is None else sent_at(state, state.farewell)
     # One that is dead, confirmed or not, has not acknowledged it, and may be back meanwhile.

@@ -1,4 +1,4 @@
-"""What links bring to a node: beats, what a listener sees of a slot, and how a path fails and works again.
+"""Events from links: beats, reads of slots, and links that fail or recover.
 
 They are events like all others, and `events` names them, too.
 """
@@ -51,14 +51,14 @@ class LinkFailed:
 
 @dataclass(frozen=True)
 class LinkWorks:
-    """A link that had failed works again: a listener listens from now on."""
+    """A failed link works again."""
 
     link_id: str
 
 
 @dataclass(frozen=True)
 class BeatRefused:
-    """Something arrives on a link in the name of its node that we cannot read: another key, or the C program.
+    """A message in a node's name arrived that we cannot read: it has another key, or is the C program's.
 
     Anybody could send it. Told again as long as it goes on, `REFUSALS_TOLD_PER_TIMEOUT`.
     """
@@ -69,7 +69,7 @@ class BeatRefused:
 
 @dataclass(frozen=True)
 class SlotView:
-    """What a listener has seen of the other end's slot, by its reads at their usual pace."""
+    """The state of a peer's slot, as the listener's periodic reads show it."""
 
     read_at: float  # when the newest read began, which was after the question that this answers
     # when the read that first showed the present content had ended. A first sight, and content that cannot
@@ -122,7 +122,7 @@ class SlotFound:
 
 @dataclass(frozen=True)
 class PromiseFound:
-    """As a listener looked at a peer's slot for the first time, a promise to be back stood there.
+    """The first read of a peer's slot showed a restart promise.
 
     It was there before anybody looked, so it is no beat, and nobody knows how old it is.
     """
@@ -136,7 +136,7 @@ class PromiseFound:
 
 @dataclass(frozen=True)
 class OwnLineHeard:
-    """While it says nothing itself, this node listens to a line of its own from now on, or cannot."""
+    """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 
     link_id: str
     works: bool  # it listens
@@ -146,7 +146,7 @@ class OwnLineHeard:
 
 @dataclass(frozen=True)
 class NamesakeHeard:
-    """On a line somebody speaks in the name of its node, who is not the machine that we know by it.
+    """A second machine uses the name of the node that owns this link.
 
     On a line of our own it is anybody but this daemon, with our key; in our own slot, whoever wrote it. On
     a peer's line it is a call (`Beat.calls`).

@@ -1,6 +1,6 @@
 """Which services are under maintenance, and need no lease since every peer leaves them alone?
 
-Those that are frozen started here, once every peer has acknowledged exactly that.
+Services that are FROZEN_START here, once every peer has acknowledged that state.
 
 Called by `step`, every turn.
 """
@@ -16,7 +16,7 @@ from opensvc_hb.core.turn import Turn
 
 
 def progress(turn: Turn) -> None:
-    """Record which instances need no lease, because every peer leaves them alone (frozen while started)."""
+    """Mark FROZEN_START instances as needing no lease once no peer would start them."""
     # An acknowledged beat does not suffice. While our store fails, beats repeat what was announced before
     # (`messages.repeated`), so the peers must hold the very table. The C program acknowledges nothing: it
     # leaves alone what is frozen there, for as long as it is.
@@ -37,7 +37,7 @@ def progress(turn: Turn) -> None:
 
 
 def _leaves_alone(peer: Peer, instance: Instance, digest: bytes) -> bool:
-    """Tell whether a peer never starts what is frozen while started here."""
+    """Tell whether a peer is certain not to start a service that is FROZEN_START here."""
     if peer.is_legacy:
         return openha_peer.never_starts(peer, instance.service)
     frozen_at = instance.frozen_at
@@ -45,7 +45,7 @@ def _leaves_alone(peer: Peer, instance: Instance, digest: bytes) -> bool:
 
 
 def _no_longer_excused(turn: Turn) -> None:
-    """Record that maintenance has ended for a service that a peer with the C program unfroze."""
+    """Make a service need the lease again if a peer that runs the C program has unfrozen it."""
     for peer in [peer for peer in turn.peers.values() if peer.is_legacy]:
         for name in peer.table:
             instance = turn.instances.get(name)

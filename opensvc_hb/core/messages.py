@@ -17,7 +17,7 @@ from opensvc_hb.core.target import TargetOrder
 
 DIGEST_BYTES = 8
 FILE_MARK_CHARS = 3  # of 64 characters each: two versions of a file look alike once in 262,144 times
-# So begins the mark of a service that has no file: of its line in `services`, among more than two nodes.
+# Prefix of the mark of a service that has no file: of its line in `services`, among more than two nodes.
 LINE = "~"
 # In place of a file's mark: the service cannot be started there, its node says why.
 CANNOT_START = "!" * FILE_MARK_CHARS
@@ -52,7 +52,7 @@ class Entry:
 
     @property
     def ailing(self) -> str:
-        """The dead resources of a service that runs there; "" for none."""
+        """The failed resources of the service, if it runs on the sender; "" for none."""
         is_known = self.state in UP and self.file not in UNABLE and self.unable != LOOKED_AT
         return self.unable if is_known else ""
 
@@ -70,7 +70,7 @@ class LinkHeard:
 
 @dataclass(frozen=True)
 class Hearing:
-    """What the sender says of one peer: an acknowledgement, processed by its core."""
+    """The sender's acknowledgement of one peer's beats, as its core has processed them."""
 
     node: str  # the peer meant
     incarnation: int  # the highest incarnation of that peer ever accepted, 0 for none
@@ -121,7 +121,7 @@ class Beat:
     cards: bytes = b""
 
     def hearing_of(self, node: str) -> Optional[Hearing]:
-        """Return what the sender reports of `node`; None if it reports nothing."""
+        """Return the sender's acknowledgement for `node`; None if the beat has none."""
         for hearing in self.hearings:
             if hearing.node == node:
                 return hearing
@@ -143,7 +143,7 @@ class LeaseBlock:
 
 
 def repeated(announced: Beat, newest: Beat) -> Optional[Beat]:
-    """Return what may be sent in place of `newest`, whose states are not stored yet; None for nothing."""
+    """Return the beat to send while the states in `newest` are not stored yet; None to send nothing."""
     # A silent node would lose its services to the peers. So the previous beat is repeated with the newest
     # sequence: no new state, no new acknowledgement. What needs no store is new: a promised restart, T, a
     # claim, an acquired lease, this node's problems. A peer that acknowledges this beat has read them. A
@@ -191,6 +191,6 @@ def digest_line(entry: Entry) -> str:
 
 
 def table_digest(table: Table) -> bytes:
-    """Return the digest of a table: `DIGEST_BYTES` bytes, equal for equal tables."""
+    """Return the digest of a table, `DIGEST_BYTES` bytes long."""
     text = "\n".join(digest_line(entry) for entry in table)
     return hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest()

@@ -1,12 +1,12 @@
-"""A monitored resource was looked at: what now? A table of rows, each with an id and a sentence.
+"""What follows from the status of a monitored resource? A table of rows, each with an id and a sentence.
 
 Asked only where the service is STARTED and nothing else is to be done with it. A row is chosen by
 what the agent says of the resource, how often it was restarted, and whether another node can take
 the service. Rows are tried in order; the first that matches decides. The table never acts:
-`monitoring` does. Dumped behind the decision table, and drawn into the documentation.
+`monitoring` does. Dumped after the decision table, and drawn into the documentation.
 
 Source: the agents' resource monitor (restart, then the monitor action). Ours: an answer "unknown"
-never moves a service, nor does a stop in order; nothing moves before a second look, nor to a node that cannot
+never moves a service, nor does a clean stop; nothing moves before a second look, nor to a node that cannot
 take it, nor again and again.
 """
 
@@ -22,7 +22,7 @@ from opensvc_hb.core.takeover_candidates import TakeoverReadiness
 
 
 class MonitorVerdict(enum.IntEnum):
-    """What a row asks for. Of several resources of a service the highest number counts."""
+    """What a row asks for. Among a service's resources the highest number wins."""
 
     REST = 1  # nothing is wrong
     HOLD = 2  # stay as we are
@@ -46,7 +46,7 @@ class Tries(enum.Enum):
 
 @dataclass(frozen=True)
 class MonitorSituation:
-    """All that the table looks at, for one monitored resource."""
+    """The inputs of the table for one monitored resource."""
 
     answer: ProbeStatus
     tries: Tries = Tries.SPENT

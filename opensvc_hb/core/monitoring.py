@@ -85,7 +85,7 @@ def reported(turn: Turn, instance: Instance, event: ResourcesReported) -> None:
 
 
 def taker_of(state: NodeState, service: str, now: float) -> TakeoverReadiness:
-    """Return whether another node can take a service now; of several nodes the best answer counts."""
+    """Return the best readiness of any other node to take a service over now."""
     # A node that has just acknowledged a beat of ours lives. One that was merely not silent for the timeout
     # may be dead, and a service that is frozen here for its sake would run nowhere.
     found = [
@@ -112,7 +112,7 @@ def _is_fresh(peer: Peer, now: float) -> bool:
 def monitor_situation(
     state: NodeState, instance: Instance, resource: Monitored, now: float
 ) -> Optional[MonitorSituation]:
-    """Return the facts for the table about one resource; None if nothing is known of it yet."""
+    """Return the monitor table's inputs for one resource; None if it has not been probed yet."""
     watching = instance.watching
     known = watching.resource(resource.rid)
     if known.answer is None:
@@ -141,7 +141,7 @@ def _tries(
 
 
 def monitor_rows(state: NodeState, instance: Instance, now: float) -> List[Tuple[Monitored, MonitorRule]]:
-    """Return each monitored resource of which something is known, with the row that matches it."""
+    """Return each monitored resource that has been probed, with its matching row."""
     if not is_watched(state, instance):
         return []
     found = []
@@ -156,7 +156,7 @@ def monitor_rows(state: NodeState, instance: Instance, now: float) -> List[Tuple
 
 
 def progress(turn: Turn, name: str) -> None:
-    """Do what the rows ask for the monitored resources of one service."""
+    """Apply the monitor table to the resources of one service."""
     instance = turn.instances[name]
     if not turn.config.services[name].monitoring.resources or not instance.verified:
         return
@@ -203,7 +203,7 @@ def _follow(turn: Turn, instance: Instance) -> Instance:
 
 
 def _runs_elsewhere(turn: Turn, instance: Instance) -> str:
-    """Return the node that has the service, or had it after this one; "" if there is none."""
+    """Return the peer that runs the service, or started it after this node did; "" if there is none."""
     found = []
     for peer in rivals(turn.seen(), instance):
         entry = peer.table.get(instance.service)
@@ -243,7 +243,7 @@ def _note(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule
 
 
 def monitor_inputs(turn: Turn, instance: Instance, resource: Monitored) -> Tuple[Tuple[str, str], ...]:
-    """Return what a row of the monitor looked at: restarts, moves, and the other node."""
+    """Return the inputs of a monitor decision for the journal: restarts, moves and the peers' states."""
     monitoring = turn.config.services[instance.service].monitoring
     known = instance.watching.resource(resource.rid)
     restarts = len(within(known.restarts, monitoring.restart_window_s, turn.now))
@@ -261,7 +261,7 @@ def _because(known: WatchedResource) -> str:
 
 
 def begin_by(turn: Turn, instance: Instance) -> Optional[float]:
-    """Return until when an action may begin here for this instance: its lease has expired by then."""
+    """Return the lease deadline by which an action must begin; None if the service needs no lease."""
     return lease.deadline(turn.state) if is_shared(turn.seen(), instance.service) else None
 
 
@@ -299,7 +299,7 @@ def _restart(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorR
 
 
 def attempt_ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
-    """A restart, or the command before a move, has ended; the next report shows its result."""
+    """Record the end of a restart or `pre_monitor_action`; the next probe shows the result."""
     watching = instance.watching
     if event.verb is ActionVerb.PREPARE:
         watching = replace(watching, is_prepared=True)

@@ -61,7 +61,7 @@ _ENDS: Mapping[Verdict, Tuple[Purpose, Callable[[Turn, Instance, str, str], obje
 
 
 def offer_is_settled(offer: Offer, incarnation: int, peer: Peer, now: float) -> bool:
-    """Tell whether the peer's newest beat makes a start of our offer."""
+    """Tell whether the peer has acknowledged our offer, recently enough to permit the start."""
     # That beat must acknowledge the offer's stamp, and its states must be of the same snapshot. Our beats
     # that the peer last heard must be younger than 0.6 of their links' timeouts: until then it cannot have
     # taken us for dead.
@@ -125,20 +125,20 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
 
 
 def _has_moved(instance: Instance, peer: Peer) -> bool:
-    """Tell whether part of a service is down here, and all of it is up on a node that has it stopped."""
+    """Tell whether a service is partly or fully down here, and fully up on a peer that reports it stopped."""
     is_down = instance.state is State.STARTED and instance.resources in (Avail.DOWN, Avail.MIXED)
     return is_down and is_up_there(peer, instance.service)
 
 
 def _is_estranged(config: Config, service: Service, peer: Peer) -> bool:
-    """Tell whether a silent node may not know all of a service's nodes, and so would ask one too few."""
+    """Tell whether a peer with a different configuration may not know all nodes of a service."""
     # Two nodes that may run the service know each other, whatever else their files contain.
     is_other = peer.config_digest not in (b"", config.digest)
     return len(service.nodes) > 2 and is_other and not peer.confirmed_dead
 
 
 def _with_another_try(made: Situation, disturbs: bool = False) -> Situation:
-    """Delay the next try of a failed start if the service would not begin now, or only disturb."""
+    """Postpone the retry of a failed start if the table forbids a start, or the retry `disturbs`."""
     if made.retry is not Retry.DUE:
         return made
     begins = decide(replace(made, own=State.STOPPED)).verdict in _BEGINS
@@ -146,14 +146,14 @@ def _with_another_try(made: Situation, disturbs: bool = False) -> Situation:
 
 
 def _would_disturb(service: Service, made: Situation, peer: Peer) -> bool:
-    """Tell whether each attempt takes the disks from a silent peer that may well run the service."""
+    """Tell whether a retry would preempt the disks of a silent peer that may still run the service."""
     # A single takeover may do so; repeated attempts would end the service there again and again.
     is_proven = made.guard is not ProofState.NONE or peer.confirmed_dead
     return service.reserves and peer.liveness in GIVEN_UP and not is_proven
 
 
 def held_back_by(state: NodeState, instance: Instance, now: float) -> str:
-    """Return why a start that failed, and is due again, is not tried; "" if it is."""
+    """Return why the due retry of a failed start is blocked; "" if it is not."""
     if retrying.retry_of(state, instance, now) is not Retry.DUE:
         return ""
     rule = holding_rule(state, replace(instance, state=State.STOPPED), now)
@@ -191,7 +191,7 @@ def _alone(state: NodeState, instance: Instance, now: float) -> Situation:
 
 
 def unwatched(service: Service, instance: Instance) -> Tuple[ResourceReport, ...]:
-    """Return the problems of what runs here, without monitored resources: the monitor has rows for these."""
+    """Return the problem reports of a running instance that the resource monitor does not handle."""
     if instance.declared:
         return instance.ailing
     watched = {resource.rid for resource in service.monitoring.resources}
@@ -206,7 +206,7 @@ def _ails(service: Service, instance: Instance) -> Ails:
 
 
 def holding_rule(state: NodeState, instance: Instance, now: float) -> Rule:
-    """Return the row that holds an instance where it is, or moves it."""
+    """Return the row of the decision table that applies to an instance now."""
     # With several other nodes the one that allows least counts. If it allows a start, another node may
     # still go first.
     is_named = len(state.config.nodes) > 2
@@ -231,7 +231,7 @@ def _naming(rule: Rule, node: str) -> Rule:
 
 
 def act(turn: Turn, name: str) -> None:
-    """Look at one service and do what the table says."""
+    """Evaluate one service with the decision table, and carry out the verdict."""
     instance = turn.instances[name]
     if not instance.verified:
         return
@@ -278,7 +278,7 @@ def act(turn: Turn, name: str) -> None:
 
 
 def _claim(turn: Turn, instance: Instance) -> None:
-    """Ask for the proof that the first peer in the way calls for; others follow after it."""
+    """Claim the lease of, or fence, the first peer that blocks the start; other peers follow later."""
     state = turn.seen()
     for peer in rivals(state, instance):
         rule = decide(situation(state, instance, peer, turn.now))
@@ -288,7 +288,7 @@ def _claim(turn: Turn, instance: Instance) -> None:
 
 
 def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
-    """Journal a row that holds a service the first time, if somebody may ask for the reason."""
+    """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
     if rule.id == "H2" and not instance.contested:
         instance = turn.put(replace(instance, contested=True))
     # A claim that is tried again is no news, until it ends otherwise.
@@ -311,7 +311,7 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
 
 
 def make_offer(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
-    """Announce START_READY; its stamp is the beat that this turn sends."""
+    """Announce START_READY, stamped with the sequence of this turn's beat."""
     offer = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
     change_state(turn, replace(instance, offer=offer), State.START_READY, reason, rule)
 
@@ -322,12 +322,12 @@ def withdraw(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
 
 
 def next_epoch(instance: Instance, is_takeover: bool) -> int:
-    """Return the epoch of a start, above that of a silent peer, which may have started it unheard."""
+    """Return the epoch for a start; a takeover skips one, which the silent peer may have used."""
     return max(instance.epoch, instance.highest_epoch) + (2 if is_takeover else 1)
 
 
 def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
-    """Begin to start: the epoch is above all seen, and stored before STARTING is announced."""
+    """Start a service with a new highest epoch, which is stored before STARTING is announced."""
     # This is the only place where a start begins; the table has asked for all proofs against silent peers
     # by then. If this node's own lease has expired and is not renewed yet, the start waits for the next
     # beat, because the guardian would end it at once.
@@ -344,7 +344,7 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
 
 
 def _permitted_until(turn: Turn, peers: Sequence[Peer]) -> Optional[float]:
-    """Return when the peers' reports, or their silence, stop to permit a start; None for never."""
+    """Return when the permission to start expires; None if it never does."""
     # The shell checks this once more before the start begins: storing the state may have taken that long.
     moments = []
     for peer in peers:
@@ -353,7 +353,7 @@ def _permitted_until(turn: Turn, peers: Sequence[Peer]) -> Optional[float]:
         elif peer.liveness is Liveness.LEFT and peer.left_until is not None:
             moments.append(peer.left_until)
         elif peer.liveness in GIVEN_UP and not peer.confirmed_dead:
-            # Silence is no leave for long: a peer that came back meanwhile waits in the queue.
+            # Silence permits a start only briefly: a beat of a returned peer may be waiting in the queue.
             claimed = claim.passed_until(turn.state, peer)
             silence = turn.now + PERMISSION_SHARE * turn.config.longest_timeout_s
             moments.append(silence if claimed is None else claimed)

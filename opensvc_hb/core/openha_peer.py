@@ -1,4 +1,4 @@
-"""A peer that runs the C program: what its structures say, and what they permit.
+"""A peer that runs the C program (OpenHA): what its beats report, and what they permit.
 
 It announces states and nothing else: no incarnation, no acknowledgement, no epoch. So there is
 no dialogue with it; its rules are times. An offer stands for five seconds, in which both sides see
@@ -8,7 +8,7 @@ restarting.
 
 Its word is not authentic, so nothing it says stops anything here, and a node that speaks natively
 is not taken for a legacy one before its own beats have been silent for the timeout. What it froze
-started is maintenance, as on any peer: its silence is no leave to take that over.
+started is maintenance, as on any peer: its silence does not permit a takeover.
 
 Source: OpenHA's start procedure: START_READY, 5 s, both states read again; a secondary rolls back
 on any change of the peer's, a primary on STARTED and STARTING. We ask for stopped, unchanged, of both
@@ -39,7 +39,7 @@ _TRUSTED_SHARE = 0.6
 
 
 def take_in(turn: Turn, peer: Peer, event: LegacyBeat) -> Peer:
-    """Process a structure; the caller then judges the peer."""
+    """Process a beat of the C program and return the peer; the caller re-evaluates its liveness."""
     legacy = peer.legacy if peer.legacy is not None else Legacy()
     mark = (event.elapsed, event.pid, event.states)
     if legacy.marks.get(event.link_id) == mark:
@@ -52,7 +52,7 @@ def take_in(turn: Turn, peer: Peer, event: LegacyBeat) -> Peer:
 
 
 def instead_of_silence(turn: Turn, peer: Peer) -> Peer:
-    """Return the peer as its structures show it, if its native beats have just fallen silent."""
+    """If the peer's native beats have timed out, apply a recent beat of the C program from that peer."""
     legacy = peer.legacy
     if legacy is None or legacy.kept is None or any(link.up for link in peer.links.values()):
         return peer
@@ -64,7 +64,7 @@ def instead_of_silence(turn: Turn, peer: Peer) -> Peer:
 
 
 def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
-    """Return the peer with the contents of a structure that was heard at `at`."""
+    """Return the peer, updated from a beat of the C program that arrived at `at`."""
     legacy = peer.legacy
     assert legacy is not None, "the structure was noted before it is believed"
     if not legacy.speaks:
@@ -106,7 +106,7 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
 
 
 def _forgotten(peer: Peer) -> Peer:
-    """Return a peer without what only native beats contain; the highest incarnation stays known."""
+    """Return the peer with all data from native beats cleared, except its highest incarnation."""
     return replace(
         peer,
         sequence=0,
@@ -133,7 +133,7 @@ def _forgotten(peer: Peer) -> Peer:
 def _table(
     turn: Turn, peer: Peer, legacy: Legacy, event: LegacyBeat
 ) -> Tuple[Mapping[str, Entry], Mapping[str, float]]:
-    """Return its table, of services configured here, and since when each has its state."""
+    """Return the peer's table for the services configured here, and when each state last changed."""
     table: Dict[str, Entry] = {}
     changed_at: Dict[str, float] = {}
     for name, said in event.states:
@@ -157,13 +157,13 @@ def _table(
 
 
 def _maintenance(peer: Peer, table: Mapping[str, Entry]) -> FrozenSet[str]:
-    """Return the services that it has frozen started, or could not stop before it ran the C program."""
+    """Return the peer's FROZEN_START services, and those in maintenance that its table omits."""
     frozen = frozenset(name for name, entry in table.items() if entry.state is State.FROZEN_START)
     return frozen | (peer.maintenance - frozenset(table))
 
 
 def _meant(said: State, before: Optional[Entry], since: float, now: float) -> State:
-    """Distinguish an offer from a service frozen while started: the C program has one number for both."""
+    """Distinguish START_READY from FROZEN_START, for which the C program has one number."""
     if said is not State.START_READY or before is None:
         return said
     if before.state in (State.STARTED, State.FROZEN_START):
@@ -173,20 +173,20 @@ def _meant(said: State, before: Optional[Entry], since: float, now: float) -> St
 
 
 def never_starts(peer: Peer, service: str) -> bool:
-    """Tell whether the C program there never starts a service, whatever it hears, and after a boot too."""
+    """Tell whether a service is FROZEN_STOP on an OpenHA peer, which then never starts it."""
     # Source: OpenHA's table of decisions; its init script declares all but FROZEN_STOP to be STOPPED.
     entry = peer.table.get(service)
     return entry is not None and entry.state is State.FROZEN_STOP
 
 
 def settles(peer: Peer, instance: Instance, now: float) -> bool:
-    """Tell whether an offer has stood long enough against a peer with the C program."""
+    """Tell whether our offer has been open long enough for a start against an OpenHA peer."""
     at = settles_at(peer, instance)
     return at is not None and at <= now < peer.trusted_until
 
 
 def settles_at(peer: Peer, instance: Instance) -> Optional[float]:
-    """Return when an offer settles if the peer does not move; None when it cannot."""
+    """Return when our offer permits a start if the peer's state stays; None if it cannot."""
     legacy, offer, entry = peer.legacy, instance.offer, peer.table.get(instance.service)
     if legacy is None or not legacy.speaks or offer is None or entry is None:
         return None
@@ -196,7 +196,7 @@ def settles_at(peer: Peer, instance: Instance) -> Optional[float]:
 
 
 def _offer_s(peer: Peer) -> float:
-    """Return how long it may take until the peer has seen our offer, and we its answer."""
+    """Return how long an offer must be open for the peer to see it and for us to see the reaction."""
     # Its disk listeners look once in a timeout only. It does not report which of our links it hears: if we
     # hear it on disks alone, we assume the same of the peer.
     up = [link for link in peer.links.values() if link.up]
@@ -209,7 +209,7 @@ def _is_disk(link_id: str) -> bool:
 
 
 def look_again(turn: Turn) -> None:
-    """Check the offers that become valid by time alone."""
+    """Re-evaluate open offers if a peer runs the C program: such offers succeed by waiting."""
     if any(peer.is_legacy for peer in turn.peers.values()):
         turn.dirty.update(turn.summary().offering)
 

@@ -47,7 +47,7 @@ _ACTS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.FREEZE_STOP})
 
 
 def command(turn: Turn, event: CommandGiven) -> None:
-    """Take in an operator's command on one service; a `Reply` follows, now or at its end."""
+    """Process an operator's command on one service; the `Reply` follows now or when it has finished."""
     instance = turn.instances.get(event.service)
     if instance is None:
         known = ", ".join(sorted(turn.instances)) or "none"
@@ -142,7 +142,7 @@ def _wait(turn: Turn, instance: Instance, event: CommandGiven) -> Instance:
 
 
 def _wait_for_look(turn: Turn, instance: Instance, event: CommandGiven, told: str) -> None:
-    """Answer once it is known whether a service that is started by its state really runs."""
+    """Postpone the answer to a command until a probe has shown whether the service really runs."""
     waiter = Waiting(event.command_id, event.verb, told)
     turn.put(replace(instance, again=True, waiting=(*instance.waiting, waiter)))
 
@@ -214,7 +214,7 @@ def _freeze_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 
 def _taken_by_openha(turn: Turn, instance: Instance) -> str:
-    """Return which other node would start the service despite a freeze, because it runs the C program."""
+    """Return a warning if an OpenHA peer would take the service over despite the freeze; else ""."""
     peers = [turn.peers[peer.node] for peer in rivals(turn.state, instance)]
     nodes = [p.node for p in peers if p.is_legacy and not never_starts(p, instance.service)]
     if not nodes:
@@ -226,7 +226,7 @@ def _taken_by_openha(turn: Turn, instance: Instance) -> str:
 
 
 def _why_not_there(turn: Turn, name: str, node: str) -> str:
-    """Return why a service is not switched to the named node; "" if that node could take it."""
+    """Return why a service cannot be switched to the named node; "" if it can."""
     others = {each.node: each for each in candidates(turn.seen(), name)}
     if node not in others:
         return f"{node} is no other node of it: {' or '.join(others) or 'there is none'}"
@@ -234,7 +234,7 @@ def _why_not_there(turn: Turn, name: str, node: str) -> str:
 
 
 def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    """`switch`: stop the service here and leave it to the other node, which must be able to take it."""
+    """Handle `switch`: stop the service here for another node, unless no node could take it over."""
     if instance.state is not State.STARTED or instance.action is not None:
         if instance.state in (State.STOPPED, State.FROZEN_STOP):
             _refuse(turn, event, ExitCode.REFUSED, "it does not run here: switch it on the node that runs it")
@@ -252,7 +252,7 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 
 def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    """`start`: what the table would do by itself; the operator's command replaces takeover = ask."""
+    """Handle `start`: start if the table allows it; the command is the consent for `takeover = ask`."""
     if instance.state in (State.STARTING, State.START_READY):
         _wait(turn, instance, event)
         return
@@ -310,7 +310,7 @@ def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 
 def _may_run(turn: Turn, instance: Instance, event: CommandGiven) -> bool:
-    """Tell whether a service that is declared to run here needs no lease, or has one; else refuse."""
+    """Tell whether the lease allows a service to count as started here; if not, refuse the command."""
     state = turn.seen()
     if lease.holds(state, turn.now) or not is_shared(state, instance.service):
         return True
@@ -323,7 +323,7 @@ def _may_run(turn: Turn, instance: Instance, event: CommandGiven) -> bool:
 
 
 def _force_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    """`force-start` declares the service STARTED here and runs nothing."""
+    """Handle `force-start`: declare the service STARTED here without running an action."""
     if instance.action is not None:
         _wrong_state(turn, instance, event)
         return
@@ -344,7 +344,7 @@ def _force_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 
 def _force_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    """`force-stop` declares the service STOPPED here and only looks at its resources."""
+    """Handle `force-stop`: declare the service STOPPED, after a probe unless `--force` is given."""
     if instance.action is not None:
         _wrong_state(turn, instance, event)
         return
@@ -368,7 +368,7 @@ _VERBS: Mapping[Verb, Callable[[Turn, Instance, CommandGiven], None]] = {
 
 
 def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
-    """Process an operator's word that a silent node is dead: what waited for that continues."""
+    """Handle `confirm-dead`: mark a silent node as dead, so that its services may be taken over."""
     peer = turn.peers.get(event.node)
     if peer is None:
         known = ", ".join(turn.config.peers) or "none"

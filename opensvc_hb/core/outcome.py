@@ -1,7 +1,7 @@
-"""An action has ended: what is the instance now?
+"""What is the state of an instance after an action has ended?
 
-A start action that ended well is a start, unless something is down after its time to become ready. A
-stop is what leaves nothing held here, whatever its exit status: a state that permits the peer to start
+A start has succeeded if its action did, unless a resource is down after its time to get ready. A stop has
+succeeded if nothing is active here, whatever its exit status: a state that permits the peer to start
 (STOPPED, FROZEN_STOP) is never taken before that is known.
 """
 
@@ -43,7 +43,7 @@ def action_finished(turn: Turn, event: ActionFinished) -> None:
         return
     action = instance.action
     took = turn.now - action.since
-    # what a look finds behind a failure is not its reason
+    # a probe after a failure must not replace the failure's reason
     is_behind = action.purpose is Purpose.LOOK and instance.state in _FAILED
     known = instance.detail if is_behind or action.then is State.START_FAILED else ""
     instance = turn.put(replace(instance, action=None, interrupted=False, detail=known or event.detail))
@@ -78,7 +78,7 @@ def action_finished(turn: Turn, event: ActionFinished) -> None:
 
 
 def start_awaits(turn: Turn, event: StartAwaits) -> None:
-    """A start has ended well, but a resource is not ready yet: that is shown, and nothing waits for it."""
+    """Record that a start waits for a resource to get ready, so that the status can show it."""
     instance = turn.instances.get(event.service)
     action = instance.action if instance is not None else None
     if instance is None or action is None or action.action_id != event.action_id:
@@ -89,7 +89,7 @@ def start_awaits(turn: Turn, event: StartAwaits) -> None:
 
 
 def give_up_questions(turn: Turn) -> None:
-    """Answer for a verify or an announcement that does not end within its limit."""
+    """Treat a verify or an announcement as timed out if it hangs beyond its time limit."""
     # It hangs in the kernel, where nothing can end it. It changes nothing, so nobody needs to wait for it:
     # one dead file system must not keep the daemon of a whole node from deciding.
     for name in turn.summary().asked:
@@ -105,7 +105,7 @@ def give_up_questions(turn: Turn) -> None:
 
 
 def guardian_ended(turn: Turn, event: GuardianActed) -> None:
-    """The guardian has stopped what could not be stopped here: check what is left."""
+    """Probe the failed instances that the guardian has stopped, to see whether anything is still active."""
     for name in () if event.alarm else event.services:
         instance = turn.instances.get(name)
         if instance is not None and instance.state in _FAILED and instance.action is None:
@@ -113,7 +113,7 @@ def guardian_ended(turn: Turn, event: GuardianActed) -> None:
 
 
 def _verify_resources(turn: Turn, instance: Instance) -> None:
-    """Have the agent check whether anything of the service is active; that changes nothing."""
+    """Have the agent probe whether any resource of the service is active."""
     turn.run(instance, ActionVerb.VERIFY, Purpose.LOOK, instance.state, VERIFY_LIMIT_S)
 
 
@@ -127,7 +127,7 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
             turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
             return
         if event.avail is Avail.DOWN and instance.state in _FAILED and before is not Avail.DOWN:
-            # Nothing is up, but something may be held all the same: then it still needs this node's lease.
+            # Nothing is up, but something may still be active: then it still needs this node's lease.
             _verify_resources(turn, instance)
             return
         instance = note_resources(turn, instance, event.avail)
@@ -148,7 +148,7 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
 
 
 def is_news(state: NodeState, event: ResourcesReported) -> bool:
-    """Tell whether an evaluation may change anything at all: most repeat what is known."""
+    """Tell whether an evaluation needs processing; most only repeat the known status."""
     # A node evaluates a thousand services again and again, and each turn of the monitor costs time.
     instance = state.instances.get(event.service)
     if instance is None or instance.action is not None or not instance.verified:
@@ -159,7 +159,7 @@ def is_news(state: NodeState, event: ResourcesReported) -> bool:
 
 
 def _is_told_anew(instance: Instance, event: ResourcesReported) -> bool:
-    """Tell whether an evaluation differs from the last one in what runs, or should run."""
+    """Tell whether an evaluation reports different resource problems or missing prerequisites."""
     if event.lacks not in (None, instance.lacks):
         return True
     if event.ailing is None or instance.state not in {*UP, State.START_FAILED}:
@@ -168,7 +168,7 @@ def _is_told_anew(instance: Instance, event: ResourcesReported) -> bool:
 
 
 def _gives_way(turn: Turn, instance: Instance, reason: str) -> bool:
-    """Begin the stop for which an action was cancelled; tell whether there is one."""
+    """If the action was cancelled to make way for a stop, begin that stop and return True."""
     if instance.yielding is None:
         return False
     if turn.going:
@@ -191,7 +191,7 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
         begin_stop(turn, instance, Purpose.OPERATOR, instance.stop_next, reason, kind="operator")
         return
     if event.outcome in (ActionResult.NOT_BEGUN, ActionResult.UNSTORED):
-        # A disk that is full or dead stays so for a while: who tries at every beat fills the journal.
+        # A disk that is full or dead stays so for a while: a retry at every beat would fill the journal.
         is_stored = event.outcome is ActionResult.NOT_BEGUN
         pause_s = turn.config.beat_interval_s if is_stored else turn.config.longest_timeout_s
         instance = replace(instance, paused_until=turn.now + pause_s)
@@ -227,7 +227,7 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
 
 
 def _start_problem(event: ActionFinished) -> Optional[str]:
-    """Return why a start that ended is a failure; None if it is none."""
+    """Return why a finished start counts as failed; None if it succeeded."""
     # Source: an exit status is not proof, an agent may return 0 after a launcher has failed.
     if event.outcome is not ActionResult.DONE:
         return f"the start action {event.outcome.value}{_because(event)}"
@@ -237,7 +237,7 @@ def _start_problem(event: ActionFinished) -> Optional[str]:
 
 
 def _stop_ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
-    """Process the end of a stop: what is still held here decides, whatever the action reported."""
+    """Process the end of a stop: it has failed if resources are still active, whatever its exit status."""
     if event.avail is Avail.UNKNOWN and action.verb is ActionVerb.STOP:
         # Nobody could look: it was ended at its limit, or by the guardian, which stops the instance itself.
         # A verify waits for the service's lock, thus for whoever acts on it, and tells what has come of it.
@@ -277,7 +277,7 @@ def _freeze_for(turn: Turn, instance: Instance, had_leave: bool = True) -> Freez
 
 
 def _stays_away(turn: Turn, instance: Instance, had_leave: bool = True) -> bool:
-    """Keep a stopped service away from disks that may be another node's; tell whether that applies."""
+    """If another node may have its disks, freeze a stopped service and return True."""
     away = keeps_away(turn.seen(), instance, turn.now, had_leave)
     if away is None:
         return False
@@ -287,7 +287,7 @@ def _stays_away(turn: Turn, instance: Instance, had_leave: bool = True) -> bool:
 
 
 def _stop_problem(event: ActionFinished) -> Optional[str]:
-    """Return why another node must not start the service that was to end here; None if it may."""
+    """Return why a stop does not count as complete, so that no peer may start; None if it is complete."""
     if event.avail in (Avail.UP, Avail.MIXED):
         return f"it still holds something here{_because(event)}"
     if event.avail is Avail.UNKNOWN:
@@ -302,7 +302,7 @@ def _because(event: ActionFinished) -> str:
 
 
 def _declared_stopped(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
-    """An operator declares the service stopped: refuse it if anything of the service is held here."""
+    """Finish `force-stop` or `freeze-stop` after the probe; refuse if resources may still be active."""
     waiting = instance.waiting
     problem = _stop_problem(event)
     if problem is None:

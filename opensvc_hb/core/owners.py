@@ -1,13 +1,13 @@
 """Which other nodes could have a service? Each has to agree, or to be proven dead, before it starts here.
 
 A service's file names the nodes that are to run it. It is edited on one node before the other, and may leave
-out the very node that runs the service. So who says that it has the service counts, too, and so does who has
-not said yet what it has, since this daemon began.
+out the very node that runs the service. So a node that reports the service also counts, as does a node
+that has not reported its services since this daemon started.
 
-What no other node could have needs no lease, and goes on here when all paths are lost. A node that learns
+A service that no peer could run needs no lease, and survives the loss of all paths. A node that learns
 only then of such a service can prove nothing by the lease, nor by silence: see `unaware`.
 
-Pure. Asked by whoever decides about a start, or about what may go on while another node is not heard.
+Pure. Used to decide on starts, and on which services may keep running while a peer is silent.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from opensvc_hb.core.node_state import Liveness, NodeState, Peer
 
 
 def rivals(state: NodeState, instance: Instance) -> Tuple[Peer, ...]:
-    """Return the other nodes that could have a service."""
+    """Return the peers that could be running a service."""
     config, name = state.config, instance.service
     return tuple([peer for peer in state.peers.values() if could_have(config, peer, name)])
 
 
 def listed(state: NodeState, name: str) -> Tuple[Peer, ...]:
-    """Return the other nodes that are to run a service, in the order of its file here."""
+    """Return the peers that the service's file on this node lists, in its order."""
     return tuple([state.peers[node] for node in state.config.services[name].nodes if node in state.peers])
 
 
 def unnamed(state: NodeState, instance: Instance) -> Tuple[Peer, ...]:
-    """Return nodes that report a service although its file here does not name them."""
+    """Return the peers that report a service although its file on this node does not list them."""
     nodes, name = state.config.services[instance.service].nodes, instance.service
     return tuple([p for p in state.peers.values() if p.node not in nodes and name in p.table])
 
 
 def could_have(config: Config, peer: Peer, name: str) -> bool:
-    """Tell whether another node could have a service, whatever the file here says."""
+    """Tell whether a peer could be running a service, even if the file here does not list the peer."""
     if name not in config.services:
         return False
     if has_it(config, peer, name):
@@ -47,7 +47,7 @@ def could_have(config: Config, peer: Peer, name: str) -> bool:
 
 
 def has_it(config: Config, peer: Peer, name: str) -> bool:
-    """Tell whether another node runs a service by its file here, or by its own report."""
+    """Tell whether a peer reports a service, or is listed in the service's file on this node."""
     return name in peer.table or peer.node in config.services[name].nodes
 
 
@@ -57,13 +57,13 @@ def _has_never_begun(peer: Peer) -> bool:
 
 
 def disputed(state: NodeState) -> FrozenSet[str]:
-    """Return services that only this node has by its files, although another node could have them."""
+    """Return the services that are configured for this node only, but that a peer could be running."""
     config, peers = state.config, state.peers.values()
     return frozenset([name for name in config.alone if any(could_have(config, peer, name) for peer in peers)])
 
 
 def unaware(state: NodeState, name: str, is_new: bool) -> FrozenSet[str]:
-    """Return the nodes that may run a service that is new here, and whose file there leaves out this node."""
+    """Return the peers that may run a newly added service without knowing that this node has it."""
     # As long as such a node has not heard that this one has it as well, it may run it without a lease.
     # `is_new`: no earlier daemon of this node had the service: a node that was not heard since may have it
     # alone.
@@ -81,7 +81,7 @@ def _names_us(config: Config, peer: Peer, name: str) -> bool:
 
 
 def is_told(peer: Peer, digest: bytes) -> bool:
-    """Tell whether a node with this table's digest knows what this node has."""
+    """Tell whether a peer holds our table with this digest, or does not need to know it."""
     return (
         peer.holds_digest == digest
         or peer.confirmed_dead
@@ -92,7 +92,7 @@ def is_told(peer: Peer, digest: bytes) -> bool:
 
 
 def agree(config: Config, service: Service, peer: Peer) -> bool:
-    """Tell whether another node has the same list of nodes for a service, as far as it reports one."""
+    """Tell whether a peer lists the same nodes for a service, as far as its beats show."""
     if peer.config_digest not in (b"", config.digest):
         return False
     entry = peer.table.get(service.name)

@@ -1,4 +1,4 @@
-"""A service's target is `on`, and by its state it runs here: does it really?
+"""An operator orders `on` for a service that is already started here: is all of it really up?
 
 The application may have died since the last check. So it is checked before the answer, and what is down is
 started. A service that is frozen while started, was only declared to run, or may have to end is only checked.
@@ -24,7 +24,7 @@ from opensvc_hb.errors import ExitCode
 
 
 def progress(turn: Turn, name: str) -> None:
-    """Have the service checked if somebody has asked and nothing else is under way."""
+    """Probe a started service if an operator has ordered `on` or `start` and no action is running."""
     instance = turn.instances[name]
     is_free = instance.action is None and instance.verified and not turn.going
     if instance.again and instance.state in UP and is_free:
@@ -32,7 +32,7 @@ def progress(turn: Turn, name: str) -> None:
 
 
 def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
-    """The check, or the start of what was down, has ended: start that, or answer who has asked."""
+    """After the probe, start the resources that are down; otherwise answer the waiting operators."""
     is_down = event.avail in (Avail.DOWN, Avail.MIXED)
     if is_down and action.verb is ActionVerb.VERIFY and _may_start(turn, instance):
         service = turn.config.services[instance.service]

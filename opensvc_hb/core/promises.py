@@ -1,4 +1,4 @@
-"""A daemon that restarts cleanly promises to be back, while its services run on. Who knows of that?
+"""Restart promises: a daemon that restarts cleanly asks its peers to wait while its services keep running.
 
 The other node stores the promise and acknowledges it. If that node then loses its store and boots, it would
 take the silence for death. So the promise is in the slot on the shared disk as well. A daemon that reads it
@@ -21,7 +21,7 @@ WRITES_SHARE = 0.3
 
 
 def note_promise(turn: Turn, peer: Peer, beat: Beat) -> Peer:
-    """Keep a restart promise: stored before it is acknowledged, counted from its receipt."""
+    """Record a peer's restart promise, counted from now; it is stored before it is acknowledged."""
     if beat.restarting_for_s > 0:
         if peer.promise_s != beat.restarting_for_s:
             turn.persist()
@@ -37,7 +37,7 @@ def note_promise(turn: Turn, peer: Peer, beat: Beat) -> Peer:
 
 
 def found(turn: Turn, event: PromiseFound) -> None:
-    """Respect a restart promise that stands in a silent peer's slot, unless something newer was read."""
+    """Honour a restart promise found in a silent peer's slot, unless a newer beat was read."""
     within_s = event.restarting_for_s
     for peer in list(turn.peers.values()):
         read = (peer.incarnation, peer.sequence if peer.heard else peer.kept_sequence)
@@ -54,7 +54,7 @@ def found(turn: Turn, event: PromiseFound) -> None:
 
 
 def is_written(state: NodeState, sequence: int, now: float) -> bool:
-    """Tell whether our promise is in our slot, or cannot be: a failing disk delays no restart."""
+    """Tell whether a restart need not wait for our slot: the promise is written, or the disk is failing."""
     if state.config.node not in state.config.lease_links:
         return True
     written = state.written

@@ -1,8 +1,8 @@
-"""What does somebody type so that an instance of a service moves on, here or on another node?
+"""Which command gets an instance out of a frozen or failed state, here or on another node?
 
 Another node may have another program: release 0.1.0 in the middle of an upgrade, which knows no `retry`, or
 OpenHA.
-Called by whoever names a command: `handover`, `target_commands`, the daemon's alarms; and by the simulator,
+Called to suggest commands: `handover`, `target_commands`, the daemon's alarms; and by the simulator,
 whose operators type it.
 """
 
@@ -41,7 +41,7 @@ def retry_word(instance: Instance) -> str:
 
 
 def typed_there(peer: Peer, service: str) -> str:
-    """Return the command that has a peer's instance move on from its state; "" if there is none."""
+    """Return the command to type on a peer to clear its instance's state; "" if there is none."""
     entry = peer.table.get(service)
     commands = _OPENHA if peer.is_legacy else _TODAY if peer.follows_wishes else _RELEASE_0_1
     return "" if entry is None else commands.get(entry.state, "").format(service)

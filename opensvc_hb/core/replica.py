@@ -1,4 +1,4 @@
-"""Whose copy of a replicated disk is whole? Each node has one, and only one may change.
+"""Which replica of a disk is up to date? Each node has one, and only one may be written to.
 
 If the copies lose their connection, writes stop until it is proven that nobody can start from the other copy
 (`proof`): its node has marked it as old, or runs nothing and cannot, because it is off, has left, or its
@@ -33,7 +33,7 @@ _NOT_WANTED = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
 
 
 class Proof(enum.Enum):
-    """May this node write to its copy without the other one's?"""
+    """May this node write to its replica while the other replica is disconnected?"""
 
     NONE = "none"  # not known yet: who writes waits
     OLD_THERE = "old there"  # yes: the other node lives, and has marked its copy as old since
@@ -77,19 +77,19 @@ def note_copies(turn: Turn, event: ReplicaTold) -> None:
 
 
 def holders(state: NodeState, instance: Instance) -> Tuple[Peer, ...]:
-    """Return the nodes that may write to the other copy: those of the file, or who could have the service."""
+    """Return the peers that may write to the other replica: the listed ones, else all possible owners."""
     # The file may name only this node because the other one is retired: its disk still has two copies.
     return listed(state, instance.service) or rivals(state, instance)
 
 
 def looks_back(turn: Turn) -> None:
-    """Check, before waiting events are processed, whether the lease was valid until now."""
+    """Note a gap in the lease; called before queued events can renew it."""
     if turn.state.held_from is not None and not lease.holds(turn.state, turn.now):
         turn.update(held_from=None)
 
 
 def progress(turn: Turn) -> None:
-    """Give up a copy that may be old; request a proof for a service that writes without the other copy."""
+    """Give up replicas that may be outdated; seek a proof for services that run on a disconnected one."""
     if not turn.config.replicated:
         return
     if turn.state.held_from is None and lease.holds(turn.seen(), turn.now):
@@ -108,7 +108,7 @@ def progress(turn: Turn) -> None:
 
 
 def _may_be_old(state: NodeState, instance: Instance, replica: Replica) -> bool:
-    """Tell whether the other node writes, or may soon write, without this copy."""
+    """Tell whether the other node writes, or may soon write, while this replica is disconnected."""
     if any(_runs_there(peer, instance, replica) for peer in holders(state, instance)):
         return True
     if not replica.told.is_cut:
@@ -120,7 +120,7 @@ def _may_be_old(state: NodeState, instance: Instance, replica: Replica) -> bool:
 
 
 def _has_said(peer: Peer, replica: Replica) -> bool:
-    """Tell whether a node is heard, and has sent a table since the copy was lost."""
+    """Tell whether a live peer has sent its table since the replicas were disconnected."""
     return peer.liveness is Liveness.ALIVE and peer.table_current and peer.acked >= replica.cut_from
 
 
@@ -130,7 +130,7 @@ def _runs_there(peer: Peer, instance: Instance, replica: Replica) -> bool:
 
 
 def _ask_for_proof(turn: Turn, instance: Instance, replica: Replica) -> None:
-    """Claim the lease of a silent node, whatever runs there, because a service here waits for that."""
+    """Claim the lease of each silent replica holder, because writes here wait for that proof."""
     if not lease.is_leased(turn.state):
         return
     for peer in holders(turn.seen(), instance):
@@ -142,12 +142,12 @@ def _ask_for_proof(turn: Turn, instance: Instance, replica: Replica) -> None:
 
 
 def _is_had(peer: Peer, replica: Replica) -> bool:
-    """Tell whether a read of the silent node's slot after the loss has completed a claim."""
+    """Tell whether the peer's slot was last read after the replicas were disconnected."""
     return peer.slot is not None and peer.slot.read_at > replica.cut_at
 
 
 def proof(state: NodeState, name: str, now: float) -> Proof:
-    """Tell whether a service here may write to its disks without the other copy."""
+    """Return whether, and why, a service here may write while the other replica is disconnected."""
     instance = state.instances[name]
     replica, peers = instance.replica, holders(state, instance)
     if instance.state in _NOT_WANTED:

@@ -38,7 +38,7 @@ MAY_BE_TAKEN = "another node may have taken its disks before it had ended here"
 
 
 def note_taken(turn: Turn, event: DisksTaken) -> None:
-    """Another node has taken the disks; a service that was started again since is not concerned."""
+    """Record that a service's disks were preempted; ignore the event if the service was started since."""
     instance = turn.instances.get(event.service)
     if instance is None or not instance.verified or instance.epoch != event.epoch:
         return
@@ -68,7 +68,7 @@ def given_back(turn: Turn, event: DisksGivenBack) -> None:
 
 
 def owner_is_dead(turn: Turn, node: str) -> None:
-    """A node is confirmed dead: the disks that it took count as given back."""
+    """Record that a node is confirmed dead, so that the disks it took count as released."""
     # If other nodes are silent as well, one of them may have taken the disks.
     for instance in list(turn.instances.values()):
         freeze = instance.freeze
@@ -82,14 +82,14 @@ def owner_is_dead(turn: Turn, node: str) -> None:
 
 
 def freeze_over(freeze: Freeze, away: Optional[Freeze]) -> Freeze:
-    """Return a freeze that remembers why the service had to stay away from its disks."""
+    """Return `freeze`, carrying over from `away` why the service must not use its disks."""
     if away is None:
         return freeze
     return replace(freeze, taken=away.reason if away.who == WATCH else away.taken)
 
 
 def stays_away(turn: Turn, instance: Instance) -> bool:
-    """Lift a freeze; tell whether the service must still not use its disks here."""
+    """If another node may have a frozen service's disks, keep it frozen for that reason and return True."""
     freeze = instance.freeze
     if freeze is None or not freeze.taken or instance.state is not State.FROZEN_STOP:
         return False
@@ -99,13 +99,13 @@ def stays_away(turn: Turn, instance: Instance) -> bool:
 
 
 def is_lost(instance: Instance) -> bool:
-    """Tell whether a service stays away from here since its disks may be another node's."""
+    """Tell whether a service is frozen here because another node may have its disks."""
     freeze = instance.freeze
     return instance.state is State.FROZEN_STOP and freeze is not None and freeze.who == WATCH
 
 
 def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> ReservationState:
-    """Return whether this peer has the disks of a service that stays away from here."""
+    """Return whether this peer may still have the disks that a service lost on this node."""
     # It has them if it was silent as they went and is heard now. A peer that was heard all the time has
     # taken them back since: if it loses them as well, each side would start the service again and again.
     if not is_lost(instance):
@@ -130,7 +130,7 @@ def is_dead(instance: Instance, peer: Peer) -> bool:
 
 
 def may_be_elsewhere(state: NodeState, instance: Instance) -> bool:
-    """Tell whether a service stays away from here, and another node may still have its disks."""
+    """Tell whether a service lost its disks here, and a peer may still have them."""
     taken = ReservationState.TAKEN
     return any(reservation_state(state, instance, peer) is taken for peer in rivals(state, instance))
 
@@ -141,7 +141,7 @@ def _has_disks(peer: Peer, instance: Instance) -> bool:
 
 
 def keeps_away(state: NodeState, instance: Instance, now: float, had_leave: bool = True) -> Optional[Freeze]:
-    """Return what keeps a service away that has just ended here; None: nothing."""
+    """Return the freeze for a just stopped service whose disks another host may have; else None."""
     # If it had no permission to run any more, a node that is heard may have taken it over.
     if instance.taken is not None and len(instance.strange_at) >= STRANGER_MAX:
         return Freeze(STRANGER, f"taken {STRANGER_MAX} times: {instance.taken.reason}", "")
@@ -155,13 +155,13 @@ def keeps_away(state: NodeState, instance: Instance, now: float, had_leave: bool
 
 
 def _took_nothing(peer: Peer, now: float) -> bool:
-    """Tell whether a node cannot have taken this one for dead, and taken over what ran here."""
+    """Tell whether a peer certainly has not taken over services from this node."""
     if peer.is_legacy:
         return peer.liveness is Liveness.ALIVE
     return peer.confirmed_dead or now < peer.trusted_until
 
 
 def lapse(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
-    """Tell whether the permission to run this instance has expired, by the lease or by its disks."""
+    """Return why an instance has lost its permission to run: by the lease, or by losing its disks."""
     found = lease.lapse(state, instance, now)
     return LeaseLoss.DISKS_TAKEN if found is LeaseLoss.NONE and instance.taken is not None else found

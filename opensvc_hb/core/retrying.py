@@ -20,8 +20,8 @@ from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.errors import NEEDS_A_PERSON
 
-# Behind each failure in a row, the last one for all that follow. Whoever mends something within ten minutes
-# waits for a minute at most.
+# The pause after each consecutive failure; the last one repeats. If the cause is fixed within ten minutes,
+# the next try comes within a minute.
 RESTS_S = (5.0, 10.0, 20.0, 40.0, *[60.0] * 10, 120.0, 300.0)
 
 _GONE = GIVEN_UP | {Liveness.LEFT}
@@ -37,12 +37,12 @@ def failed(state: NodeState, instance: Instance, now: float, exit_status: int = 
 
 
 def is_lately(failure: Failure, now: float) -> bool:
-    """Tell whether a start that fails now belongs to this series of failures."""
+    """Tell whether the last failure is so recent that a new one counts as consecutive."""
     return now < failure.at + 2 * RESTS_S[-1]
 
 
 def retry_of(state: NodeState, instance: Instance, now: float) -> Retry:
-    """Return when a failed start is retried, as far as this node alone decides that."""
+    """Return whether a failed start is retried now, later or never; the table may still forbid it."""
     failure = instance.failure
     holds_nothing = instance.resources in (Avail.DOWN, Avail.NOT_EVALUATED)
     is_wanted = instance.wish is None or instance.wish.word is TargetState.ON
@@ -55,7 +55,7 @@ def retry_of(state: NodeState, instance: Instance, now: float) -> Retry:
 
 
 def hasten(instance: Instance, now: float) -> Instance:
-    """Retry a start soon, because something that was missing here is available again."""
+    """Bring the retry of a failed start forward, because a missing prerequisite is available again."""
     failure = instance.failure
     if failure is None or failure.until is None:
         return instance
@@ -64,7 +64,7 @@ def hasten(instance: Instance, now: float) -> Instance:
 
 
 def moments(instance: Instance) -> Tuple[float, ...]:
-    """Return when a failed start may be due, by time alone."""
+    """Return the times at which the retry of a failed start may become due."""
     failure = instance.failure
     if failure is None or instance.state is not State.START_FAILED:
         return ()
@@ -73,7 +73,7 @@ def moments(instance: Instance) -> Tuple[float, ...]:
 
 
 def _circumstances(state: NodeState, instance: Instance) -> Tuple[str, ...]:
-    """Return what a start depends on besides time: which other nodes are gone, and the service's file."""
+    """Return the facts whose change triggers an early retry: the peers' liveness, the file, obstacles."""
     service = state.config.services[instance.service]
     peers = [state.peers[node] for node in service.nodes if node in state.peers]
     gone = (f"{p.node} {p.liveness in _GONE} {p.confirmed_dead}" for p in peers)

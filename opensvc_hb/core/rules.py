@@ -45,7 +45,7 @@ RULES: Tuple[Rule, ...] = (
 
 
 def decide(situation: Situation) -> Rule:
-    """Return the first row that matches; the table is complete."""
+    """Return the first row that matches; every situation has one."""
     # Source: OpenHA's decision table (start from STOPPED or UNKNOWN against STOPPED, FROZEN_STOP and
     # UNKNOWN, the same for both roles), refined as the sentences say.
     for conditions, rule in _rows_about(situation.own, situation.liveness):
@@ -59,7 +59,7 @@ def decide(situation: Situation) -> Rule:
 
 @cache
 def _rows_about(own: State, liveness: Liveness) -> Tuple[Tuple[_Conditions, Rule], ...]:
-    """Return the rows for these two values in their order, each with its other conditions."""
+    """Return the rows that match this state and liveness, in order, each with its other conditions."""
     # Few rows with few conditions are left: a node that takes over asks the table about all services at
     # once.
     return tuple(
@@ -71,7 +71,7 @@ def _rows_about(own: State, liveness: Liveness) -> Tuple[Tuple[_Conditions, Rule
 
 
 def _conditions(rule: Rule) -> _Conditions:
-    """Return the other fields of a situation on which a row depends, each with the values that match."""
+    """Return a row's conditions other than `own` and `liveness`, as field names with matching values."""
     asked = ((field.name, getattr(rule.when, field.name)) for field in fields(When))
     return tuple(
         (name, tuple(wanted) if isinstance(wanted, frozenset) else (wanted,))
@@ -81,6 +81,6 @@ def _conditions(rule: Rule) -> _Conditions:
 
 
 def strictest(rules: Sequence[Rule]) -> Rule:
-    """Return the row that allows least, since each peer has to allow a start."""
+    """Return the most restrictive row, because every peer must permit a start."""
     # Of equal rows it is the one about a silent node, because that one gives the reason.
     return max(rules, key=lambda rule: (rule.verdict, rule.when.liveness != HEARD))

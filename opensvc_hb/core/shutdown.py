@@ -1,4 +1,4 @@
-"""A daemon goes: the services run on (restart), or end here first (leave).
+"""A daemon stops: its services keep running (restart), or are stopped first (leave).
 
 A restart is a promise to be back, made in beats and kept by the peer; leaving ends with LEFT,
 the last word of this incarnation, which lets the peer start at once. Both exit when a beat of
@@ -37,7 +37,7 @@ _ENDING = _UP | frozenset({State.STARTING, State.STOPPING})
 
 
 def stopping(turn: Turn, event: DaemonStopping) -> None:
-    """Begin to leave. A second request changes nothing."""
+    """Begin the daemon's shutdown, as a restart or a leave; a second request changes nothing."""
     if turn.going:
         turn.reply(event.command_id, ExitCode.DONE, "already stopping")
         return
@@ -59,7 +59,7 @@ def stopping(turn: Turn, event: DaemonStopping) -> None:
 
 
 def _tell_what_goes_down(turn: Turn) -> None:
-    """Report, before the stops, which services will run nowhere, and why."""
+    """Journal which services no other node will take over when this node leaves, and why."""
     for name, instance in turn.instances.items():
         nobody = goes_down(turn.seen(), name) if instance.state in _ENDING else ""
         if nobody:
@@ -74,7 +74,7 @@ def _say_farewell(turn: Turn, phase: Phase) -> None:
 
 
 def progress(turn: Turn) -> None:
-    """Continue to leave: stop what runs, send the last beat, exit when it was heard."""
+    """Continue the shutdown: stop services if leaving, then exit once the last beat is acknowledged."""
     if turn.state.phase is Phase.LEAVING:
         _end_instances(turn)
     if turn.state.phase not in (Phase.RESTARTING, Phase.LEFT):
@@ -93,7 +93,7 @@ def progress(turn: Turn) -> None:
         # While the store takes long, beats repeat older states: the last word is heard with its table.
         heard = heard and all(peer.holds_digest == turn.told_digest for peer in listening)
     if turn.state.phase is Phase.RESTARTING and listening:
-        # Who acknowledged it may forget it: see `promises`.
+        # A peer that acknowledged the promise may forget it: see `promises`.
         heard = heard and promises.is_written(turn.state, farewell, turn.now)
     until = turn.state.phase_until
     if not heard and (until is None or turn.now < until):
@@ -124,7 +124,7 @@ def progress(turn: Turn) -> None:
 
 
 def _down(turn: Turn) -> List[str]:
-    """Return the services that have ended here and run nowhere now, each with the reason."""
+    """Return the services that are stopped here and that no peer takes over, each with the reason."""
     ended = [each.service for each in turn.instances.values() if each.state is State.STOPPED]
     return [f"{name} ({why})" for name in ended if (why := goes_down(turn.seen(), name))]
 
@@ -166,12 +166,12 @@ def _end(turn: Turn, instance: Instance) -> None:
 
 
 def _has_left_something(instance: Instance) -> bool:
-    """Tell whether a failed start may have left something up, for which the other node waits."""
+    """Tell whether a failed start may have left resources up, which blocks a start on another node."""
     return instance.state is State.START_FAILED and resources_up(instance)
 
 
 def stop_to_leave(turn: Turn, instance: Instance, reason: str) -> None:
-    """Run the stop action of an instance of a node that leaves; a frozen one stays frozen."""
+    """Stop an instance because its node leaves; a frozen instance stays frozen."""
     then, freeze = as_it_ends(instance)
     instance = replace(instance, freeze_next=freeze, yielding=None, ends_as=then)
     begin_stop(turn, instance, Purpose.LEAVE, then, reason)

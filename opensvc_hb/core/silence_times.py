@@ -11,19 +11,19 @@ from opensvc_hb.core.node_state import NodeState, Peer
 
 
 def contender_timeout_s(state: NodeState, peer: Peer) -> float:
-    """Return T against this peer: the longer one if its monitor file differs from ours."""
+    """Return the timeout T for a takeover from this peer: the longer of ours and the peer's."""
     said = peer.slot.longest_timeout_s if peer.slot is not None else 0.0
     return max(state.config.longest_timeout_s, peer.longest_timeout_s, said)
 
 
 def silent_at(state: NodeState, peer: Peer) -> float:
-    """Return when it will have been silent for T on all links."""
+    """Return when the peer will have been silent for T on all links."""
     moments = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
     return max([peer.silent_from, *moments]) + contender_timeout_s(state, peer)
 
 
 def claimable_at(state: NodeState, peer: Peer) -> float:
-    """Return when its lease has expired as far as this node can know: nothing heard, nothing changed."""
+    """Return when the peer's lease may be claimed: after T without a beat or a change of its slot."""
     at = silent_at(state, peer)
     if peer.slot is None or slot_problem(peer):
         return at
@@ -31,7 +31,7 @@ def claimable_at(state: NodeState, peer: Peer) -> float:
 
 
 def slot_problem(peer: Peer) -> str:
-    """Return why a silent peer's slot, as read, proves nothing about its lease; "" if it does."""
+    """Return why a silent peer's slot proves nothing about its lease; "" if the slot is usable."""
     # Two nodes may reach different disks by one name, or different etcds. Then the slot that is read here
     # never changed, whoever lives. So a slot proves a death only if it changed in the life in which its
     # node was heard last. In that life the node writes to no other disk (`links.slot_sender`).
@@ -44,7 +44,7 @@ def slot_problem(peer: Peer) -> str:
 
 
 def is_lease_unseen(state: NodeState, peer: Peer) -> bool:
-    """Tell whether its lease may be renewed unseen: its slot was not read, unchanged, for T."""
+    """Tell whether the peer's lease may still be valid: its slot was not seen unchanged for T."""
     if peer.node not in state.config.lease_links:
         return False
     slot = peer.slot
@@ -54,7 +54,7 @@ def is_lease_unseen(state: NodeState, peer: Peer) -> bool:
 
 
 def listened_at(peer: Peer) -> float:
-    """Return since when a listener works; infinite if none does."""
+    """Return when we will have listened to the peer for a whole timeout; infinite if we cannot listen."""
     # One listener suffices if a path is missing. A listener that could not hear what arrived, because
     # another program had its port, must have listened for the timeout as well.
     inf = float("inf")
@@ -67,12 +67,12 @@ def listened_at(peer: Peer) -> float:
 
 
 def understood_at(peer: Peer) -> float:
-    """Return when its last beat was read."""
+    """Return when the peer's last readable beat arrived."""
     return max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
 
 
 def refused_until(state: NodeState, peer: Peer) -> float:
-    """Return until when unreadable messages in its name mean that it may be alive."""
+    """Return until when unreadable messages in a peer's name count as a sign of life."""
     # Anybody can send those. If they came for the timeout next to beats that we understood, they are
     # somebody else's, such as a copy of this cluster. And if there is a lease, the slot tells more than any
     # network.

@@ -1,4 +1,4 @@
-"""The words of the decision table: what it looks at, what it may ask for, and what a row is.
+"""The types of the decision table: its inputs, its verdicts and its rows.
 
 `rules` has the rows; `negotiation` makes a `Situation` of what a node knows, and does what a verdict says.
 """
@@ -15,7 +15,7 @@ from opensvc_hb.core.target import TargetState
 
 
 class Verdict(enum.IntEnum):
-    """What a row asks for. Of several peers' verdicts the highest number counts."""
+    """What a row asks for. Among the verdicts for several peers the highest number wins."""
 
     LIFT = -1  # its freeze is over: give it back to the table
     RECOGNISE = 0  # it is started: nothing is to be run for that
@@ -41,7 +41,7 @@ class Precedence(enum.Enum):
 
 
 class LeaseLoss(enum.Enum):
-    """Has this node's leave to run services run out?"""
+    """Why this node has lost its permission to run services."""
 
     NONE = "-"
     LEASE = "lease"  # neither acknowledged nor written to the disk in time
@@ -59,7 +59,7 @@ class ReservationState(enum.Enum):
 
 
 class Ails(enum.Enum):
-    """Is something wrong with what runs here, that nobody watches?"""
+    """The condition of a running service's unmonitored resources."""
 
     NOTHING = "-"
     DOWN = "down"
@@ -78,7 +78,7 @@ class Retry(enum.Enum):
 
 
 class DuplicateNode(enum.Enum):
-    """Does another machine speak in this node's name?"""
+    """Does another machine use this node's name?"""
 
     NONE = "-"
     LOOKED_FOR = "looked for"  # this node was switched on, and has not listened for long enough
@@ -86,9 +86,9 @@ class DuplicateNode(enum.Enum):
 
 
 class ProofState(enum.Enum):
-    """What must succeed before a start against a silent peer: how far is it?"""
+    """The state of the proof that a takeover from a silent peer needs."""
 
-    NONE = "none"  # there is none, or an operator vouched for the peer's death
+    NONE = "none"  # there is none, or the peer is confirmed dead
     EARLY = "early"  # the peer may still hold its lease
     WANTED = "wanted"  # to be asked now
     ASKED = "asked"
@@ -101,7 +101,7 @@ class ProofState(enum.Enum):
 
 @dataclass(frozen=True)
 class Situation:
-    """All that the table looks at, for one service and one peer."""
+    """The inputs of the table for one service and one peer."""
 
     own: State
     role: Role  # PRIMARY when this node stands before the peer in the service's list
@@ -114,7 +114,7 @@ class Situation:
     ask: bool = False  # a takeover needs an operator, and none has spoken
     handing: bool = False  # an operator switched it away, and the peer has not taken it yet
     going: bool = False  # this daemon is stopping or its node is leaving: it starts nothing
-    # of the leave to run what runs here; NONE where the instance needs none
+    # of the permission to run the instance; NONE where the instance needs none
     lapse: LeaseLoss = LeaseLoss.NONE
     broken: bool = False  # it ran out, and what ran here has not ended yet
     guard: ProofState = ProofState.NONE  # what must succeed before a start against this peer if it is silent
@@ -130,7 +130,7 @@ class Situation:
     booted: bool = False
     released: bool = False  # the peer holds nothing of it, whatever has failed there
     lost: ReservationState = ReservationState.NO  # it stays away from disks that are another node's
-    # it cannot be started anew here: its file is gone or wrong, or says what another says
+    # it cannot be started here: its file is gone or wrong, or says what another says
     obstructed: bool = False
     # another machine that speaks in this node's name, while this one says nothing
     namesake: DuplicateNode = DuplicateNode.NONE

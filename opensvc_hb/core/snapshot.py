@@ -1,6 +1,6 @@
-"""What does a node say of itself, and what of that must survive? One snapshot of its state, taken at once.
+"""Snapshots of a node's state: the beat that it sends, and the record that it stores.
 
-Called by `turn` as a turn closes: at most one beat, and one record behind which it is announced.
+Called by `turn` as a turn closes: at most one beat, and one record that is stored before the beat is sent.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def make_beat(state: NodeState) -> Beat:
 
 
 def _heard_on(state: NodeState, peer: Peer) -> Tuple[LinkHeard, ...]:
-    """Return the links on which a peer is heard, or was while something may still run there."""
+    """Return the links on which a peer is heard; while its services may still run, silent links count."""
     # A node that takes its place must know that its daemon is waited for, or that its lease has not
     # expired.
     links = [link for link in peer.links.values() if link.up]
@@ -79,7 +79,7 @@ def claimed_node(state: NodeState) -> str:
 
 
 def stored(state: NodeState) -> Stored:
-    """Return what must survive: own instances, epochs, promises, incarnations."""
+    """Return the record for the store: own instances, epochs, promises and incarnations."""
     known = {name: part.record for name, part in summary_of(state).parts.items()}
     instances = {**state.kept, **known}
     peers = {
@@ -100,7 +100,7 @@ def stored(state: NodeState) -> Stored:
 
 
 def remember_sent(sent: Tuple[Sent, ...], sequence: int, at: float, longest_s: float) -> Tuple[Sent, ...]:
-    """Add a beat's time, coarsely: a later look-up may find an earlier time, never a later one."""
+    """Record a beat's send time coarsely: `sent_at` may return an earlier time, never a later one."""
     if sent and at - sent[-1].at < longest_s / SENT_STEPS:
         return sent
     kept = sent

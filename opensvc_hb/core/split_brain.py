@@ -1,4 +1,4 @@
-"""Both run it: which one stays? And what becomes of the one that yields?
+"""Two nodes run the same service: which one keeps it, and what happens on the other?
 
 The order is total and computed alike on both sides from what each announces: an instance
 whose resources are not up yields whatever its epoch, then the higher epoch stays, then the
@@ -29,7 +29,7 @@ CONTENDING = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 
 
 def goes_first(service: Service, node: str, peer: str, agreed: bool) -> bool:
-    """Tell whether `node` comes before `peer`, as both nodes compute it."""
+    """Tell whether `node` has precedence over `peer`; both nodes compute the same order."""
     # If their configurations are `agreed`, both read the same list. Else both may be first in their own
     # lists, or neither: then the names decide, which are the same on both nodes.
     if not agreed or peer not in service.nodes:
@@ -46,7 +46,7 @@ def order(
     agreed: bool = True,
     is_legacy: bool = False,
 ) -> Precedence:
-    """Tell which side of a double start this node is, against one peer's entry."""
+    """Return whether this node wins or loses a split brain against one peer."""
     if own.state not in CONTENDING or entry.state not in CONTENDING:
         return Precedence.NONE
     if is_legacy:
@@ -59,7 +59,7 @@ def order(
 
 
 def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
-    """Run the stop action of the side that yields."""
+    """Stop the instance that has lost a split brain."""
     # Reserved disks took the writes of one node only. Then nobody has to compare data, and the service ends
     # as if the disks had been lost first (`reservations_lost`).
     if turn.config.services[instance.service].reserves:
@@ -71,7 +71,7 @@ def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None
 
 
 def after_yielding(turn: Turn, instance: Instance) -> Instance:
-    """The lower side has stopped: freeze it only if the higher side was heard alive and still is."""
+    """Set the state of a split brain's stopped loser; `heal = freeze` applies if the winner is heard."""
     # By the mere record of a node that is not heard, such as a dead node's slot, the service stops but is
     # never frozen.
     node = _higher_heard(turn, instance)
@@ -98,7 +98,7 @@ def _higher_heard(turn: Turn, instance: Instance) -> Optional[str]:
 
 
 def settle_contest(turn: Turn, instance: Instance) -> None:
-    """Announce the addresses of the side that stayed, once no other side runs the service."""
+    """Announce the winner's addresses again once no other node runs the service."""
     # Source: after a split the winner must announce them; switches and hosts remember the loser.
     if not instance.contested or instance.state is not State.STARTED or instance.action is not None:
         return
@@ -114,7 +114,7 @@ def settle_contest(turn: Turn, instance: Instance) -> None:
 
 
 def note_resources(turn: Turn, instance: Instance, avail: Avail) -> Instance:
-    """Take in what the agent reports of the resources; unknown leaves the last answer standing."""
+    """Record the resource status that the agent reports; "unknown" keeps the previous status."""
     if avail is Avail.UNKNOWN or avail is instance.resources:
         return instance
     before = resources_up(instance)

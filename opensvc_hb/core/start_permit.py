@@ -18,12 +18,12 @@ NO_MORE = 0.0
 
 
 class StartPermit(NamedTuple):
-    """What the starts that wait may rest on."""
+    """The permission on which queued starts depend."""
 
-    until: float = NO_MORE  # seconds of this node's clock at which it ends if nothing gives it anew
+    until: float = NO_MORE  # seconds of this node's clock at which it ends unless it is renewed
     void_up_to: int = 0  # the highest id of an action whose grounds have fallen: it never may begin
     silent: FrozenSet[str] = frozenset()  # the peers that are silent
-    left: FrozenSet[str] = frozenset()  # those that left in order
+    left: FrozenSet[str] = frozenset()  # the peers that left cleanly
 
 
 def renewed(before: StartPermit, state: NodeState, first_id: int) -> StartPermit:
@@ -47,5 +47,5 @@ def renewed(before: StartPermit, state: NodeState, first_id: int) -> StartPermit
 
 
 def may_begin(leave: StartPermit, action_id: int, begin_by: Optional[float], now: float) -> bool:
-    """Tell whether a start may begin: before its own `begin_by`, or while the newest permit includes it."""
+    """Tell whether a start may begin: it is not revoked, and `begin_by` or the permit is still valid."""
     return begin_by is None or (action_id > leave.void_up_to and now < max(begin_by, leave.until))

@@ -1,4 +1,4 @@
-"""A daemon begins, or a service is new: what runs here, whatever was stored?
+"""Which services run here when a daemon starts or a service is added, whatever the store says?
 
 The agent is asked about every service before a beat says where it stands; until then it is
 not in the table, which permits nothing. Boot is told from restart by the shell. A node never
@@ -65,7 +65,7 @@ _STAYS_DOWN = frozenset(
 
 
 def begin(turn: Turn, event: DaemonStarted) -> None:
-    """Start this daemon's life: a new incarnation, and all instances are verified first."""
+    """Initialise a new daemon: take a new incarnation, and probe all instances."""
     # If a verify hangs, or waits for a start that an earlier daemon began, this node does not decide, but
     # it sends beats. The promise of a restart is kept by then.
     look = duplicate_node.first_look(event, turn.now)
@@ -117,7 +117,7 @@ def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
 
 
 def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
-    """Return what an earlier daemon knew of a peer."""
+    """Return the peer, completed with what an earlier daemon stored about it."""
     # An operator's word that the peer is dead is older. It holds only once this daemon has heard nothing of
     # the peer for the timeout, and not across a boot of this node: the peer may well be back after such a
     # time.
@@ -140,7 +140,7 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
 
 
 def _after_boot(record: StoredInstance) -> StoredInstance:
-    """Return what a record means once the node was booted: nothing that ran then runs now."""
+    """Return a stored record as it applies after a boot: STOPPED, or FROZEN_STOP if it was frozen."""
     is_frozen = record.state in FROZEN or record.ends_as is State.FROZEN_STOP
     state = State.FROZEN_STOP if is_frozen else State.STOPPED
     sequence = record.state_sequence + (state is not record.state)
@@ -148,7 +148,7 @@ def _after_boot(record: StoredInstance) -> StoredInstance:
 
 
 def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted: bool) -> None:
-    """Begin to manage a service; it is announced only when the agent was asked about it."""
+    """Begin to manage a service; it is announced only after the agent has probed it."""
     is_new = record is None
     if record is None:
         record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", NEW_SERVICE, "")
@@ -186,7 +186,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
 
 
 def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
-    """The agent has answered: set the instance's state, which is announced from now on."""
+    """Set an instance's state from the agent's probe, and announce it from now on."""
     before = instance.state
     ends_as, ended = instance.ends_as, _as_it_ended(instance, avail)
     target = adopted_state(before, False, avail) if ended is None else ended
@@ -236,7 +236,7 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
 
 
 def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
-    """Tell whether a stop that an operator had asked for is still to be finished."""
+    """Tell whether an operator's stop was interrupted by the daemon's exit and must be finished."""
     # The action that carried it out died with the daemon. Half of the service may be down, or may still go
     # down: a systemd unit does.
     is_wanted = instance.wish is None or instance.wish.word is TargetState.ON  # else the table ends it
@@ -245,7 +245,7 @@ def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
 
 
 def _as_it_ended(instance: Instance, avail: Avail) -> Optional[State]:
-    """Return the state of an instance that an earlier daemon was stopping; None for others."""
+    """Return the state of an instance that an earlier daemon was stopping; None if no special case."""
     if instance.ends_as is not None and avail is Avail.DOWN:
         return instance.ends_as
     is_frozen = instance.ends_as is State.FROZEN_STOP and instance.state is State.STOPPING
@@ -255,7 +255,7 @@ def _as_it_ended(instance: Instance, avail: Avail) -> Optional[State]:
 def keep_records(
     turn: Turn, records: Mapping[str, StoredInstance], is_whole: bool, is_final: bool = False
 ) -> None:
-    """Keep the records of unconfigured services, as long as a file may only be unreadable."""
+    """Keep the records of unconfigured services while their files may merely be unreadable."""
     # A file with a typing error, or an agent that does not answer, must not cost a service its freeze, its
     # epoch or the guardian's care. Nor must a missing directory: if no service at all is found, that is not
     # believed. `is_whole`: every service's file was read. `is_final`: an operator wants the records
@@ -269,7 +269,7 @@ def keep_records(
 
 
 def _care_without_a_file(turn: Turn, name: str, record: StoredInstance) -> None:
-    """Continue to manage services that an earlier daemon ran here, but whose file is now invalid."""
+    """Keep managing a service that an earlier daemon ran here, although its file is gone or invalid."""
     # Otherwise nobody would tell the other nodes that it may run here, and one of them would start it.
     svcname = dict(turn.state.left_guarded).get(name, name)
     service = Service(name, svcname, (turn.config.node,), obstacle=GONE)
@@ -280,7 +280,7 @@ def _care_without_a_file(turn: Turn, name: str, record: StoredInstance) -> None:
 
 
 def forget_guarded(turn: Turn) -> None:
-    """Forget what an earlier daemon had guarded, if it is verified or not configured any more."""
+    """Drop the inherited guardian entries of services that are now probed or no longer configured."""
     instances, is_whole = turn.instances, turn.state.is_whole
 
     def stays(name: str) -> bool:
@@ -291,7 +291,7 @@ def forget_guarded(turn: Turn) -> None:
 
 
 def verified(turn: Turn) -> None:
-    """Begin to decide once no service is left to verify."""
+    """Enter the RUNNING phase once all services have been probed."""
     if turn.state.phase is Phase.VERIFYING and all(i.verified for i in turn.instances.values()):
         turn.update(phase=Phase.RUNNING)
         turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")

@@ -1,4 +1,4 @@
-"""What of a node's state survives its daemon: the record that the store holds.
+"""The part of a node's state that survives its daemon: the record in the store.
 
 Made by `snapshot`, read by `startup`; `daemon/store/format.py` has it as bytes. A new field has a default:
 it is missing in what an older release has written.
@@ -42,10 +42,10 @@ class StoredPeer:
     restarting_for_s: float = 0.0  # a restart promise not yet used up, seconds; 0 for none
     # maintenance, unended: as of `Peer`
     maintenance: Tuple[str, ...] = ()
-    confirmed_dead: bool = False  # an operator vouched for its death, and it was not heard since
+    confirmed_dead: bool = False  # it was confirmed dead, and it was not heard since
     longest_timeout_s: float = 0.0  # T as it told last; 0 when it never did
     sequence: int = 0  # the highest read of that incarnation as this was stored: beats up to it are no news
-    # its lease was had here, and it does not know that: its incarnation then; None: not so
+    # we acquired its lease, and it does not know that: its incarnation then; None: not so
     taken_life: Optional[int] = None
     has_reset_us: bool = False  # it has had our lease, and this node is reset for that
     unended: Tuple[str, ...] = ()

@@ -37,7 +37,7 @@ def first_before(state: NodeState, instance: Instance, now: float) -> Optional[P
 
 
 def _will_start(peer: Peer, service: Service) -> bool:
-    """Tell whether a node is about to start a service, or could; not one that has switched it away."""
+    """Tell whether a peer is about to start a service, or could; False if it has switched it away."""
     entry = peer.table.get(service.name)
     if entry is None or peer.liveness is not Liveness.ALIVE or entry.handed_to:
         return False
@@ -45,7 +45,7 @@ def _will_start(peer: Peer, service: Service) -> bool:
 
 
 def wait(turn: Turn, instance: Instance) -> Instance:
-    """Give the node with precedence one timeout to begin."""
+    """Wait up to one timeout for the node with precedence to start the service."""
     first = first_before(turn.seen(), instance, turn.now)
     if first is None or first.node in dict(instance.waits_for):
         return instance

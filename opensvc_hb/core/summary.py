@@ -1,4 +1,4 @@
-"""What a node's state carries of all its instances together: the records. `summarise` fills them."""
+"""The records that summarise all instances of a node. `summarise` fills them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who could take a service from this node now, and if nobody can, why?
+"""Which node could take a service over from this node now, and if none can, why not?
 
 Asked before a service is stopped here by an operator's word, by a node that leaves or by the resource
 monitor, and by `hbmgr check` before anybody does. Another node says itself, in its beats, where it stands and
@@ -58,7 +58,7 @@ _UNHEARD: Mapping[Liveness, str] = {
 
 
 def candidates(state: NodeState, name: str) -> Tuple[Candidate, ...]:
-    """Return the other nodes of a service, in its order, with what each could do now."""
+    """Return the service's other nodes in their configured order, each with its readiness to take over."""
     service = state.config.services[name]
     return tuple(_candidate(service, state.peers[node]) for node in service.nodes if node in state.peers)
 
@@ -68,7 +68,7 @@ def could_take(peer: Peer, service: Service) -> bool:
 
 
 def why_nobody(state: NodeState, name: str) -> str:
-    """Return why no other node could take a service now, and what changes that; "" if one could."""
+    """Return why no other node could take a service over, with the remedies; "" if one could."""
     found = candidates(state, name)
     if any(each.taker is TakeoverReadiness.READY for each in found):
         return ""
@@ -76,13 +76,13 @@ def why_nobody(state: NodeState, name: str) -> str:
 
 
 def goes_down(state: NodeState, name: str) -> str:
-    """Return why a service that has stopped here runs nowhere; "" if another node has it, or could."""
+    """Return why no other node takes a service stopped here; "" if one runs it or could."""
     heard = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table]
     return "" if any(peer.table[name].state in _HAS_IT for peer in heard) else why_nobody(state, name)
 
 
 def cannot_start(state: NodeState, instance: Instance) -> Dict[str, str]:
-    """Return for each node of a service why it could not start it now, this one first; "" if it could."""
+    """Return for each node, this one first, why it could not start the service now; "" if it could."""
     service = state.config.services[instance.service]
     own = obstacle(service, instance) or instance.lacks or held_off(state, instance)
     here = refusal(state, instance.service) or own
@@ -94,7 +94,7 @@ TELLS_WITHIN_S = 60.0
 
 
 def may_tell_soon(config: Config, peer: Peer, now: float) -> bool:
-    """Tell whether a node that reports nothing of a service may still find that it has it."""
+    """Tell whether a peer that does not report a service may still be probing it."""
     # Two nodes with the same configuration have the same services. Of more than two each has others.
     if len(config.nodes) <= 2:
         return peer.config_digest == config.digest
@@ -102,12 +102,12 @@ def may_tell_soon(config: Config, peer: Peer, now: float) -> bool:
 
 
 def thaw_first(svcname: str) -> str:
-    """Return where a service is frozen, and what to do."""
+    """Return the advice to thaw a service that is frozen in the agent."""
     return f"in the agent of this node: thaw it there (svcmgr -s {svcname} thaw)"
 
 
 def refusal(state: NodeState, name: str) -> str:
-    """Return why the agent of this node would not stop a service, and what to type; "" if it would."""
+    """Return why this node's agent would refuse to stop a service, with the remedy; "" if it would not."""
     service = state.config.services[name]
     if name in (state.frozen_in_agent or ()):
         return f"it is frozen {thaw_first(service.svcname)}"
@@ -148,5 +148,5 @@ def _cannot_start(entry: Entry) -> bool:
 
 
 def reason_of(entry: Entry) -> str:
-    """Return why a node cannot start a service, if it reports a reason; earlier releases do not."""
+    """Return why a node cannot start a service; a general text if its release reports no reason."""
     return entry.unable or "its file there is gone or wrong, or another service has what it wants"

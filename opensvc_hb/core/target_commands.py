@@ -47,7 +47,7 @@ _Answer = Tuple[ExitCode, str]
 
 
 def give(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    """Take in an operator's target; a `Reply` follows, now or at its end."""
+    """Set the target that an operator orders; the `Reply` follows now or when the result is known."""
     name, wish = instance.service, instance.wish
     has_failed = instance.state in FAILED or any(
         peer.table[name].state in FAILED for peer in turn.peers.values() if name in peer.table
@@ -111,7 +111,7 @@ def progress(turn: Turn, name: str) -> None:
 
 
 def _outcome(turn: Turn, instance: Instance, word: TargetState) -> Optional[_Answer]:
-    """Return what has become of a target on all nodes; None while that is open."""
+    """Return the answer for a target once all nodes have reacted; None until then."""
     states: Dict[str, State] = {turn.config.node: instance.state}
     silent: List[Peer] = []
     for peer in rivals(turn.seen(), instance):
@@ -134,13 +134,13 @@ def _outcome(turn: Turn, instance: Instance, word: TargetState) -> Optional[_Ans
 
 
 def tells_soon(turn: Turn, peer: Peer, service: str) -> bool:
-    """Tell whether a peer that reports nothing of a service has it, and is asking its agent about it."""
+    """Tell whether a live peer omits a service from its table only because it is still probing it."""
     is_heard = peer.liveness is Liveness.ALIVE
     return is_heard and service not in peer.table and may_tell_soon(turn.config, peer, turn.now)
 
 
 def _is_older(instance: Instance, peer: Peer) -> bool:
-    """Tell whether a peer's table still names a target before ours."""
+    """Tell whether a peer still reports an older target than ours."""
     wish, theirs = instance.wish, peer.table[instance.service].wish
     return wish is not None and theirs is not None and theirs.stamp < wish.stamp
 
@@ -192,7 +192,7 @@ def _may_run_on(peer: Peer, instance: Instance) -> bool:
 
 
 def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optional[_Answer]:
-    """Return the answer to `on`: where it runs, or why it runs nowhere; None while that is open."""
+    """Return the answer to `on`: where the service runs, or why it does not; None while undecided."""
     name = instance.service
     runs = [node for node, state in states.items() if state in UP]
     failed = ", ".join(f"{state.name} on {node}" for node, state in states.items() if state in FAILED)
@@ -227,7 +227,7 @@ def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optio
 
 
 def _what_ails(turn: Turn, instance: Instance, node: str) -> str:
-    """Return what is down of a service on the node that runs it, and what fixes that; "" for nothing."""
+    """Return which resources are down on the node that runs the service, with the remedy; "" for none."""
     name, svcname = instance.service, turn.config.services[instance.service].svcname
     ails, state = what_ails(instance), instance.state
     if node != turn.config.node:
@@ -240,7 +240,7 @@ def _what_ails(turn: Turn, instance: Instance, node: str) -> str:
 
 
 def _retry(turn: Turn, name: str) -> str:
-    """Return the command that retries a failed start, on the node where it failed if that needs it."""
+    """Return the command that retries a failed start; an older peer needs its own command, typed there."""
     for peer in turn.peers.values():
         if not peer.follows_wishes and name in peer.table and peer.table[name].state in FAILED:
             return f", there: {typed_there(peer, name)}"
@@ -248,7 +248,7 @@ def _retry(turn: Turn, name: str) -> str:
 
 
 def _is_tried_elsewhere(turn: Turn, instance: Instance) -> bool:
-    """Tell whether another node starts what has failed here (row W2), as soon as it hears of that."""
+    """Tell whether another node will take over a service whose start failed here (row W2)."""
     if instance.state is not State.START_FAILED or resources_up(instance):
         return False
     service = turn.config.services[instance.service]
@@ -256,7 +256,7 @@ def _is_tried_elsewhere(turn: Turn, instance: Instance) -> bool:
 
 
 def _kept_from(turn: Turn, name: str) -> List[str]:
-    """Return what to do on nodes that know no targets and leave a service frozen that is to be on."""
+    """Return a note for each peer that ignores targets and keeps the service frozen."""
     unaware = [peer for peer in turn.peers.values() if not peer.follows_wishes and name in peer.table]
     return [
         f"{peer.node} has it frozen, and a program that knows no such word: unfreeze it there"

@@ -1,4 +1,4 @@
-"""How does this node learn a service's newest target, and what does it do here?
+"""How does this node learn a service's newest target, and how does it obey the target?
 
 The target travels with the instance's entry in every table. The decision table (rows D1 to D11) obeys it by
 freezes: `off` is FROZEN_STOP on all nodes, `held` is FROZEN_STOP or FROZEN_START. So all rules for frozen
@@ -32,13 +32,13 @@ def learn(turn: Turn, name: str) -> None:
 
 
 def take(turn: Turn, instance: Instance, wish: TargetOrder) -> Instance:
-    """Make this target the valid one: it is stored, then announced."""
+    """Make `wish` the service's target; it is stored before it is announced."""
     before = instance.wish
     is_news = before is None or before.stamp != wish.stamp
     again = instance.again or (is_news and instance.state in FAILED and wish.word is not TargetState.HELD)
     if instance.state in UP:
         again = wish.word is TargetState.ON and (is_news or again)
-    # who has mended what failed here says so by that word
+    # a new target tells us that the cause of the failure was fixed
     failure = None if is_news and instance.state is State.STOPPED else instance.failure
     instance = turn.put(replace(instance, wish=wish, again=again, failure=failure))
     turn.persist()
@@ -53,7 +53,7 @@ def take(turn: Turn, instance: Instance, wish: TargetOrder) -> Instance:
 
 
 def freeze_of(wish: TargetOrder) -> Freeze:
-    """Return the freeze by which a target keeps an instance."""
+    """Return the freeze that enforces the target off or held."""
     return Freeze(wish.who, wish.reason or f"target {wish.word.value}", wish.wall, until_on=True)
 
 
@@ -65,7 +65,7 @@ def keep(turn: Turn, instance: Instance, rule: Rule) -> None:
 
 
 def lift(turn: Turn, instance: Instance, rule: Rule) -> None:
-    """Return an instance to the table after a freeze or a failed start."""
+    """Clear an instance's freeze or failed start, so that the decision table manages it again."""
     if stays_away(turn, instance):
         return
     target = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
@@ -75,7 +75,7 @@ def lift(turn: Turn, instance: Instance, rule: Rule) -> None:
 
 
 def stop(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
-    """Run the stop action; if the target is off, or a boot followed a freeze, the instance is then frozen."""
+    """Stop an instance; it ends frozen if the target is off or a freeze is pending."""
     is_off = instance.wish is not None and instance.wish.word is TargetState.OFF
     freeze = freeze_of(instance.wish) if instance.wish is not None and is_off else instance.freeze_next
     then = State.STOPPED if freeze is None else State.FROZEN_STOP

@@ -40,7 +40,7 @@ UNDECIDED_PHASES = (Phase.BORN, Phase.VERIFYING, Phase.GONE)
 
 
 class Turn:
-    """The working copy of one turn. Questions read it; answers write through its methods."""
+    """The working copy of the state during one turn; all changes go through its methods."""
 
     def __init__(self, state: NodeState, now: float) -> None:
         self.state = state
@@ -65,16 +65,16 @@ class Turn:
 
     @property
     def going(self) -> bool:
-        """Whether this daemon is ending, and so starts nothing."""
+        """Whether this daemon is stopping, and therefore starts nothing."""
         return is_going(self.state.phase)
 
     @property
     def next_sequence(self) -> int:
-        """The sequence of the next beat: the stamp of whatever this turn announces."""
+        """The sequence of the next beat, which announces the changes of this turn."""
         return self.state.sequence + 1
 
     def seen(self) -> NodeState:
-        """Return the node's state in the middle of the turn."""
+        """Return the node's state, including the changes made so far in this turn."""
         # This is called again and again, and seldom changed: a changed instance changes the same mapping.
         seen = self._seen
         is_of_now = self._seen_from is self.state and seen.instances is self.instances
@@ -84,7 +84,7 @@ class Turn:
         return self._seen
 
     def summary(self) -> Summary:
-        """Return the summary of the instances as they stand now."""
+        """Return the summary of the instances, including the changes made so far."""
         # It belongs to this mapping of them: later changes go to a copy.
         summary = self.state.summary
         if summary is None or not still_holds(summary, self.state, self.instances):
@@ -96,36 +96,35 @@ class Turn:
     # -- writing -----------------------------------------------------------------------
 
     def put(self, instance: Instance) -> Instance:
-        """Store a changed instance and check it again before the turn ends."""
+        """Replace an instance, and re-evaluate it before the turn ends."""
         self.note(instance)
         self.dirty.add(instance.service)
         return instance
 
     def note(self, instance: Instance) -> None:
-        """Store a changed instance that needs no further check."""
+        """Replace an instance without re-evaluating it."""
         self._own_instances()[instance.service] = instance
 
     def drop(self, name: str) -> Instance:
         return self._own_instances().pop(name)
 
     def _own_instances(self) -> Dict[str, Instance]:
-        """Return the instances of this turn; the first change copies them from the state."""
+        """Return a writable mapping of the instances, copied from the state on first use."""
         if self._changed is None or self.instances is not self._changed:
             self.instances = self._changed = dict(self.instances)
         return self._changed
 
     def put_peer(self, peer: Peer) -> Peer:
-        """Store what is now known of a peer."""
         self.peers[peer.node] = peer
         return peer
 
     def update(self, **changes: object) -> None:
-        """Change fields of the node's own state; it is copied only if one of them is new."""
+        """Change fields of the node's state; the state is copied only if a value differs."""
         if any(getattr(self.state, name) is not value for name, value in changes.items()):
             self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # getattr checks the names
 
     def all_dirty(self) -> None:
-        """Check every instance again before the turn ends."""
+        """Re-evaluate every instance before the turn ends."""
         self.dirty.update(self.instances)
 
     def journal(
@@ -141,12 +140,12 @@ class Turn:
         self.effects.append(fx.Journal(service, kind, rule, text, reason, inputs, facts))
 
     def reply(self, command_id: Optional[int], code: ExitCode, text: str) -> None:
-        """Answer an operator, if one asked."""
+        """Answer an operator's command; do nothing if `command_id` is None."""
         if command_id is not None:
             self.effects.append(fx.Reply(command_id, code, text))
 
     def new_id(self) -> int:
-        """Return a number not used before in this daemon's life."""
+        """Return an id that this daemon has not used yet."""
         number, self._next_id = self._next_id, self._next_id + 1
         return number
 
@@ -161,13 +160,13 @@ class Turn:
         rid: str = "",
         attempt: str = "",
     ) -> Instance:
-        """Order an action for a service without one."""
+        """Order an action for an instance, which must not have one running."""
         assert instance.action is None, f"{instance.service} already has an action"
         action_id = self.new_id()
         svcname = self.config.services[instance.service].svcname
         name = instance.service
         at_once = verb is ActionVerb.STOP and purpose in HURRIED
-        # users of what is not well wait already
+        # if the service is already failing, a notice would only delay the move
         gives_notice = purpose is Purpose.HAND_OVER and not instance.ailing
         action = fx.RunAction(
             name,
@@ -185,7 +184,7 @@ class Turn:
         return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, then, self.now)))
 
     def drop_question(self, instance: Instance, stops: bool = False) -> Instance:
-        """End a running check or announcement, because another action follows."""
+        """Cancel a running probe or announcement, because another action follows."""
         # If that is certainly a stop (`stops`), it also settles the check that an operator asked for.
         action = instance.action
         if action is None or action.purpose not in (QUESTIONS if stops else _OWN_QUESTIONS):
@@ -203,7 +202,7 @@ class Turn:
         self.must_send = True
 
     def answer(self) -> None:
-        """Acknowledge a peer's new beat at once, if this node is a follower."""
+        """Acknowledge a peer's beat at once if this node is a follower and has not just sent a beat."""
         # A lease counts from the beat that was acknowledged. If the acknowledgement waited for the
         # follower's next beat, the lease would be older by up to an interval, a tenth of the timeout. The
         # leader lacks that time when its machine is stalled for a moment.
@@ -246,7 +245,7 @@ class Turn:
         return self._interval_s() * (FOLLOWER_SHARE if hears and not leads else 1.0)
 
     def _interval_s(self) -> float:
-        """Return the seconds to the next steady beat: no peer may miss it."""
+        """Return the beat interval, shortened if a peer's timeout requires it."""
         # If a peer's monitor file still has shorter timeouts than ours, the peer would take us for dead.
         told = (p.longest_timeout_s for p in self.peers.values() if not p.confirmed_dead)
         return min([self.config.beat_interval_s, *(interval_within((t,)) for t in told if t > 0)])
@@ -267,7 +266,7 @@ class Turn:
 def change_state(
     turn: Turn, instance: Instance, target: State, reason: str, rule: str = "", kind: str = "state"
 ) -> Instance:
-    """Change an instance's state: it is stored, journaled and announced, and operators are answered."""
+    """Change an instance's state; store, journal and announce it, and answer waiting operators."""
     own = instance.state
     ends_as = instance.ends_as if target in _ENDS else None
     changed = turn.put(
@@ -348,7 +347,7 @@ GOALS: Mapping[Verb, FrozenSet[State]] = {
 
 
 def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
-    """Answer the operators who wait, once the state is one that lasts."""
+    """Answer the waiting operators, unless the instance is still starting or stopping."""
     if instance.state in _UNDER_WAY or not instance.waiting:
         return instance
     staying: List[Waiting] = []
@@ -375,7 +374,7 @@ def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
 
 
 def _comes_back(turn: Turn, instance: Instance) -> str:
-    """Return where a service that an operator has stopped starts again, and the probably better command."""
+    """Return a note on where a stopped service will start again, and how to prevent that."""
     name = instance.service
     lacks = obstacle(turn.config.services[name], instance) or instance.lacks
     found = candidates(turn.seen(), name)
@@ -391,7 +390,7 @@ def _comes_back(turn: Turn, instance: Instance) -> str:
 
 
 def _facts(turn: Turn, before: State, instance: Instance) -> Facts:
-    """Return the facts of an instance's change, for programs."""
+    """Return the journal facts of a state change; for a takeover they name the silent node."""
     target = instance.state
     for node in turn.config.services[instance.service].nodes if target is State.STARTING else ():
         peer = turn.peers.get(node)

@@ -1,4 +1,4 @@
-"""What is known of the monitored resources of one instance: records, and what each event makes of them.
+"""The records of an instance's monitored resources, and how each event updates them.
 
 Decides nothing: `monitoring` does, by the rows of `monitor_rules`. Answers are kept while the service
 runs here, restarts and moves for as long as they count; a new daemon begins without any.
@@ -28,12 +28,12 @@ class WatchedResource:
     detail: str = ""  # the resource's own message, one line
     # when it was restarted, clock seconds, oldest first; the old ones are forgotten
     restarts: Tuple[float, ...] = ()
-    is_spent: bool = False  # whoever reported it down has restarted it in vain already
+    is_spent: bool = False  # the reporter has already restarted it without success
     held_by: str = ""  # id of the row last found for it, kept so that the journal tells changes only
 
     @property
     def answer_text(self) -> str:
-        """The newest answer, for people."""
+        """The newest probe result as text."""
         return "not looked at yet" if self.answer is None else self.answer.value
 
 
@@ -71,7 +71,7 @@ NOTHING_KNOWN = Watching()
 def answered(
     known: WatchedResource, answer: ProbeStatus, detail: str = "", is_spent: bool = False
 ) -> WatchedResource:
-    """Process a check's result; only results in a row are counted."""
+    """Record a probe result, and count consecutive "down" results."""
     # A resource that is down after an upgrade was stopped for it. If it is stopped still, or again, after
     # the start that answered that, it is down.
     if answer is ProbeStatus.DOWN and known.answer is ProbeStatus.UPGRADING:
@@ -84,18 +84,18 @@ def answered(
 
 
 def restarted(known: WatchedResource, now: float) -> WatchedResource:
-    """A restart begins: earlier results do not show its success."""
+    """Record a restart, and clear the last probe result, which predates it."""
     return replace(known, answer=None, restarts=(*known.restarts, now))
 
 
 def not_restarted(watching: Watching, at: float) -> Watching:
-    """The restart that was decided then did not begin: it does not count."""
+    """Remove the restart recorded at `at`, because it never began."""
     resources = (replace(r, restarts=tuple(m for m in r.restarts if m != at)) for r in watching.resources)
     return replace(watching, resources=tuple(resources))
 
 
 def at_rest(watching: Watching) -> Watching:
-    """Forget results when the service stops here; restarts and moves still count."""
+    """Clear the probe results of a service that has stopped here; restarts and moves are kept."""
     fresh = not any(r.answer or r.downs_count or r.held_by for r in watching.resources)
     if fresh and watching.paused_until is None and not watching.is_prepared:
         return watching
@@ -104,12 +104,12 @@ def at_rest(watching: Watching) -> Watching:
 
 
 def within(moments: Tuple[float, ...], window_s: float, now: float) -> Tuple[float, ...]:
-    """Return the moments that still count."""
+    """Return the times that lie within the last `window_s` seconds."""
     return tuple(at for at in moments if now - at < window_s)
 
 
 def moved_by_monitor(watching: Watching, now: float) -> Watching:
-    """Count that the monitor moves the service away, even if no node takes it."""
+    """Count a move ordered by the resource monitor, even if no node takes the service over."""
     return replace(watching, moves=_more(watching, now), is_moving=True, is_prepared=False)
 
 

@@ -21,7 +21,7 @@ QUICK_S = 0.03
 
 
 class Gate:
-    """Holds back what rests on records that are not stored yet. Records are numbered from 1."""
+    """Delays effects that depend on records not yet stored. Records are numbered from 1."""
 
     def __init__(self) -> None:
         self._asked = 0
@@ -37,7 +37,7 @@ class Gate:
 
     @property
     def has_failed(self) -> bool:
-        """Tell whether the newest record could not be stored: it has to be tried again."""
+        """Tell whether the write of the newest record has failed and must be retried."""
         return not self.is_open and self._failed == self._asked
 
     def ask(self) -> int:
@@ -82,7 +82,7 @@ class Gate:
         return self.has_failed and _starts(effect)
 
     def cancel(self, action_id: int) -> Optional[fx.RunAction]:
-        """Forget a start that waits; return it, or None when it does not wait."""
+        """Remove a delayed start and return it; None if no such start is waiting."""
         for held in self._held:
             effect = held[1]
             if isinstance(effect, fx.RunAction) and effect.action_id == action_id:
@@ -91,7 +91,7 @@ class Gate:
         return None
 
     def say(self, send: fx.SendNow) -> Optional[fx.SendNow]:
-        """Return what may be sent for the newest beat; None while nothing may be."""
+        """Return the beat to send: the newest, or a repeat of the stored states; None to send nothing."""
         known = max((number for number in self._beats if number <= self._stored), default=0)
         self._beats = {number: beat for number, beat in self._beats.items() if number >= known}
         self._beats[self._asked] = send.beat
@@ -103,7 +103,7 @@ class Gate:
 
 
 def is_covered(kept: Stored, new: Stored) -> bool:
-    """Tell whether a power cut that replaces `new` by `kept` harms nobody."""
+    """Tell whether it is safe to lose `new` in a power cut and fall back to `kept`."""
     # Its own instances have ended by then, and their epochs are known to the peers. What a peer relies on
     # must be kept, though: what is frozen started there, how long it restarts, and how long its lease
     # lasts.

@@ -1,4 +1,4 @@
-"""`make sim`: every profile, many seeds, all processors; exit status 1 when anything did not hold.
+"""`make sim`: run every profile with many seeds on all processors; exit status 1 if an invariant fails.
 
 python -m opensvc_hb.sim [--steps 2000000] [--seed 1] [--processes 2] [--run-steps 50000] [--nodes 3]
 """

@@ -1,4 +1,4 @@
-"""The agents of a simulated cluster: they look at services, now and then or when told, and say what they see.
+"""The agents of a simulated cluster, which probe services periodically or on request.
 
 What an action did is true in `actions`; here is who hears of it, and of what an evaluation finds.
 """
@@ -18,7 +18,7 @@ LOOK_TAKES_S = 0.05  # from the order to look at a service to the report
 
 
 class Agents:
-    """Those of all nodes of a world."""
+    """The agents of all simulated nodes."""
 
     # `give`: puts an event into a daemon's inbox.
     def __init__(self, stage: Stage, give: Callable[[str, Event], None]) -> None:
@@ -26,7 +26,7 @@ class Agents:
         self._give = give
 
     def action_ended(self, node: str, action: Action, event: ActionFinished) -> None:
-        """Report the end of an action to the daemon that ordered it, if that still runs."""
+        """Report the end of an action to the daemon that ordered it, unless that daemon has exited."""
         stage = self._stage
         host = stage.hosts[node]
         owners = [n for n, h in stage.hosts.items() if event.service in h.running]
@@ -47,7 +47,7 @@ class Agents:
         self._stage.timeline.after(LOOK_AFTER_S, self._look_at, node, service)
 
     def evaluate(self, node: str) -> None:
-        """Check every service of a node regularly."""
+        """Probe every service of a node, and schedule the next round."""
         every_s = self._stage.nature.evaluate_every_s
         assert every_s is not None, "asked by who makes the host"
         for service in self._stage.hosts[node].config.services:

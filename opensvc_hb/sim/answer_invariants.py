@@ -1,6 +1,6 @@
-"""What an operator may rely on: who gives an order is answered, and once, and a switch leaves nothing down.
+"""Invariants for operators: every command gets exactly one answer, and a switch leaves no service down.
 
-Called by `invariants` behind every step, and by `healing` when all is at rest.
+Called by `invariants` after every step, and by `healing` when all is at rest.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class AnswerWatch:
             self._answered[life] = answered | {reply.command_id}
 
     def stops_nothing_in_vain(self, node: str, core: NodeState, effects: Tuple[fx.Effect, ...]) -> None:
-        """A service that is switched away stops only if another node reports that it could start it."""
+        """Check that a switch stops a service only if another node reports that it could start it."""
         # What has no leave to run any more ends in any case, and so does all as its node leaves, or what an
         # operator has stopped in the same step.
         if core.lease.is_broken or is_going(core.phase):
@@ -54,7 +54,7 @@ class AnswerWatch:
             self._must(takes, f"{node} stops {name}, which nobody can take", "stopped in vain")
 
     def offers_in_turn(self, core: NodeState, effects: Tuple[fx.Effect, ...]) -> None:
-        """If a service has more than two nodes, only one of them offers to start it."""
+        """Check that a service with more than two nodes is not offered too often within one timeout."""
         for entry in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> START_READY")):
             if len(core.config.services[entry.service].nodes) > 2:
                 since = self._world.now - core.config.longest_timeout_s
@@ -64,7 +64,7 @@ class AnswerWatch:
                 self._must(len(times) < OFFERS_MAX, what, "offered again and again")
 
     def all_are_told(self) -> None:
-        """When nothing is in progress, no operator of a living daemon waits for an answer."""
+        """Check that every command to a daemon that still runs has been answered."""
         for number, (node, life, order) in self._world.orders.items():
             lives = self._world.hosts[node].life == life and self._world.hosts[node].core is not None
             is_told = number in self._answered.get((node, life), ())

@@ -1,4 +1,4 @@
-"""What must hold of every beat that is sent: it is true, stored, new and in time.
+"""Invariants of every beat that is sent: it is true, stored, new and on time.
 
 Called by `invariants`.
 """
@@ -37,12 +37,12 @@ class BeatWatch:
         self._beat_at: Dict[str, Tuple[float, int]] = {}
 
     def forget(self, node: str) -> None:
-        """The node lost its store: its beats are accepted only after it has learned its incarnation."""
+        """Forget a node's beat numbers and targets, because the node has lost its store."""
         self._numbers.pop(node, None)
         self._wished = {key: stamp for key, stamp in self._wished.items() if key[0] != node}
 
     def is_silent(self, node: str) -> None:
-        """Tell whether the node is silent because another machine may have its name."""
+        """Exempt the node's next beat from the interval check, because its silence is intended."""
         self._beat_at.pop(node, None)
 
     def sent(self, node: str, beat: Beat) -> None:
@@ -93,7 +93,7 @@ class BeatWatch:
         self.told_s.setdefault(node, set()).add(beat.longest_timeout_s)
 
     def _remembers(self, node: str, entry: Entry) -> None:
-        """Check that an announced target is followed only by newer ones, also after a failure."""
+        """Check that a node never announces an older target than before, even after a failure."""
         before = self._wished.get((node, entry.service))
         said = (0, 0, "") if entry.wish is None else entry.wish.stamp
         is_older = before is not None and said < before
@@ -101,7 +101,7 @@ class BeatWatch:
         self._wished[node, entry.service] = said
 
     def _keeps_its_pace(self, node: str, host: Host) -> None:
-        """A running daemon sends beats in time, whatever its store and its disks do."""
+        """Check that a running daemon sends its beats on time, even if its store or disks fail."""
         core, now = host.core, self._world.now
         assert core is not None, "it sends"
         since, paths = self._beat_at.get(node, (now, 0))

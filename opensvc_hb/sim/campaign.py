@@ -18,7 +18,7 @@ from opensvc_hb.sim.trial import Tally, TrialResult, try_one
 
 @dataclass(frozen=True)
 class Run:
-    """What a run gave."""
+    """The result of a run."""
 
     profile: Profile
     seed: int
@@ -30,7 +30,7 @@ class Run:
 
 
 def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes: int = 2) -> Run:
-    """Perform trials of a profile from one seed until so many steps are done, or one fails."""
+    """Run trials of a profile from one seed until `steps` steps are done or a trial fails."""
     # `only`: names of plots; none: all of the profile's.
     tally = Tally()
     trace = hashlib.blake2b(digest_size=8)
@@ -49,7 +49,7 @@ def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes
 
 @dataclass(frozen=True)
 class Part:
-    """One run of a campaign, as another process tells of it."""
+    """The result of one run of a campaign, as a worker process reports it."""
 
     profile: Profile
     seed: int
@@ -61,7 +61,7 @@ class Part:
 
 
 def nodes_of(seed: int) -> int:
-    """Return how many nodes the clusters of a campaign's run have: two in most."""
+    """Return the number of nodes for a seed: usually two, sometimes three or five."""
     return {3: 3, 6: 5}.get(seed % 8, 2)
 
 
@@ -75,7 +75,7 @@ def _part(task: Tuple[str, int, int, int]) -> Part:
 def campaign(
     profiles: Sequence[Profile], seeds: Sequence[int], steps: int, processes: int, nodes: int = 0
 ) -> Iterator[Part]:
-    """Perform one run of so many steps for every profile and seed, as they end."""
+    """Do a run of `steps` steps for every profile and seed; yield the results as they finish."""
     # `nodes`: of each cluster; 0: by the seed.
     tasks = [(p.value, seed, steps, nodes or nodes_of(seed)) for seed in seeds for p in profiles]
     if processes <= 1:

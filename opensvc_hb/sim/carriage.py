@@ -1,6 +1,6 @@
-"""How a beat gets from the node that says it to all that hear it: over networks, disks, and one's own lines.
+"""The transport of beats from a sender to all listeners, over networks and disks.
 
-What `network` does to a beat on its way is the weather; this is the road.
+Losses and delays on the way are simulated by `network`.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Carriage:
                     self._later(delay_s, listener, BeatReceived(link.id, heard))
 
     def call(self, node: str) -> None:
-        """Send a node's call on its networks; until it sends beats, it listens to its own lines."""
+        """Send a node's duplicate name query on its networks, and have it listen on its own links."""
         host = self._stage.hosts[node]
         if not host.listens:
             host.listens = True
@@ -87,7 +87,7 @@ class Carriage:
                     self._later(LINK_DELAY_S, listener, NamesakeHeard(link.id))
 
     def _overhear(self, other: Host, link: Link, restarting_for_s: float = 0.0) -> None:
-        """A machine that listens hears what another one of its name sends on its line."""
+        """Tell a listening machine that another machine with its name sends on its link."""
         if other.core is not None and other.listens and link.type is LinkType.NET:
             self._later(LINK_DELAY_S, other.name, NamesakeHeard(link.id, restarting_for_s))
 
@@ -99,7 +99,7 @@ class Carriage:
                 self._later(0.0, host.name, OwnLineHeard(link.id, True))
 
     def echo(self, node: str, listener: str) -> None:
-        """Send recorded beats of a node again, as far as the listener has stored them."""
+        """Replay to `listener` old beats of a node, up to the sequence in the listener's store."""
         known = self._stage.hosts[listener].stored.peers.get(node)
         if known is None:
             return
@@ -111,7 +111,7 @@ class Carriage:
                     self._later(place * beat.longest_timeout_s / 2, listener, BeatReceived(link.id, beat))
 
     def overhear_copy(self, node: str, listener: str, seconds: float) -> None:
-        """Tell the listener's daemon again and again that it cannot read messages in a node's name."""
+        """Deliver unreadable messages in a node's name to `listener` for `seconds`."""
         for link in self._stage.hosts[listener].config.links_from(node):
             told_s = link.timeout_s / REFUSALS_TOLD_PER_TIMEOUT
             for place in range(0 if link.type.is_slot else int(seconds / told_s)):

@@ -25,7 +25,7 @@ class Chance:
         self._streams: Dict[str, int] = {}
 
     def draw(self, stream: str) -> float:
-        """Return the next number of a stream, from 0 up to below 1."""
+        """Return the next number of a stream, in the range [0, 1)."""
         if self._seed is None:
             return 0.0
         count = self._counts.get(stream, 0) + 1
@@ -39,5 +39,5 @@ class Chance:
         return (mixed ^ mixed >> 31) / 18446744073709551616.0
 
     def uniform(self, stream: str, low: float, high: float) -> float:
-        """Return a number between two, the lower one without a seed."""
+        """Return a number between `low` and `high`; always `low` if there is no seed."""
         return low + (high - low) * self.draw(stream)

@@ -20,13 +20,13 @@ class Clock:
     rate: float = 1.0  # seconds that it counts in one true second
 
     def reads(self, now: float) -> float:
-        """Return what the clock shows at a true time."""
+        """Convert a true time to this clock's reading."""
         return self.showed_s + (now - self.started_at) * self.rate
 
     def true(self, reading: float) -> float:
-        """Return the true time at which the clock shows this time."""
+        """Convert a reading of this clock to true time."""
         return self.started_at + (reading - self.showed_s) / self.rate
 
     def lasts(self, seconds: float) -> float:
-        """Return the true duration of this many seconds of the clock."""
+        """Convert a duration on this clock to true seconds."""
         return seconds / self.rate

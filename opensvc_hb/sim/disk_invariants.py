@@ -1,8 +1,8 @@
-"""What must hold where the disks of services are reserved: who lost them ends, and none take them in turns.
+"""Invariants of reserved disks: a node that loses them stops, and nodes do not preempt each other in turn.
 
 Nor does a service stay away from a node for longer than it must.
 
-Called by `invariants` behind every step.
+Called by `invariants` after every step.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MOMENT_S = 0.5
 
 
 class DisksWatch:
-    """Looks at those from whom disks were taken."""
+    """Checks the nodes whose disks were preempted."""
 
     # `must`: as of `InvariantWatch`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:

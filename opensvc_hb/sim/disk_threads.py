@@ -1,4 +1,4 @@
-"""The threads of a daemon that write and read slots: which disk is theirs, when they run, in which life.
+"""The simulated threads that write and read slots, and the disks that they use.
 
 Called by `world` as a daemon begins, by `reloads` where its links are new, by `carriage` while it listens.
 """
@@ -17,7 +17,7 @@ from opensvc_hb.sim.twins import OwnSlot
 
 
 class DiskThreads:
-    """Those of all nodes of a world."""
+    """The disk threads of all simulated nodes."""
 
     # `give`: puts an event into a daemon's inbox.
     def __init__(self, stage: Stage, give: Callable[[str, Event], None]) -> None:
@@ -26,7 +26,7 @@ class DiskThreads:
         self._disks: Dict[Tuple[str, str], Disk] = {}
 
     def share(self, node: str, device: str, disk: Disk) -> None:
-        """Let a device of a node be this disk; without a disk all nodes share one by its name."""
+        """Map a node's device to `disk`; by default, devices with the same name are one shared disk."""
         self._disks[node, device] = disk
 
     def connect(self, host: Host) -> None:
@@ -47,11 +47,11 @@ class DiskThreads:
             host.readers[link.id] = Reader(link, disk, port, port.put, self._is_cut(link.id, node), floor)
 
     def look_at_own_slot(self, host: Host, link: Link) -> None:
-        """Have a silent daemon find out who writes its slot."""
+        """Start reading a daemon's own slot for the duplicate name check."""
         OwnSlot(link, self._disk_of(host, link), self._port(host), lambda: not host.listens).look()
 
     def promises(self, node: str) -> bool:
-        """Tell whether a node's slot promises that its daemon will be back; True if it has no lease."""
+        """Tell whether a node's slot holds a restart promise; always True for a node without a lease."""
         said = self.written(node)
         is_leased = node in self._stage.hosts[node].config.lease_links
         return not is_leased or (said is not None and said.restarting_for_s > 0)
@@ -68,7 +68,7 @@ class DiskThreads:
         return self._disks.setdefault(("", link.device), Disk()) if disk is None else disk
 
     def _port(self, host: Host) -> Port:
-        """Return what the disk threads of a host's present links need."""
+        """Return the `Port` through which the threads of a host's current links reach its daemon."""
         stage, life, opened = self._stage, host.life, host.links_opened
 
         def put(event: Event) -> None:
@@ -94,7 +94,7 @@ class DiskThreads:
 
 
 def when_running(host: Host, do: Callable[[], None], life: Optional[int] = None) -> None:
-    """Call a function now, or when the daemon continues, but not in a later life of it."""
+    """Call `do` now, or when the paused daemon resumes; never if the daemon has exited."""
     if host.core is None or (life is not None and host.life != life):
         return
     if host.paused:

@@ -48,14 +48,14 @@ class Disk:
         self.writes_count = 0
 
     def content_of(self, beat: Beat) -> Content:
-        """Return the content of a write: no two are alike."""
+        """Return the slot content for a write of `beat`, with a unique digest."""
         self.writes_count += 1
         return Content(self.writes_count.to_bytes(8, "big"), beat)
 
 
 @dataclass
 class Path:
-    """One machine's way to its disks."""
+    """One machine's I/O path to its disks, and its faults."""
 
     fails: bool = False  # every transfer ends with an error
     is_read_only: bool = False  # every write does
@@ -95,7 +95,7 @@ class Port:
     lasts: Callable[[float], float]  # the true seconds that so many of the node's seconds last
 
     def open(self, disk: Disk) -> Dict[str, Content]:
-        """Return the slots to which the name of a shared disk leads now."""
+        """Return the slots of the disk that the device name currently points to."""
         return (self.path.other or disk).slots
 
     def transfer_s(self, stream: str) -> float:
@@ -123,7 +123,7 @@ class Writer:
         self._has_written = False
 
     def offer(self, beat: Beat, with_table: bool) -> None:
-        """Have a beat written; it replaces the waiting one, but not its request for a table."""
+        """Queue a beat for writing; it replaces a queued beat, but keeps a pending table request."""
         waits = self._mailbox
         if waits is not None and waits[1] and waits[0].table_digest == beat.table_digest:
             with_table = True
@@ -188,7 +188,7 @@ class Writer:
         self._write(content, beat, began_at)
 
     def _is_overwritten(self) -> bool:
-        """Tell whether somebody wrote what is as new as our own last write, and is not that."""
+        """Tell whether another machine has overwritten our slot with a beat at least as new as ours."""
         there, ours = self._slots.get(self._link.id), self._wrote
         if self._port.path.fails or there is None or ours is None or there == ours:
             return False
@@ -209,7 +209,7 @@ class Writer:
         self._port.timeline.after(self._port.transfer_s(stream), self._land, content, beat, began_at)
 
     def _land(self, content: Content, beat: Beat, began_at: float) -> None:
-        """The transfer has ended: from now on reads see it."""
+        """Complete a write, unless the path hangs, fails, or loses or tears the write."""
         path = self._port.path
         if path.hangs:
             path.stuck.append(lambda: self._land(content, beat, began_at))
@@ -301,7 +301,7 @@ class Reader:
         self._read()
 
     def ask(self, token: int) -> None:
-        """Answer `LinkDrained` after a read that begins from now on."""
+        """Answer with `LinkDrained` after a new read; a read already in progress does not count."""
         self._tokens.append(token)
         if not self._is_reading:
             self._read()
@@ -358,7 +358,7 @@ class Reader:
             self._port.timeline.after(self._pace_s, self._due, self._looks)
 
     def _look(self, read_at: float, found: Optional[Content]) -> ev.SlotView:
-        """Take in what a read showed."""
+        """Evaluate a read of the slot: deliver a new beat, and return the view of the slot."""
         now = self._port.clock()
         beat = found.beat if found is not None else None
         if found is None or beat is None:

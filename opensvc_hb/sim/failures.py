@@ -1,4 +1,4 @@
-"""What truly becomes of the services of a pair when something breaks? Seen in a simulated one.
+"""What happens to the services of a pair of nodes after each failure? Measured in a simulated pair.
 
 Each node runs a service; then the failure is played, and where anything of the services is up is looked at.
 docs/safety.md is made of it (`packaging/write-safety`).
@@ -75,7 +75,7 @@ class _Start:
 
 
 def applies(failure: Failure, scene: Scene) -> bool:
-    """Tell whether a pair has the part that fails."""
+    """Tell whether the scene has the component that this failure breaks."""
     if failure in (Failure.DISK, Failure.CUT_OFF):
         return "dio" in scene.links or "etcd" in scene.links
     return failure is not Failure.DEVICE or scene.fence_s > 0
@@ -117,7 +117,7 @@ def _settled_s(scene: Scene, failure: Failure) -> float:
 
 
 def _begin(world: World, hands: Hands, scene: Scene) -> Dict[str, str]:
-    """Let each node run its service until the first beat was sent; return who runs what."""
+    """Start each service on its primary, run until the first node sends a beat, and return the primaries."""
     for node in NODES:
         hands.do(f"boot {node}")
     world.run(2 * scene.timeout_s)
@@ -138,7 +138,7 @@ def _begin(world: World, hands: Hands, scene: Scene) -> Dict[str, str]:
 
 
 def _fate(world: World, since: float, service: str, home: str, starts: List[_Start]) -> Fate:
-    """Return the result for one service that should run on `home`."""
+    """Return the outcome for one service whose primary is `home`."""
     where = world.where(service)
     if not where:
         return Fate(FailureOutcome.STOPS)

@@ -1,4 +1,4 @@
-"""What powers the nodes of a simulated cluster, and switches one off where another asks for it.
+"""The fencing devices of a simulated cluster.
 
 A request reaches the device after half of the time that all of it takes; a node that is off by then asks
 for nothing, and what was called off by then is not asked for. What has reached the device is done, whatever
@@ -17,7 +17,7 @@ HANGS_FOR = 3.0  # a device that hangs is given up after so many times the usual
 
 
 def is_proven(is_done: bool, says_off: bool) -> bool:
-    """Tell whether a device has proven that a node is off, as the real code decides it."""
+    """Tell whether a device has proven that a node is off, by the same rule as the real code."""
     return is_done and says_off
 
 
@@ -32,7 +32,7 @@ class Fences:
         self._called_off: Set[Tuple[str, int, int]] = set()  # by node, life of its daemon, and token
 
     def ask(self, node: str, effect: Union[fx.SwitchOff, fx.CancelFencing]) -> None:
-        """A daemon orders another node to be powered off, or cancels that."""
+        """Handle a daemon's order to power off another node, or the cancellation of that order."""
         if isinstance(effect, fx.CancelFencing):
             self._called_off.add((node, self._stage.hosts[node].life, effect.token))
             return

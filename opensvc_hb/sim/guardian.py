@@ -1,7 +1,7 @@
 """The guardian of one machine: the process that outlives the daemon, around the pure deadlines.
 
-Does what `core.guardian.look` says: runs stop actions, kills, resets the machine. It has the
-machine's clock, stands still only when the whole machine does, and is new after a boot.
+Carries out `core.guardian.next_deeds`: runs stop actions, kills, resets the machine. It has the
+machine's clock, is paused only with the whole machine, and is new after a boot.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Guardian:
         self._late: List[Callable[[], None]] = []
 
     def order(self, guard: ArmGuardian) -> bool:
-        """Take in an order; tell whether it was confirmed."""
+        """Accept the daemon's order; return False if the guardian is unreachable."""
         if self.is_unreachable:
             self._untold = guard
             return False
@@ -70,13 +70,13 @@ class Guardian:
         return True
 
     def reach(self) -> None:
-        """Answer again: the daemon repeats its newest order."""
+        """Make the guardian reachable again, and deliver the newest order that it missed."""
         self.is_unreachable = False
         if self._untold is not None:
             self.order(self._untold)
 
     def forget(self) -> None:
-        """Replace this guardian by a new one, which gets the last order."""
+        """Simulate a restart of the guardian, which then gets the last order again."""
         order = self.watch.order
         self.watch = GuardianMemory()
         if order is not None:
@@ -84,12 +84,12 @@ class Guardian:
             self._look()
 
     def lease(self) -> Tuple[Optional[float], float, Tuple[Tuple[str, str], ...]]:
-        """Return what a new daemon learns: deadline, its T, services; None if nothing is guarded."""
+        """Return the deadline, T and services for a new daemon; no deadline if nothing is guarded."""
         order = self.watch.order
         return (order.until, order.timeout_s, order.services) if order and order.services else (None, 0.0, ())
 
     def guards(self, service: str) -> bool:
-        """Tell whether the confirmed order names a service, and has not run out."""
+        """Tell whether the guardian has an unexpired order that includes a service."""
         order = self.watch.order
         if order is None or self._clock() >= order.until:
             return False
@@ -110,7 +110,7 @@ class Guardian:
             self._reset()
 
     def wake(self) -> None:
-        """Continue what was in progress, then check at once."""
+        """Resume after a pause: run the delayed stops and kills, then check the deadlines."""
         self._asleep = False
         late, self._late = self._late, []
         for do in late:

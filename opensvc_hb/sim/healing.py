@@ -1,11 +1,11 @@
-"""When the faults are over, does every service run that may? The second half of a trial.
+"""The second half of a trial: once the faults are over, does every service run that is allowed to?
 
 Faults end, what is off is switched on; in some trials one node goes for long first, and the other is on its
 own. From then on nobody does anything, and within a bound every service that is wanted runs on exactly one
 node, or a row that may keep it down (`holds`) says on each node why it does not. Then operators do what these
 rows ask for, and nothing else: now everything must run.
 
-The world goes on only until that is so, and a little longer: whoever is quick costs no steps.
+The world goes on only until that is so, and a little longer, so a quick recovery costs few steps.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ NOT_AS_WISHED = "not as wished"
 
 LOOK_SHARE = 0.25  # the world is looked at so often: after this share of T
 
-# A daemon that stands still for this share of T has no leave any more, and nothing was reset yet.
+# A daemon that is stalled for this share of T has lost its lease, but its node is not reset yet.
 STUMBLES_SHARE = 0.66
 SILENT_SHARE = 1.3  # after this share of T a silent node counts as silent, whatever the clocks
 
@@ -54,7 +54,7 @@ class Healing:
         self._gone = ""
 
     def perform(self, is_retimed: bool) -> None:
-        """End the faults; everything that may run must run, at last with operators' help."""
+        """End the faults, and check that all services recover, if necessary with operators' help."""
         # `is_retimed`: timeouts were changed: they are made the same again.
         self._do("calm")
         for node in self._scene.node_names if self._scene.has_twins else ():
@@ -83,7 +83,7 @@ class Healing:
     # -- the bound ---------------------------------------------------------------------------
 
     def _bound_s(self) -> float:
-        """Return the time after which nothing may be under way any more, true seconds."""
+        """Return the time within which the cluster must have settled, in true seconds."""
         # One after the other: an action that hangs is ended at its limit, and so is the stop that follows;
         # a node leaves, or a promise to be back runs out, and it boots; it listens for its own name, and
         # for its peer; then the peer's silence, or its lease, its device; a start.
@@ -94,7 +94,7 @@ class Healing:
         return RATE_RATIO_MAX * (actions_s + goes_s + waits_s + 5 * t + TRIED_WITHIN_S) + 2.0
 
     def _settle(self, is_obeyed: bool = False) -> None:
-        """Continue until everything is as it must be, and stays so; fail after the limit."""
+        """Run the world until the cluster is healthy and stable; fail after the time limit."""
         step_s = LOOK_SHARE * self._scene.longest_timeout_s
         end = self._world.now + self._bound_s()
         quiet_since = None
@@ -111,7 +111,7 @@ class Healing:
             self._world.run(step_s)
 
     def _stays_s(self) -> float:
-        """Return how long a result must last: until the agents have checked what has failed."""
+        """Return how long the cluster must stay healthy; after a failure, until the next probe."""
         failed = any(
             i.state in _FAILED
             for host in self._nodes().values()
@@ -126,7 +126,7 @@ class Healing:
         return [name for name, service in self._scene.all_services().items() if node in service.nodes]
 
     def _instances(self, name: str) -> Dict[str, Instance]:
-        """Return the instances of a service, by node, where the daemons run."""
+        """Return a service's instances by node, for the nodes whose daemon is running."""
         return {
             node: host.core.instances[name]
             for node, host in self._nodes().items()
@@ -134,11 +134,11 @@ class Healing:
         }
 
     def _nodes(self) -> Dict[str, Host]:
-        """Return the nodes that are there to stay, without the copies that were made of them."""
+        """Return the hosts by name, without clones and without the node that stays away."""
         return {node: self._world.hosts[node] for node in self._scene.node_names if node != self._gone}
 
     def _switch_on(self) -> None:
-        """Switch on all machines except the one that has left for good."""
+        """Start all machines and daemons, except on the node that stays away."""
         gone = self._world.hosts.get(self._gone)
         if gone is not None and gone.is_on and gone.core is None and self._scene.gone.startswith("leave"):
             self._do(f"kill {self._gone}")
@@ -150,7 +150,7 @@ class Healing:
                 self._do(f"daemon-start {node}")
 
     def _stumble(self) -> None:
-        """Let the only remaining node, whose agent is slow, lose its lease for a moment."""
+        """Confirm the absent node dead; if one node remains, stall its daemon until its lease expires."""
         t = next(iter(self._nodes().values())).config.longest_timeout_s
         self._do(f"kill {self._gone}")
         self._world.run(SILENT_SHARE * t)
@@ -167,7 +167,7 @@ class Healing:
     # -- what must be so ---------------------------------------------------------------------
 
     def _problem(self, is_obeyed: bool) -> Optional[str]:
-        """Return what is not yet as it must be; None for nothing."""
+        """Return the first reason why the cluster is not healthy yet; None if it is."""
         for node, host in self._nodes().items():
             if host.core is None or host.core.phase is not Phase.RUNNING:
                 return f"the daemon of {node} does not run"
@@ -187,7 +187,7 @@ class Healing:
         return None
 
     def _down(self, name: str, is_obeyed: bool) -> Optional[str]:
-        """Return why a service is not as it must be: up on one node, or kept down by rows that may do so."""
+        """Return a problem unless the service is up on one node, or is down for an accepted reason."""
         where = self._world.where(name)
         states = {node: instance.state for node, instance in self._instances(name).items()}
         seen = f"{name} is { {node: state.name for node, state in states.items()} }, up on {where}"
@@ -214,7 +214,7 @@ class Healing:
         return None
 
     def _unheld(self, node: str, name: str) -> Optional[str]:
-        """Return why no row may keep a service down here; None if one may."""
+        """Return a problem unless an accepted row rightly keeps the service down on this node."""
         host = self._world.hosts[node]
         rule = row_of(host, name, self._world.now)
         assert host.core is not None, "asked by `_problem`"
@@ -241,7 +241,7 @@ class Healing:
     # -- what waits for operators --------------------------------------------------------------
 
     def _obey(self) -> None:
-        """Let operators do what the rows ask for; then all services must run."""
+        """Run the operator commands that the rows ask for, and check that all services then run."""
         # Behind one row another may stand: what was frozen may not be whole.
         for turn in range(1, OBEYED_MAX + 1):
             lines = [line for name in self._scene.service_names for line in self._asked(name)]
@@ -253,7 +253,7 @@ class Healing:
                 self._settle(is_obeyed=turn == OBEYED_MAX)
 
     def _asked(self, name: str) -> List[str]:
-        """Return the commands that the rows ask for, first those where the service runs."""
+        """Return the commands that the rows ask for, beginning with the node that runs the service."""
         lines = []
         nodes = self._nodes()
         for node in sorted(nodes, key=lambda node: name not in nodes[node].running):

@@ -1,4 +1,4 @@
-"""Which rows may keep a service down when nothing is broken any more? Few, and each asks for a person.
+"""Which rows may keep a service down once all faults are over? Only a few, and each asks for an operator.
 
 A service that nobody runs although all is well waits for an operator, or is a fault of core. These are the
 rows that may have it wait, with the reason why no node decides that by itself, and the very deed that the row
@@ -38,39 +38,39 @@ def _always(_world: World, _host: Host, _instance: Instance) -> bool:
 
 
 def _is_frozen(_world: World, _host: Host, instance: Instance) -> bool:
-    """Tell whether somebody froze the service and gave a reason."""
+    """Tell whether the instance has a freeze that names an author or a reason."""
     return instance.freeze is not None and bool(instance.freeze.who or instance.freeze.reason)
 
 
 def _has_failed(_world: World, host: Host, instance: Instance) -> bool:
-    """Tell whether its start failed, and left something here or is not retried since the service is held."""
+    """Tell whether the start failed, and either left resources active or the target is held."""
     is_held = instance.wish is not None and instance.wish.word is TargetState.HELD
     is_clear = host.runner.look(instance.service) in (Avail.UP, Avail.DOWN)
     return instance.service in host.runner.failed and (is_held or not is_clear)
 
 
 def _is_held(_world: World, host: Host, instance: Instance) -> bool:
-    """Tell whether part of the service is active there, or somebody ordered its stop."""
+    """Tell whether resources are still active on the host, or an operator ordered the stop."""
     # What ended since it had no leave any more, or as its node left, is stopped as soon as nothing is held.
     return host.runner.look(instance.service) is not Avail.DOWN or instance.service not in host.unasked
 
 
 def _is_held_there(world: World, host: Host, instance: Instance) -> bool:
-    """Tell whether the other node has something left of it, or does not know."""
+    """Tell whether another node may still have resources of the service active."""
     cores = [other.core for other in world.hosts.values() if other is not host and other.core is not None]
     theirs = [core.instances[instance.service] for core in cores if instance.service in core.instances]
     return any(each.state is State.STOP_FAILED or resources_up(each) for each in theirs)
 
 
 def _proves_nothing(world: World, host: Host, _instance: Instance) -> bool:
-    """Tell whether a node fell silent before its slot had its present life."""
+    """Tell whether a peer fell silent before it wrote its current incarnation to its slot."""
     assert host.core is not None, "it shows a row"
     known = [(world.disk_threads.written(node), peer) for node, peer in host.core.peers.items()]
     return any(said is None or said.incarnation < peer.incarnation for said, peer in known)
 
 
 def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
-    """Tell whether another node may have a part of it, or would lose its disks at each attempt."""
+    """Tell whether a retry is unsafe: a peer may have resources active, or would lose its disks."""
     if _is_held_there(world, host, instance):
         return True
     assert host.core is not None, "it shows a row"

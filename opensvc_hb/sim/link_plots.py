@@ -15,7 +15,7 @@ class LinkPlots(Plots):
     """The plots about nodes, and those about networks and the disk."""
 
     def weather(self, node: str) -> List[str]:
-        """Beats are lost, late, doubled, overtaken; their tables are lost apart."""
+        """Beats are lost, delayed, duplicated or reordered, or arrive without their tables."""
         loss = self.random.choice([0.0, 0.3, 0.8, 0.95])
         delay_s = self.random.choice([0.001, 0.1, 0.5, 2.0]) * self.scene.longest_timeout_s
         bare = self.random.choice([0.0, 0.0, 0.5])
@@ -24,7 +24,7 @@ class LinkPlots(Plots):
         ]
 
     def mild_weather(self, node: str) -> List[str]:
-        """Losses and delays with which no node is silent for the timeout."""
+        """Beats are lost or delayed, but no node is silent for the timeout."""
         shortest_s = min(float(word.partition(":")[2]) for word in self.scene.links.split(","))
         delay_s = self.random.choice([0.001, 0.05, 0.15]) * shortest_s
         return [f"weather loss={self.random.choice([0.0, 0.3, 0.8])} doubles=0.3 delay={delay_s:.4f}"]
@@ -36,7 +36,7 @@ class LinkPlots(Plots):
         return [f"cut {path}", f"{self._back()} heal {path}"]
 
     def isolated(self, node: str) -> List[str]:
-        """Every network cut at once, the disk alive; or everything, on one node, or for a new daemon."""
+        """All networks are cut; sometimes the node's disk also fails, or its daemon restarts."""
         t = self.scene.longest_timeout_s
         back_s = self.random.uniform(0.5, 5.0) * t
         lines = self._networks_cut(node, back_s)
@@ -53,7 +53,7 @@ class LinkPlots(Plots):
         return ["heal"]
 
     def both_boot_apart(self, node: str) -> List[str]:
-        """Both boot without hearing each other; the disk may take no writes at first."""
+        """Both nodes boot without hearing each other; the disk may be read-only at first."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         boots_s = self.random.uniform(0.1, 1.0) * t
         works_s = boots_s + self.random.uniform(1.0, 3.0) * t
@@ -68,7 +68,7 @@ class LinkPlots(Plots):
         ]
 
     def bare_return(self, node: str) -> List[str]:
-        """A node is out of reach for long; then heads of beats come, without their tables."""
+        """A node is unreachable for a long time; then beats arrive again, mostly without their tables."""
         t = self.scene.longest_timeout_s
         back_s = self.random.uniform(1.0, 3.0) * t
         later_s = back_s + self.random.uniform(0.2, 2.0) * t
@@ -81,7 +81,7 @@ class LinkPlots(Plots):
         return [*lines, f"+{later_s:.4f} weather loss=0.0"]
 
     def slow_answers(self, node: str) -> List[str]:
-        """Acknowledgements that come long after what they answer, no disk, then nothing at all."""
+        """Acknowledgements are very late while the disk fails; then all links are cut."""
         t = self.scene.longest_timeout_s
         silent_s = self.random.uniform(0.5, 2.5) * t
         back_s = silent_s + self.random.uniform(1.0, 3.0) * t
@@ -96,7 +96,7 @@ class LinkPlots(Plots):
         ]
 
     def late_listeners(self, node: str) -> List[str]:
-        """Messages are not read for longer than the timeout, unless somebody asks for them."""
+        """Listeners deliver beats up to two timeouts late, unless the core asks for them."""
         late_s = self.random.uniform(0.5, 2.0) * self.scene.longest_timeout_s
         back_s = self.random.uniform(1.0, 4.0) * self.scene.longest_timeout_s
         return [f"listeners {node} late {late_s:.4f}", f"+{back_s:.4f} listeners {node} prompt"]
@@ -109,7 +109,7 @@ class LinkPlots(Plots):
         return lines
 
     def other_key(self, node: str) -> List[str]:
-        """A node boots with another key, or has missed one since; later the right one is copied there."""
+        """A node has a wrong or outdated cluster key, and gets the right key later."""
         if "dio" in self.scene.links:
             return []
         if self.random.random() < 0.5:
@@ -121,7 +121,7 @@ class LinkPlots(Plots):
         return [*lines, f"+{mended_s * t:.4f} key {node} same"]
 
     def copy_heard(self, node: str) -> List[str]:
-        """A copy of the cluster sends on the same addresses; a while later a node is off."""
+        """A clone of the cluster sends on the same addresses; later a node loses power."""
         other, t = self.other(node), self.scene.longest_timeout_s
         dies_s = self.random.choice([0.5, self.random.uniform(0.5, 4.0)]) * t
         lines = [f"copy {node} on {other} {20 * t:.4f}", f"+{dies_s:.4f} kill {node}"]
@@ -141,7 +141,7 @@ class LinkPlots(Plots):
         ]
 
     def copies_apart(self, node: str) -> List[str]:
-        """The copies of replicated disks lose each other for a while, perhaps the nodes, too, or one ends."""
+        """Replication is cut for a while; sometimes the nodes are also isolated, or a node or daemon dies."""
         t = self.scene.longest_timeout_s
         back_s = self.random.uniform(0.1, 6.0) * t
         lines = ["copies apart", f"+{back_s:.4f} copies together"]
@@ -157,7 +157,7 @@ class LinkPlots(Plots):
         return lines
 
     def copy_left_behind(self, node: str) -> List[str]:
-        """A node is silent while the other one writes alone; when it is back, the other one dies."""
+        """n1 is silent while n2 writes to its own replica; n2 dies just as n1 returns."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         if self.now - self._paused_at < 6 * t:
             return []
@@ -181,7 +181,7 @@ class LinkPlots(Plots):
         return [*lines, f"+{self.random.uniform(2.0, 40.0) * t:.4f} stranger {name} goes"]
 
     def no_power_device(self, node: str) -> List[str]:
-        """A fencing device fails for a while, and its node may be off or silent."""
+        """A fencing device fails for a while, and its node loses power or is isolated."""
         lines = [
             f"power {node} {self.random.choice(['fails', 'hangs', 'lies'])}",
             f"{self._back()} power {node} works",
@@ -189,7 +189,7 @@ class LinkPlots(Plots):
         return [*lines, *self.random.choice([self.power_cut, self.both_networks_cut])(node)]
 
     def recorded(self, node: str) -> List[str]:
-        """A node is off, and the new daemon of the other node receives recorded beats of it."""
+        """A node is off, and its old beats are replayed to the other node's new daemon."""
         other, t = self.other(node), self.scene.longest_timeout_s
         lines = [f"kill {node}", f"daemon-kill {other}", f"+{0.1 * t:.4f} daemon-start {other}"]
         return [*lines, f"+{0.2 * t:.4f} echo {node} on {other}", f"+{16 * t:.4f} boot {node}"]
@@ -208,7 +208,7 @@ class LinkPlots(Plots):
         return [f"disk {node} {how}", f"{self._back()} disk {node} works"]
 
     def other_disk(self, node: str) -> List[str]:
-        """The disk's name leads a node to another disk, since a boot or suddenly; then networks are cut."""
+        """A node's device name points to another disk, at a boot or suddenly; then networks are cut."""
         t = self.scene.longest_timeout_s
         boots_s = self.random.uniform(0.0, 1.0) * t
         cut_s = boots_s + self.random.uniform(0.0, 4.0) * t

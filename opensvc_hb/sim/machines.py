@@ -1,4 +1,4 @@
-"""What a machine of the simulated world is made of: runner, guardian, clock, and who hears of them.
+"""Builds the simulated machines: their runner, guardian and clock, and the callbacks between them.
 
 Called by `world` when a node, or a copy of one, is there for the first time, and when it boots.
 """

@@ -33,7 +33,7 @@ FAIR = Weather()
 
 
 class Network:
-    """Answers a world's `on_deliver`."""
+    """The simulated network; a world calls it as its `on_deliver`."""
 
     # `silence_max_s`: never longer between two nodes while both send; None for no such promise.
     def __init__(
@@ -46,7 +46,7 @@ class Network:
         self._passed_at: Dict[Tuple[str, str], float] = {}
 
     def __call__(self, link_id: str, listener: str, beat: Beat) -> FrozenSet[float]:
-        """Return the delays of the copies that arrive, seconds."""
+        """Return the delay in seconds of each copy of a beat that arrives; empty if the beat is lost."""
         weather = self.weather
         if weather is FAIR:
             return USUAL_DELAYS
@@ -60,7 +60,7 @@ class Network:
         return frozenset(copies)
 
     def bares(self, link_id: str, listener: str) -> bool:
-        """Tell whether the next beat loses its table on its way: the datagrams that carry it are lost."""
+        """Tell whether the next beat arrives without its table, because those datagrams are lost."""
         share = self.weather.bare
         return share > 0 and self._chance.draw(f"bare {link_id}>{listener}") < share
 

@@ -87,7 +87,7 @@ class OpenHaNode:
         return True
 
     def action_ended(self, event: ActionFinished) -> None:
-        """Take in the end of a script of its own; one that another program began is nobody's here."""
+        """Process the end of a script; ignore scripts that another program started."""
         if self._is_dead or event.action_id not in self._scripts:
             return
         name, done = event.service, event.outcome is ActionResult.DONE

@@ -1,4 +1,4 @@
-"""What goes wrong, in detail: small plots, each a few lines of a schedule.
+"""Plots: small fault scenarios, each a few lines of a schedule.
 
 A plot is about one clause of the rules as often as it is about chance: a node that stands still
 just when it was given leave, an answer that arrives long after it was true, a last word that is
@@ -47,7 +47,7 @@ class Plots:
         self._paused_at = float("-inf")
 
     def other(self, node: str) -> str:
-        """Return another node: the same one for all of a plot."""
+        """Return another node; the choice is the same throughout a plot."""
         names = self.scene.node_names
         return names[(names.index(node) + self.step) % len(names)]
 
@@ -60,7 +60,7 @@ class Plots:
         return [f"{verb} {name} on {node} {force}".strip()]
 
     def _back(self, low: float = 0.0, high: float = 4.0) -> str:
-        """Return after how long a fault ends: often at once, around T, or long after."""
+        """Return a random delay for the end of a fault: very short, about T, or `low` to `high` times T."""
         t = self.scene.longest_timeout_s
         share = self.random.choice(
             [self.random.uniform(0.0, 0.1), self.random.uniform(0.3, 1.3), self.random.uniform(low, high)]
@@ -72,7 +72,7 @@ class Plots:
         return ["all", *kinds, *(["net1", "net2"] if kinds.count("net") > 1 else [])]
 
     def _networks_cut(self, node: str, back_s: float, cut_s: float = 0.0) -> List[str]:
-        """Cut all networks both ways after so many seconds, and heal them after so many."""
+        """Return lines that cut all networks both ways after `cut_s`, and restore them after `back_s`."""
         kinds = [kind for kind in self._kinds()[1:] if kind != "dio"]
         others = [name for name in self.scene.node_names if name != node]
         others = others if self.is_one_cut_off else [self.other(node)]
@@ -81,7 +81,7 @@ class Plots:
         return [*(f"{when}cut {path}" for path in paths), *(f"+{back_s:.4f} heal {path}" for path in paths)]
 
     def one_path_cut(self, node: str) -> List[str]:
-        """One of two networks is cut, in a run always the same: the other one brings every beat."""
+        """One of two networks is cut, always the same one in a run; the other delivers every beat."""
         number, t = 1 + self.scene.seed % 2, self.scene.longest_timeout_s
         path, back_s = f"net{number} {node}<>{self.other(node)}", self.random.uniform(2.0, 12.0) * t
         return [f"cut {path}", f"+{back_s:.4f} heal {path}"]
@@ -106,7 +106,7 @@ class Plots:
         return [f"daemon-pause {node}", f"{self._back(1.0, 3.0)} daemon-resume {node}"]
 
     def machine_paused(self, node: str) -> List[str]:
-        """Every process of a node is paused; not again before a lease has expired and was renewed."""
+        """A whole node is paused; if double starts are checked, at most once in three timeouts."""
         t = self.scene.timeout_s * min(1.0, self.scene.uneven)
         share = self.random.uniform(0.0, MACHINE_PAUSE_SHARE if self.scene.judged else 4.0)
         longest_s = self.longest_share * self.scene.longest_timeout_s
@@ -131,7 +131,7 @@ class Plots:
         return [*cut, slow, f"+{at_s:.4f} {pause[0]}", f"+{at_s + asleep_s:.4f} resume {node}"]
 
     def crash(self, node: str) -> List[str]:
-        """A node or a daemon ends in the middle of a step."""
+        """A machine or a daemon crashes in the middle of a step."""
         what = self.random.choice(["daemon", "machine"])
         back = self._back()
         again = "daemon-start" if what == "daemon" else "boot"
@@ -145,7 +145,7 @@ class Plots:
         return [*lines, f"{back} {again} {node}", f"+{5 * self.scene.longest_timeout_s:.4f} {again} {node}"]
 
     def reinstalled(self, node: str) -> List[str]:
-        """A machine is installed again: its store is empty."""
+        """A machine is reinstalled, which empties its store."""
         back = self.random.uniform(0.1, 3.0) * self.scene.longest_timeout_s
         return [f"kill {node}", f"+0.001 lose-store {node}", f"+{back:.4f} boot {node}"]
 
@@ -157,7 +157,7 @@ class Plots:
         return [f"backup {node}", *off, f"+{back_s:.4f} boot {node}"]
 
     def promise_forgotten(self, node: str) -> List[str]:
-        """A daemon restarts cleanly; the peer that it told so is restored from a backup and boots."""
+        """A daemon restarts cleanly; its peer is restored from a backup, and so forgets the promise."""
         if not self.scene.is_leased:
             return []  # nothing remembers it
         t, other = self.scene.longest_timeout_s, self.other(node)
@@ -169,7 +169,7 @@ class Plots:
         return [*lines, f"+{back_s:.4f} daemon-start {node}"]
 
     def configured(self, node: str) -> List[str]:
-        """A node learns of a service."""
+        """A node reloads its configuration with all services of the scene."""
         return [f"configure {node} services={self.scene.services}"]
 
     def store(self, node: str) -> List[str]:
@@ -254,7 +254,7 @@ class Plots:
         return [*lines, f"+{back_s:.4f} daemon-start {node}", f"+{back_s + t:.4f} unfreeze {name} on {node}"]
 
     def both_restart(self, node: str) -> List[str]:
-        """One daemon restarts cleanly; the other one dies and is back before the promise has expired."""
+        """n1's daemon restarts cleanly; n2's daemon dies and is back before n1's promise has expired."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         dies_s = self.random.uniform(0.05, 1.5) * t
         back_s = self.random.uniform(0.5, 1.1) * self.scene.restart_within_s
@@ -263,7 +263,7 @@ class Plots:
         return [*lines, f"+{again_s:.4f} daemon-start {other}", f"+{back_s:.4f} daemon-start {node}"]
 
     def last_word_in_a_queue(self, node: str) -> List[str]:
-        """A node leaves while the other is paused, and is back before that one reads its last beat."""
+        """n1 leaves while n2 is paused, and boots again before n2 has read n1's last beat."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         sleeps_s = self.scene.start_s * self.random.choice([0.0, 0.9, 0.9, 1.1])
         off_s = 1.1 * self.scene.start_s + self.random.uniform(0.0, 0.3) * t

@@ -18,7 +18,7 @@ TIMEOUT_SHARES = (SHORTEST_SHARE, 0.7, 1.0, 1.5, LONGEST_SHARE)
 
 
 def later(lines: List[str], seconds: float) -> List[str]:
-    """Return the lines of a plot that begins so many seconds later."""
+    """Return the lines of a plot, delayed by `seconds`."""
     shifted = []
     for line in lines:
         word, _, rest = line.partition(" ")
@@ -28,7 +28,7 @@ def later(lines: List[str], seconds: float) -> List[str]:
 
 
 class ReloadPlots(ServicePlots, LinkPlots):
-    """The plots about nodes, services and links, those of changed configurations with them."""
+    """The plots about nodes, services and links, plus those about configuration changes."""
 
     def timeouts(self, node: str) -> List[str]:
         """The timeouts of the monitor files change; something else goes wrong before or after."""
@@ -56,7 +56,7 @@ class ReloadPlots(ServicePlots, LinkPlots):
         return self.random.choice(choices)(node)
 
     def cut_off(self, node: str) -> List[str]:
-        """A node reaches neither its peer nor the disk, and what runs on it is slow to end."""
+        """A node reaches neither its peer nor the disk, and a service may be slow to stop there."""
         t = self.scene.longest_timeout_s
         back_s = self.random.uniform(1.0, 2.0 + LONGEST_SHARE) * t
         name = self.random.choice(self.scene.service_names)
@@ -88,12 +88,12 @@ class ReloadPlots(ServicePlots, LinkPlots):
         return [*lines, f"+{works_s + t:.4f} unfreeze {name} on {node}"]
 
     def _unable(self, node: str) -> str:
-        """The store fails, or takes too long."""
+        """Return a line that makes a node's store fail or be very slow."""
         takes_s = self.random.uniform(0.3, 6.0) * self.scene.longest_timeout_s
         return f"store {node} {self.random.choice(['fails', f'takes {takes_s:.3f}'])}"
 
     def longer_while_unstored(self, node: str) -> List[str]:
-        """A store fails, then T is made longer; a node that stops slowly is cut off soon after."""
+        """A node's store fails, its T is raised, and it is isolated while a service is slow to stop."""
         t = self.scene.longest_timeout_s
         name = self.random.choice(self.scene.service_names)
         cut_s = self.random.uniform(0.3, 1.5) * t
@@ -121,7 +121,7 @@ class ReloadPlots(ServicePlots, LinkPlots):
         ]
 
     def other_nodes(self, node: str) -> List[str]:
-        """A service's file names other nodes on one of them, for a while; something else goes wrong then."""
+        """One node's file of a service lists other nodes for a while; another fault occurs in that time."""
         # It may name that node alone, or leave it out, so that the service is new there when the file is
         # right.
         t = self.scene.longest_timeout_s
@@ -142,7 +142,7 @@ class ReloadPlots(ServicePlots, LinkPlots):
         ]
 
     def moved_by_hand(self, node: str) -> List[str]:
-        """One node alone has a service, and reaches nobody; a person brings its file to another one."""
+        """A service runs on an isolated node only, and an operator configures it on another node."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         first, *rest = self.scene.services.split(",")
         name = first.partition("@")[0]
@@ -165,7 +165,7 @@ class ReloadPlots(ServicePlots, LinkPlots):
         ]
 
     def undeclared(self, node: str) -> List[str]:
-        """A daemon begins while the agent does not report which services there are."""
+        """A daemon starts while the agent does not report the list of services."""
         t = self.scene.longest_timeout_s
         again_s = self.random.choice([0.0, self.random.uniform(0.0, 0.5), self.random.uniform(0.5, 1.0)]) * t
         known_s = self.random.choice([self.random.uniform(0.0, 0.3), self.random.uniform(0.3, 4.0)]) * t
@@ -178,7 +178,7 @@ class ReloadPlots(ServicePlots, LinkPlots):
         return lines
 
     def files_gone(self, node: str) -> List[str]:
-        """The files of the services are moved away and back; meanwhile something else goes wrong."""
+        """The service files disappear for a while; another fault may occur in that time."""
         t = self.scene.longest_timeout_s
         back_s = self.random.choice([self.random.uniform(0.0, 0.5), self.random.uniform(0.5, 4.0)]) * t
         lines = [f"services {node} gone", f"+{back_s:.4f} services {node} known"]
@@ -202,7 +202,7 @@ class ReloadPlots(ServicePlots, LinkPlots):
         ]
 
     def file_wrong_while_asking(self, node: str) -> List[str]:
-        """A node asks for permission to start, nobody answers, and then the service's file is wrong."""
+        """A node asks for permission to start and gets no answer; then the service's file turns invalid."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         name = self.random.choice(self.scene.service_names)
         asks_s = 2 * self.scene.start_s + 0.1 * t

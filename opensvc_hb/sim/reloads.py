@@ -25,7 +25,7 @@ WRONG = "its file is wrong"  # what keeps a service with such a file from being 
 
 
 class Reloads:
-    """What the nodes of a world read."""
+    """The configuration reloads of all simulated nodes."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class Reloads:
             self._when_running(host, lambda: self._close(host, before))
 
     def declared(self, node: str) -> None:
-        """The agent reports its services again."""
+        """Let the agent report its services again, and reload the configuration."""
         host = self._stage.hosts[node]
         if not host.is_undeclared and not host.are_gone:
             return
@@ -72,7 +72,7 @@ class Reloads:
         self._read_again(node)
 
     def judged(self, node: str, service: str, is_right: bool) -> None:
-        """The agent finds a service's file right or wrong."""
+        """Mark a service's file as valid or invalid, and reload the configuration if that is a change."""
         host = self._stage.hosts[node]
         wrong = host.wrong_files - {service} if is_right else host.wrong_files | {service}
         if wrong != host.wrong_files:
@@ -80,7 +80,7 @@ class Reloads:
             self._read_again(node)
 
     def gone(self, node: str) -> None:
-        """The files of a node's services are gone, which a running daemon notices at once."""
+        """Remove a node's service files, and reload the configuration."""
         self._stage.hosts[node].are_gone = True
         self._read_again(node)
 

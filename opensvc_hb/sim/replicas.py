@@ -57,7 +57,7 @@ class Replicas:
             stage.timeline.after(stage.nature.copies_s, self._look)
 
     def booted(self, node: str) -> None:
-        """A machine is switched on: if it wrote alone before, it knows that its copy is the newest."""
+        """After a boot, mark a node's replicas as possibly outdated, unless the peer's are known to be."""
         for (where, _), copy in self._copies.items():
             if where == node:
                 copy.may_be_old = not copy.knows_other_old
@@ -94,7 +94,7 @@ class Replicas:
         self._connected[name] = True
 
     def _write(self, node: str, host: Host, name: str, copies: Dict[str, Copy]) -> None:
-        """The node that runs a service writes; the write is confirmed, or waits."""
+        """Simulate a write by the node that runs a service; without a proof a disconnected write waits."""
         copy = copies[node]
         waits_from, copy.waits_from = copy.waits_from, None
         if name not in host.running:
@@ -121,13 +121,13 @@ class Replicas:
                     self.wrong.append(f"writes to {name} wait on {node}, although the nodes hear each other")
 
     def _talk(self) -> bool:
-        """Tell whether all daemons are there, awake, and hear each other."""
+        """Tell whether all daemons are running, responsive, and hear each other."""
         hosts = self._stage.hosts.values()
         cores = [host.core for host in hosts if host.core is not None and not host.is_busy]
         return len(cores) == len(hosts) and all(map(_hears, cores))
 
     def _say(self, node: str, host: Host, name: str, copy: Copy) -> None:
-        """Tell a daemon the state of its copy, if that is news."""
+        """Report the state of its replica to a daemon, if the state has changed."""
         if host.core is None:
             return
         instance = host.core.instances.get(name)
@@ -147,7 +147,7 @@ class Replicas:
 
 
 def _hears(core: NodeState) -> bool:
-    """Tell whether a node has heard every other one lately, and was heard: links are up for longer."""
+    """Tell whether a node and all its peers have heard each other within two beat intervals."""
     lately = core.last_at - 2 * core.config.beat_interval_s
     return core.phase is Phase.RUNNING and all(
         peer.liveness is Liveness.ALIVE and (peer.hears_us_at or 0.0) > lately for peer in core.peers.values()

@@ -41,16 +41,16 @@ class Reservations:
         self._is_looking = False
 
     def come(self, service: str, after_s: float) -> None:
-        """A host outside the cluster takes the disks of a service after each of its starts."""
+        """Make a host outside the cluster take a service's disks `after_s` after each start."""
         self._strangers[service] = after_s
 
     def go(self, service: str) -> None:
-        """The outside host disappears, and has released the disks."""
+        """Remove the host outside the cluster, and release the disks that it took."""
         self._strangers.pop(service, None)
         self.end(STRANGER, service)
 
     def is_fought_for(self, service: str) -> bool:
-        """Tell whether such a host takes the disks of a service whenever it starts."""
+        """Tell whether a host outside the cluster takes a service's disks after each start."""
         return service in self._strangers
 
     def _steal(self, node: str, service: str) -> None:
@@ -62,11 +62,11 @@ class Reservations:
         self.lost_at[node, service] = (self._stage.now, host.core.instances[service].epoch)
 
     def booted(self, node: str) -> None:
-        """A machine is switched on: its earlier reservations are still valid, but it does not know them."""
+        """Record that a booted node still holds its earlier reservations without knowing of them."""
         self._forgotten.update(service for service, holder in self._holders.items() if holder == node)
 
     def begin(self, node: str, service: str) -> None:
-        """A start of a service begins on a node; disks that are reserved already stay so."""
+        """Reserve a service's disks for the node that starts it, preempting any other holder."""
         stage = self._stage
         if not stage.nature.watch_s or service in stage.hosts[node].running:
             return

@@ -1,6 +1,6 @@
-"""What must hold when a service has ended for another node's sake, and fails to start there: it comes back.
+"""Invariant: if a service stopped for a takeover and fails to start on the other node, it comes back.
 
-Called by `invariants` behind every step.
+Called by `invariants` after every step.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _ENDED = frozenset({State.STOPPING, State.STOPPED, State.FROZEN_STOP, State.STAR
 
 
 class ReturnWatch:
-    """Looks at nodes that ended something since another one had started it, or could have."""
+    """Checks nodes that stopped a service because another node had started it, or could have."""
 
     # `must`: as of `InvariantWatch`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
@@ -27,11 +27,11 @@ class ReturnWatch:
         self._ended: Dict[Tuple[str, str], int] = {}
 
     def ended(self, node: str, service: str) -> None:
-        """A node stops a service because its permission to run it has expired."""
+        """Record that a node stops a service because its permission to run has expired."""
         self._ended[node, service] = self._world.hosts[node].life
 
     def begins(self, node: str) -> None:
-        """A daemon begins: services of the previous one have ended, or still run."""
+        """At a daemon's start, track the services that the previous daemon was running."""
         host = self._world.hosts[node]
         for service, record in host.stored.instances.items():
             if record.state in (State.STARTED, State.FROZEN_START):

@@ -32,7 +32,7 @@ NODES = ("deb1", "deb2")  # of most clusters
 
 @dataclass(frozen=True)
 class Scene:
-    """A cluster of two nodes or more. Seconds where a unit is meant; texts as in a conversation's words."""
+    """A cluster of two or more nodes. Durations are in seconds; texts use the syntax of conversations."""
 
     seed: int = 1  # of delays and losses
     nodes: int = 2  # how many there are
@@ -84,12 +84,12 @@ class Scene:
 
     @property
     def longest_timeout_s(self) -> float:
-        """The larger T of both."""
+        """The largest T of any node."""
         return self.timeout_s * max(1.0, self.uneven)
 
     @property
     def node_names(self) -> Tuple[str, ...]:
-        """All nodes, in the order of the file."""
+        """The names of all nodes, in their configured order."""
         return tuple(f"deb{number + 1}" for number in range(self.nodes))
 
     @property

@@ -14,7 +14,7 @@ class ServicePlots(Plots):
     """The plots about nodes, and those about what a service does."""
 
     def action(self, node: str) -> List[str]:
-        """Actions are slow, fail, hang, or leave half of their work."""
+        """Actions are slow, fail, hang, or leave a service half started."""
         name = self.random.choice(self.scene.service_names)
         verb = self.random.choice(["start", "stop", "verify"])
         takes_s = (
@@ -35,7 +35,7 @@ class ServicePlots(Plots):
         return lines
 
     def slow_to_verify(self, node: str) -> List[str]:
-        """A daemon is back at once, and needs long to find out what runs."""
+        """A daemon restarts quickly, but its probe of a service is slow."""
         t = self.scene.longest_timeout_s
         name = self.random.choice(self.scene.service_names)
         return [
@@ -85,7 +85,7 @@ class ServicePlots(Plots):
         ]
 
     def leaves_with_a_failed_stop(self, node: str) -> List[str]:
-        """A node leaves, and cannot stop what it runs."""
+        """A node leaves, but the stop of a service fails."""
         name = self.random.choice(self.scene.service_names)
         back_s = self.random.uniform(2.0, 6.0) * self.scene.longest_timeout_s
         return [
@@ -96,7 +96,7 @@ class ServicePlots(Plots):
         ]
 
     def not_ready(self, node: str) -> List[str]:
-        """A start succeeds, but its resources are ready later or too late; somebody may not wait."""
+        """A start succeeds, but its resources get ready late or too late; an operator may stop it first."""
         name = self.random.choice(self.scene.service_names)
         late_s = self.random.uniform(0.1, 2.5) * self.scene.ready_s
         lines = [f"action {name} start on {node} late {late_s:.3f}s", f"switch {name} on {self.other(node)}"]
@@ -124,7 +124,7 @@ class ServicePlots(Plots):
         return [*lines, *self._unheard(node, at), f"{end} {start} works", f"{end} {stop} works"]
 
     def taken_over_in_vain(self, node: str) -> List[str]:
-        """A node is cut off, and what it runs cannot be started on the other one; then it is heard again."""
+        """n1 is isolated and the takeover fails on n2; then n1 is heard again."""
         name = self.random.choice(self.scene.service_names)
         start = f"action {name} start on {self.other(node)}"
         t = self.scene.longest_timeout_s
@@ -136,7 +136,7 @@ class ServicePlots(Plots):
         return lines
 
     def _unheard(self, node: str, at: float) -> List[str]:
-        """A node is isolated for four timeouts, and cannot write its slot."""
+        """Return lines that isolate a node and make its disk read-only for four timeouts from `at`."""
         cut = [line for line in self._networks_cut(node, 0.0) if not line.startswith("+")]
         back_s = at + 4 * self.scene.longest_timeout_s
         lines = [f"+{at:.4f} {line}" for line in [*cut, f"disk {node} readonly"]]
@@ -166,7 +166,7 @@ class ServicePlots(Plots):
         return lines
 
     def resource_dies_after_a_switch_in_vain(self, node: str) -> List[str]:
-        """A service comes back from a node where its start failed; then its resource dies here, too."""
+        """A service fails to start on n2 and returns to n1, where its monitored resource then dies."""
         name = self.random.choice(self.scene.service_names)
         t, other = self.scene.longest_timeout_s, self.other(node)
         back_s = 3 * self.scene.start_s + 0.2 * t

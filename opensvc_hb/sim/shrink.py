@@ -1,8 +1,8 @@
-"""Which deeds does a failure need? A failing schedule made short, the same invariant failing.
+"""Shrinks a failing schedule to the deeds needed to violate the same invariant.
 
 Delta debugging: drop ever smaller pieces of the schedule as long as the trial still fails in the
 same way; a deed that does not apply does nothing, so every subset is a schedule. Then the scene
-is made plainer where that does not mend the failure.
+is made plainer where that does not hide the failure.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Shrinker:
                 size = max(1, size // 2)
 
     def _drop_pieces(self, size: int) -> bool:
-        """Drop every piece of so many deeds that the failure does not need, the last ones first."""
+        """Drop each run of `size` deeds that the failure does not need, last first; tell whether any was."""
         dropped = False
         start = len(self._best.deeds)
         while start > 0:

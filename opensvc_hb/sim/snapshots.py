@@ -1,4 +1,4 @@
-"""A virtual machine is put back to a snapshot with its memory: all that it knows is of an earlier moment.
+"""A virtual machine is reverted to a snapshot that includes its memory.
 
 Its daemon, its guardian and its services go on as they stood then, by a clock that shows that moment, on its
 disks of then. The shared disk, the networks and the other node are of now.
@@ -46,7 +46,7 @@ def taken(host: Host, now: float) -> Optional[Snapshot]:
 
 
 def put_back(host: Host, snapshot: Snapshot) -> None:
-    """Restore the memory of a snapshot on a machine that was just switched on; it stays paused."""
+    """Load a snapshot's memory and store into a machine, which stays paused."""
     runner = host.runner
     host.core, host.stored, host.timer = snapshot.core, snapshot.stored, snapshot.timer
     host.config = snapshot.core.config  # its files are of then, too

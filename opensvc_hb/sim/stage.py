@@ -1,7 +1,7 @@
-"""What a simulated world consists of: its time, its machines, what is cut, what is said. Data, no conduct.
+"""The data of a simulated world: its time, machines, cut links and log.
 
-`world` moves it. Who plays a part of a daemon's shell (`inboxes`, `performer`, `reloads`), or another
-program (`openha_node`), is given the stage, and lent the few deeds that it needs.
+`world` moves it. The modules that simulate a daemon's shell (`inboxes`, `performer`, `reloads`) or another
+program (`openha_node`) get the stage, and the few callbacks that they need.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Line:
 
 @dataclass(frozen=True)
 class Nature:
-    """What a world is like by itself, all faults apart."""
+    """The properties of a world, apart from its faults."""
 
     # of the delays; None: they are all alike, and threads take turns in good order
     seed: Optional[int] = None

@@ -1,4 +1,4 @@
-"""What must hold of machines that were suspended with their clocks: how long do two instances run at most?
+"""Invariants of suspended machines: for how long may two instances run after a resume?
 
 While one is suspended the other node takes over, as it must; what stands still on the first harms nobody.
 Once that is awake, it has `ENDS_S` from the moment at which both run to read what the other one says, and to
@@ -30,7 +30,7 @@ ENDS_S = READS_S + RATE_RATIO_MAX * LOOK_MAX_S + 0.02
 
 
 class SuspendWatch:
-    """Excuses two instances for as long as one of them cannot know, and no longer."""
+    """Tolerates two instances only until a resumed node can know of the takeover."""
 
     # `one_instance`, `must`: as of `InvariantWatch`.
     def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
@@ -48,7 +48,7 @@ class SuspendWatch:
         world.on_resumed = self._resumed
 
     def excuses(self, service: str, where: List[str]) -> bool:
-        """Tell whether these nodes may both run a service for a moment; it is checked again after that."""
+        """Tell whether a suspend excuses two instances for now; if so, schedule another check."""
         hosts = self._world.hosts
         excused = any(hosts[node].stopped_at_s is not None or node in self._unaware for node in where)
         if excused:
@@ -56,15 +56,15 @@ class SuspendWatch:
         return excused
 
     def is_unaware(self, node: str) -> bool:
-        """Tell whether a node was resumed just now, and has a wrong idea of the time."""
+        """Tell whether a node has just resumed, and does not know yet how much time has passed."""
         return node in self._unaware
 
     def began(self, node: str, service: str) -> None:
-        """A service begins to be up on a node."""
+        """Record when a service comes up on a node."""
         self._began_at[node, service] = self._world.now
 
     def goes_back(self, node: str) -> None:
-        """Record that a node is restored from a snapshot; peers may have taken its services back since."""
+        """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
         self._back_at[node] = self._world.now
         core = self._world.hosts[node].core
         others = [host.core for name, host in self._world.hosts.items() if name != node]
@@ -76,7 +76,7 @@ class SuspendWatch:
             self._outdone.add(node)
 
     def noted(self, node: str, entry: fx.Journal) -> None:
-        """A node states a reason for what it does."""
+        """Record acquired leases from the journal, and check that no node obeys an outdated poison pill."""
         now, service = self._world.now, entry.service
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             self._had_at[entry.text.split()[3]] = now
@@ -101,7 +101,7 @@ class SuspendWatch:
                 self._look_later(service)
 
     def _aware_later(self, node: str) -> None:
-        """Do not count a resumed node before it has received one beat, which tells it its lease."""
+        """Schedule the end of a resumed node's grace period: one beat interval plus one slot read."""
         host = self._world.hosts[node]
         beat_s = RATE_RATIO_MAX * FOLLOWER_SHARE * host.config.beat_interval_s
         self._world.timeline.after(beat_s + READS_S, self._is_aware, node, self._unaware[node], host.life)
@@ -116,7 +116,7 @@ class SuspendWatch:
             del self._unaware[node]
 
     def _look_later(self, service: str) -> None:
-        """Check when the newest excuse has expired."""
+        """Schedule a check for two instances at the end of the grace period."""
         number = self._looks[service] = self._looks.get(service, 0) + 1
         lives = {node: host.life for node, host in self._world.hosts.items()}
         after_s = ENDS_S + self._world.nature.kill_s
@@ -140,5 +140,5 @@ class SuspendWatch:
 
 
 def _begins(host: Host, life: int) -> bool:
-    """Tell whether a machine's daemon has missed a part of the time."""
+    """Tell whether a host's daemon is down, has restarted since `life`, or is still probing."""
     return host.core is None or host.life != life or host.core.phase is Phase.VERIFYING

@@ -1,6 +1,6 @@
 """What goes wrong with virtual machines that are suspended with their clocks: more plots.
 
-For as long as one likes: nothing on them can notice it. Whoever is resumed learns it from the other node.
+A suspend may last any time, and the machine cannot notice it. A resumed node learns of it from its peer.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from opensvc_hb.sim.twin_plots import TwinPlots
 
 
 class SuspendPlots(TwinPlots):
-    """All plots, those of suspended machines with them."""
+    """All plots so far, plus those about suspended machines."""
 
     def suspended(self, node: str) -> List[str]:
-        """A node is suspended, and resumed after a moment, just as it is taken over from, or long after."""
+        """A node is suspended, and resumes before, during or long after the takeover."""
         t = self.scene.longest_timeout_s
         away_s = t * self.random.choice(
             [self.random.uniform(0.0, 0.9), self.random.uniform(0.9, 1.4), self.random.uniform(1.5, 6.0)]
@@ -23,12 +23,12 @@ class SuspendPlots(TwinPlots):
         return [f"suspend {node}", f"+{away_s:.4f} resume {node}"]
 
     def suspended_unheard(self, node: str) -> List[str]:
-        """The networks are cut as well, for longer: the nodes have only their slots."""
+        """A node is suspended while the networks are cut, so that the nodes have only their slots."""
         t = self.scene.longest_timeout_s
         return [*self._networks_cut(node, self.random.uniform(3.0, 8.0) * t), *self.suspended(node)]
 
     def suspended_in_turn(self, node: str) -> List[str]:
-        """The node that has taken over is suspended as well, before or after the first one returns."""
+        """n1 is suspended, and so is n2 after its takeover, before or after n1 resumes."""
         behind_s = self.random.uniform(1.2, 5.0) * self.scene.longest_timeout_s
         return [*self.suspended(node), *later(self.suspended(self.other(node)), behind_s)]
 
@@ -45,7 +45,7 @@ class SuspendPlots(TwinPlots):
         return [*asks, *later(self.suspended(node), asked_s)]
 
     def reverted(self, node: str) -> List[str]:
-        """A node is restored from a snapshot with its memory, at once or after it was off or isolated."""
+        """A node is reverted to a memory snapshot, at once or after it was off or suspended."""
         t = self.scene.longest_timeout_s
         old_s = self.random.choice([0.1, self.random.uniform(0.5, 3.0), self.random.uniform(3.0, 12.0)]) * t
         away_s = self.random.choice([0.0, self.random.uniform(0.0, 3.0) * t])

@@ -1,6 +1,6 @@
 """What must hold when a node is off: the other one takes its services over, within a bound.
 
-Called by `invariants` behind every step.
+Called by `invariants` after every step.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from opensvc_hb.sim.world import World
 
 
 class TakeoverWatch:
-    """Looks whether a dead peer is taken over from."""
+    """Checks that the services of a dead peer are taken over."""
 
     # `told_s`: by node, the longest timeouts that it has ever told, seconds. `must`: as of
     # `InvariantWatch`.
@@ -32,7 +32,7 @@ class TakeoverWatch:
         self._asked_until: Dict[str, float] = {}
 
     def look(self, node: str, core: NodeState, calm_since: float, late_s: float) -> None:
-        """If its peer is off and nothing prevents it, a node must have taken the services over in time."""
+        """Check that a node has taken over in time from peers that are off, unless something prevents it."""
         # `calm_since`: true time since when nothing was done to the cluster from outside. `late_s`: the
         # longest delay that a beat may have had.
         hosts = self._world.hosts
@@ -64,7 +64,7 @@ class TakeoverWatch:
     def _over_s(
         self, node: str, core: NodeState, calm_since: float, late_s: float, other: Host
     ) -> Optional[float]:
-        """Return how long the takeover from a node that is off is overdue; None where it is not."""
+        """Return by how many seconds a takeover is overdue; None if it is not overdue or is excused."""
         host, peer, policies = self._world.hosts[node], core.peers[other.config.node], core.config.policies
         # Its newest T may not have been heard, or not been told: what it did tell counts.
         read = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
@@ -102,7 +102,7 @@ def _may_speak(peer: Peer, now: float, timeout_s: float) -> bool:
 
 
 def _works(host: Host) -> bool:
-    """Tell whether nothing on a machine is broken that would prevent a start."""
+    """Tell whether a machine is free of faults that would prevent a start."""
     path = host.path
     broken = path.fails or path.is_read_only or path.hangs or path.loses or path.tears or path.slow_s > 0
     broken = broken or path.other is not None

@@ -28,7 +28,7 @@ class Timeline:
         heapq.heappush(self._heap, (self.now + delay_s, 0, self._count, do, arguments))
 
     def timer(self, at: float, do: Callable[..., None], *arguments: object) -> None:
-        """Call a function at a moment, after everything else that is due then."""
+        """Call `do` at the time `at`, after everything else that is due at that time."""
         self._count += 1
         heapq.heappush(self._heap, (at, 1, self._count, do, arguments))
 

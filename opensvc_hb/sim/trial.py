@@ -81,7 +81,7 @@ def try_one(
 
 
 def perform(scene: Scene, deeds: Sequence[Deed], with_liveness: bool = True) -> TrialResult:
-    """Perform a schedule in a scene, with all that must hold, liveness included unless told otherwise."""
+    """Run a schedule and check all invariants; liveness is checked only if `with_liveness`."""
     world, network = scene.world()
     trace = hashlib.blake2b(digest_size=8)
     world.trace = trace
@@ -140,7 +140,7 @@ class Trial:
 
     @property
     def steps_then(self) -> int:
-        """The number of steps when the faults ended; before that, the present number."""
+        """The step count at which the faults ended; the current count if they have not ended."""
         return self.world.steps_count if self._steps_then is None else self._steps_then
 
     # -- safety ------------------------------------------------------------------------------
@@ -176,7 +176,7 @@ class Trial:
     # -- liveness ------------------------------------------------------------------------------
 
     def liveness(self) -> None:
-        """End the faults, and check that everything runs that may."""
+        """End the faults, and check that every service runs that is allowed to."""
         self.watch.is_live = True
         self._steps_then = self.world.steps_count
         Healing(self.scene, self.world, self.watch, self.do).perform(self._is_retimed)

@@ -12,7 +12,7 @@ from opensvc_hb.sim.wish_plots import WishPlots
 
 
 class TwinPlots(WishPlots):
-    """All plots, those of copies with them."""
+    """All plots so far, plus those about cloned machines."""
 
     def copied(self, node: str) -> List[str]:
         return [f"copy-on {node}", f"{self._back(2.0, 8.0)} copy-off {node}"]
@@ -22,7 +22,7 @@ class TwinPlots(WishPlots):
         return [*self.copied(node), *later(self.copied(self.other(node)), soon_s)]
 
     def copied_while_busy(self, node: str) -> List[str]:
-        """The original is paused, restarts, boots or is off when its copy is switched on."""
+        """A clone is powered on while its original is paused, restarting, booting or off."""
         t = self.scene.longest_timeout_s
         draw = self.random.choice([self.restart, self.daemon_killed, self.power_cut, self.daemon_paused])
         at = self.random.choice([0.0, self.random.uniform(0.0, 0.9), self.random.uniform(0.0, 4.0)]) * t

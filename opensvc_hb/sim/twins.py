@@ -22,10 +22,10 @@ _EMPTY = Content(b"", None)
 
 
 def unfound(stage: Stage, service: str) -> bool:
-    """Tell whether a copy speaks for a node whose daemon does not, and which has this service frozen started.
+    """Tell whether a clone sends beats for a node whose daemon is silent and has the service FROZEN_START.
 
-    That needs neither a daemon nor a lease, and nobody can tell the copy from the node after a reboot: either
-    such a node comes back for nothing, or this may run twice.
+    Such a service needs neither a daemon nor a lease, and the clone looks exactly like the node after a
+    reboot. A double start is accepted here, because otherwise a rebooted node could not rejoin.
     """
     for name, host in stage.hosts.items():
         copy = stage.hosts.get(name + MARK)
@@ -38,7 +38,7 @@ def unfound(stage: Stage, service: str) -> bool:
 
 
 class OwnSlot:
-    """Looks at the slot of its own node until this daemon writes there."""
+    """Reads the node's own slot until its daemon begins to write there."""
 
     # `speaks`: whether this daemon does.
     def __init__(self, link: Link, disk: Disk, port: Port, speaks: Callable[[], bool]) -> None:
@@ -51,7 +51,7 @@ class OwnSlot:
         self._seen: Optional[Content] = None
 
     def look(self) -> None:
-        """Read the slot regularly."""
+        """Read the slot now, and then periodically."""
         self._port.when_running(self._read)
 
     def _read(self) -> None:

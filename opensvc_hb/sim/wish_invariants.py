@@ -1,6 +1,6 @@
-"""What must hold of what services are to be: newer words are taken in at once, and obeyed.
+"""Invariants of targets: a node adopts a newer target at once, and obeys it.
 
-Called by `invariants` behind every step.
+Called by `invariants` after every step.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ def check_wishes(node: str, core: NodeState, must: Callable[[bool, str, str], No
 
 
 def known_wish(core: NodeState, name: str) -> Optional[TargetOrder]:
-    """Return the newest wish for a service that a node has stored or heard of."""
+    """Return the newest target for a service that a node has stored or received."""
     tables = [peer.table for peer in core.peers.values()]
     wishes = [core.instances[name].wish, *(table[name].wish for table in tables if name in table)]
     return max(filter(None, wishes), key=lambda wish: wish.stamp, default=None)
 
 
 def _disobeys(core: NodeState, instance: Instance, word: TargetState) -> bool:
-    """Tell whether an idle instance differs from its service's target."""
+    """Tell whether the state of an idle instance contradicts its service's target."""
     state = instance.state
     if refusal(core, instance.service) and state not in (State.STOPPED, State.START_READY):
         return False  # nobody can stop it
@@ -64,6 +64,6 @@ def _is_bound(instance: Instance) -> bool:
 
 
 def given_back(before: Instance, instance: Instance) -> bool:
-    """Tell whether an instance is frozen only by the target, because it is new, or because of its disks."""
+    """Tell whether an instance's freeze may be lifted without an operator's `unfreeze`."""
     wish = instance.wish
     return is_lost(before) or (_is_bound(before) and wish is not None and wish.word is not TargetState.HELD)

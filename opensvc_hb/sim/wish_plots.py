@@ -1,4 +1,4 @@
-"""What goes wrong around what operators want of a service as a whole: more plots.
+"""Plots about the targets that operators give to services.
 
 They say it on one node or on both, at once or while neither hears the other, to nodes that are off, and
 while something fails.
@@ -14,7 +14,7 @@ WORDS = ("on", "on", "off", "off", "hold", "retry")
 
 
 class WishPlots(ReloadPlots):
-    """All plots, those of wishes with them."""
+    """All plots so far, plus those about targets."""
 
     def _word(self, name: str, *nodes: str) -> str:
         return f"{self.random.choice(WORDS)} {name} on {self.random.choice(nodes)}"
@@ -29,7 +29,7 @@ class WishPlots(ReloadPlots):
         return lines
 
     def wishes_apart(self, node: str) -> List[str]:
-        """The nodes do not hear each other while operators give targets on both; then they do."""
+        """Operators give targets while the nodes cannot hear each other; then the links recover."""
         t = self.scene.longest_timeout_s
         name = self.random.choice(self.scene.service_names)
         back_s = self.random.uniform(0.1, 4.0) * t
@@ -51,7 +51,7 @@ class WishPlots(ReloadPlots):
         return [f"{goes} {node}", *said, f"+{back_s:.4f} {comes} {node}"]
 
     def switched_in_vain(self, node: str) -> List[str]:
-        """A service is switched to a node where its start fails, and may leave something there."""
+        """A service is switched to a node where its start fails, possibly leaving resources active."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         name = self.random.choice(self.scene.service_names)
         back_s = self.random.uniform(0.5, 4.0) * t + 2 * self.scene.start_s
@@ -65,7 +65,7 @@ class WishPlots(ReloadPlots):
         ]
 
     def fails_everywhere(self, node: str) -> List[str]:
-        """A start fails on both nodes for a while, and nobody does anything but end what runs."""
+        """A service is stopped or switched while its start fails on both nodes; later one node recovers."""
         t, other = self.scene.longest_timeout_s, self.other(node)
         name = self.random.choice(self.scene.service_names)
         back_s = self.random.uniform(0.5, 8.0) * t + 2 * self.scene.start_s
@@ -102,7 +102,7 @@ class WishPlots(ReloadPlots):
         ]
 
     def given_back_without_a_lease(self, node: str) -> List[str]:
-        """A held service gets the target on while its node reaches neither its peer nor the disk."""
+        """A held service gets the target `on` while its node reaches neither its peer nor the disk."""
         t = self.scene.longest_timeout_s
         name = self.random.choice(self.scene.service_names)
         cut_s = self.random.uniform(0.1, 0.5) * t + self.scene.start_s

@@ -1,10 +1,10 @@
 """A deterministic world: nodes with unchanged cores, links, disks, actions, operators, true time.
 
 The world plays the shell's part. Here is what can be done to it, and how it answers: machines are booted,
-killed, paused and put back, daemons die, paths are cut, operators speak. Who does the rest stands beside it:
+killed, paused and put back, daemons die, paths are cut, operators speak. Other modules do the rest:
 `performer` (effects), `inboxes` (events), `carriage` and `disk_threads` (beats), `agents` (what services look
 like), `machines` (what one is made of). Nothing happens by chance unless its `Nature` has a seed: then delays
-vary, the same way for the same seed. Whoever drives it decides what goes wrong.
+vary, the same way for the same seed. The caller decides what goes wrong.
 
 Every event carries the time of its node's own clock; `now` is the world's true time.
 """
@@ -95,7 +95,7 @@ class World(Stage):
             host.is_on, host.asleep = True, False
             host.has_spoken = not self.nature.has_twins
             host.path.booted_with = host.path.other
-        host.path.other = host.path.booted_with  # a daemon that begins anew finds the disk of the one before
+        host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
         host.forget_daemon()
         host.woke_at = self.now
         config = self._reloads.as_read(host)
@@ -114,7 +114,7 @@ class World(Stage):
             reader.begin()
 
     def switch_on_copy(self, node: str) -> None:
-        """Switch a copy of a machine on, with the store that it has now."""
+        """Power on a clone of a node, with a copy of the node's current store."""
         name = node + MARK
         if name not in self.hosts:
             self.hosts[name] = self._machines.new_host(self.hosts[node].config, name)
@@ -122,7 +122,7 @@ class World(Stage):
         self.boot(name)
 
     def kill(self, node: str) -> None:
-        """Cut the power: nothing runs there any more; writes that were under way may still arrive."""
+        """Power a node off; writes that were in progress may still reach the disk."""
         host = self.hosts[node]
         self.kill_daemon(node)
         host.runner.power_off()
@@ -135,7 +135,7 @@ class World(Stage):
         self.say(node, "is killed")
 
     def boot_openha(self, node: str, booted: bool = True) -> None:
-        """Start the C program on a node, whose machine was off before if `booted`."""
+        """Start the C program on a node; `booted` means that the machine was off before."""
         host = self.hosts[node]
         if booted:
             host.runner.power_off()
@@ -143,7 +143,7 @@ class World(Stage):
         host.openha = OpenHaNode(self, node, self.inboxes.later)
 
     def kill_daemon(self, node: str) -> None:
-        """End the daemon, ours or the C program, without a word; its services run on."""
+        """Kill the daemon, ours or the C program; its services keep running."""
         host = self.hosts[node]
         if host.openha is not None:
             host.openha.end()
@@ -154,11 +154,11 @@ class World(Stage):
         host.forget_daemon()
 
     def crash(self, node: str, effects: int, kind: CrashKind) -> None:
-        """Have a node end or pause in the middle of its next step that stores or begins something."""
+        """Schedule a crash or pause for the node's next step that stores, runs an action or exits."""
         self.hosts[node].crash = Crash(effects, kind)
 
     def pause(self, node: str, with_clock: bool = False) -> None:
-        """Stop all processes of a node, and its clock if `with_clock`; its services stay."""
+        """Pause all processes of a node, and its clock if `with_clock`; its resources stay up."""
         host = self.hosts[node]
         if with_clock:
             host.stopped_at_s = host.clock.reads(self.now)
@@ -188,7 +188,7 @@ class World(Stage):
         self.say(node, "its daemon is paused")
 
     def resume(self, node: str) -> None:
-        """Let a paused node continue: first its timer, then what waited."""
+        """Resume a paused node: its clock, its actions, its guardian and its daemon."""
         host = self.hosts[node]
         host.paused = False
         host.woke_at = self.now
@@ -218,7 +218,7 @@ class World(Stage):
         self.cuts.discard((link_id, listener))
 
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
-        """Have an operator ask for something on a node; the number finds the reply."""
+        """Give an operator's command on a node; return its id, the key in `replies`."""
         number = self.timeline.number()
         if self.hosts[node].core is not None:
             self.orders[number] = (node, self.hosts[node].life, f"{verb.value} {service}")
@@ -226,7 +226,7 @@ class World(Stage):
         return number
 
     def deafen(self, node: str, is_deaf: bool = True) -> None:
-        """Let another program use the ports of a node's network listeners, or end that."""
+        """Let another program occupy the ports of a node's listeners; free them if not `is_deaf`."""
         host = self.hosts[node]
         host.is_deaf = is_deaf
         for link in host.config.links:
@@ -235,7 +235,7 @@ class World(Stage):
                 self.inboxes.give(node, failed if is_deaf else ev.LinkWorks(link.id))
 
     def echo(self, node: str, listener: str) -> None:
-        """Send recorded beats of a node again, as far as the listener has stored them."""
+        """Replay to `listener` old beats of a node, up to the sequence in the listener's store."""
         self._carriage.echo(node, listener)
 
     def overhear_copy(self, node: str, listener: str, seconds: float) -> None:
@@ -256,7 +256,7 @@ class World(Stage):
         self._reloads.changed(node, config)
 
     def declare(self, node: str, is_known: bool, is_gone: bool = False) -> None:
-        """Change which services the agent of a node reports: more, fewer, or none."""
+        """Set whether a node's agent reports its services, reports that they are gone, or does not answer."""
         if is_known:
             self._reloads.declared(node)
         elif is_gone:
@@ -265,7 +265,7 @@ class World(Stage):
             self.hosts[node].is_undeclared = True
 
     def judge_file(self, node: str, service: str, is_right: bool) -> None:
-        """Let the file of a service on a node be right, or such that nothing can be started from it."""
+        """Make a service's file on a node valid, or so invalid that the service cannot start."""
         self._reloads.judged(node, service, is_right)
 
     def lose_store(self, node: str) -> None:
@@ -275,7 +275,7 @@ class World(Stage):
         self.say(node, "loses its store")
 
     def resources(self, node: str, service: str, avail: Avail) -> None:
-        """Set the state of a service's resources, which the next check reports."""
+        """Set the state of a service's resources, and report it to the daemon at once."""
         host = self.hosts[node]
         host.runner.set_resources(service, avail)
         answers = report(host, service).resources
@@ -313,7 +313,7 @@ class World(Stage):
     # -- power ----------------------------------------------------------------------------
 
     def reset(self, node: str, how: str) -> None:
-        """The daemon of a node resets its machine."""
+        """Reset a machine on its daemon's order; `how` is the word for the log."""
         self.say(node, f"is {how}")
         self._reset(node)
 

@@ -1,4 +1,4 @@
-"""Rows about a start that the peer, which is heard, has to allow."""
+"""Rows about starts that need the permission of a live peer."""
 
 from __future__ import annotations
 

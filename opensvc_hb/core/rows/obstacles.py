@@ -1,4 +1,4 @@
-"""Rows about what keeps this node from beginning anything, whatever its peer says."""
+"""Rows about local conditions that prevent any start, whatever the peer reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rows about what runs here, or did: does it end, yield, stay, or stay away?"""
+"""Rows about services that run here, or did: must they stop, yield, keep running, or stay frozen?"""
 
 from __future__ import annotations
 

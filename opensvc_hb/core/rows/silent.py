@@ -1,4 +1,4 @@
-"""Rows about a start against a peer that is not heard: may it run there?"""
+"""Rows about a takeover from a silent peer, which may still be running the service."""
 
 from __future__ import annotations
 

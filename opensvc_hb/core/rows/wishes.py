@@ -1,4 +1,4 @@
-"""Rows about what a service is to be: on, off, or held as it is."""
+"""Rows about a service's target: on, off, or held."""
 
 from __future__ import annotations
 
