@@ -1,11 +1,10 @@
 """Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's start or stop.
 
-The agent has no place for a heartbeat resource, so four of its modules are completed in memory as it loads
-them; no file of it is changed. `hbmgr agent install` has the agent's Python import this module at its start, by
-a line in its site directory that does nothing for any other program. What does not fit, an agent that has
-changed, is told in one line, and leaves the agent as it is: then [hb#N] is ignored, as without this.
-
-`orchestrate` must be `no` for such a service: else the agent's own daemon starts it, too.
+The agent has no heartbeat resource, so four of its modules are patched in memory as it loads them; none of
+its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
+imports this module at startup and does nothing for other programs. If the agent has changed and a patch does
+not fit, one line reports that, the agent stays as it is, and [hb#N] is ignored.
+`orchestrate` must be `no` for such a service: otherwise the agent's own daemon also starts it.
 """
 
 import copy
@@ -15,11 +14,11 @@ from importlib.machinery import PathFinder
 from importlib.util import spec_from_file_location
 
 CALLER = "OPENSVC_HB_CALLER"
-"""Set in the environment of what our daemon calls."""
+"""Set in the environment of the commands that our daemon runs."""
 GROUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hb")
 PASSED_ON = ("start", "stop", "switch", "freeze", "thaw")
 BY_ITSELF = ".by-itself"
-"""Behind the name of a node's flag: no person froze it."""
+"""Suffix for the name of a node's frozen flag: the agent froze the node, not a person."""
 ALONE = ("init", "orchestrator_auto_grace", "merge_node_frozen")
 """Where the agent's daemon freezes its node: another one is missing after an upgrade or 90 s after a start, or was
 frozen meanwhile. Whether a service may start then the heartbeat judges by its own rules."""
@@ -27,7 +26,7 @@ REFUSED = ("restart", "takeover", "giveback", "move", "migrate")
 
 
 def with_heartbeat(module):
-    """`core.objects.svcdict`: [hb#N] gets the keywords of any type that [app#N] has."""
+    """Patch `core.objects.svcdict`: give [hb#N] the keywords that all types of [app#N] share."""
     for known in list(module.KEYS["app"].keywords):
         if known.rtype is None:
             keyword = copy.copy(known)
@@ -38,7 +37,7 @@ def with_heartbeat(module):
 
 
 def with_resources(module):
-    """`core.objects.builder`: the resources of a service's hb sections are added last."""
+    """Patch `core.objects.builder`: add the resources of a service's hb sections after all others."""
     add_resources = module.add_resources
 
     def added(service):
@@ -52,7 +51,7 @@ def with_resources(module):
 
 
 def with_orders(module):
-    """`core.objects.svc`: shows hb, and asks the daemon before an action on the whole service."""
+    """Patch `core.objects.svc`: show the group hb, and ask the daemon before a service-wide action."""
     module.DEFAULT_STATUS_GROUPS.append("hb")  # in place: others have imported it
     act = module.BaseSvc.action
 
@@ -64,7 +63,7 @@ def with_orders(module):
 
 
 def with_reasons(module):
-    """`core.freezer`: marks a node that the agent's daemon has frozen itself."""
+    """Patch `core.freezer`: leave a mark when the agent's daemon, not a person, freezes the node."""
     freeze = module.Freezer.node_freeze
 
     def node_freeze(self):
@@ -82,7 +81,7 @@ def with_reasons(module):
 
 
 def passed_on(service, verb, options):
-    """Give a person's order to the daemon; return the exit status, or None if the agent is to do it."""
+    """Pass an operator's command to the daemon; return the exit status, or None to let the agent act."""
     if os.environ.get(CALLER) or verb not in PASSED_ON + REFUSED + ("toc",):
         return None
     chosen = dict(options or {})
@@ -120,7 +119,7 @@ COMPLETED = {
 
 
 class Completing(object):
-    """Loads a module of the agent as ever, then completes it."""
+    """Loads a module of the agent normally, then patches it."""
 
     def __init__(self, loader, complete):
         self.loader = loader
@@ -144,11 +143,11 @@ class Completing(object):
 
 
 class Finder(object):
-    """Finds the modules that are completed, in the agent alone, and its new group of drivers."""
+    """Finds the agent's modules that need a patch, and the agent's new driver group hb."""
 
     @staticmethod
     def find_spec(name, path=None, target=None):
-        """Return where one of our modules is; None for any other."""
+        """Return the import spec of a module that we patch or provide; None for any other."""
         if name == "drivers.resource.hb":
             return spec_from_file_location(name, GROUP + "/__init__.py", submodule_search_locations=[GROUP])
         complete = COMPLETED.get(name)

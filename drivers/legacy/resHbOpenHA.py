@@ -1,13 +1,12 @@
-"""[hb#N] type = OpenHA inside an OpenSVC agent: shows the opensvc_hb daemon, and passes a person's orders to it.
+"""[hb#N] type = OpenHA inside an OpenSVC agent: shows the daemon's state, and passes it a person's orders.
 
-`hbmgr agent install` puts this file in the place of the driver that agents 1.5 to 1.8 have for it, `hbmgr
-agent remove` takes it back. They load it by its name, with whatever Python they run on: 2.6, 2.7 or 3, the
-standard library and their own modules alone. Nothing may fail here while it is imported, or while a status is
-told: the agent would not show the service at all. For agent 2.1 `opensvc_hb_hook.py` borrows what is not of the
+`hbmgr agent install` replaces the OpenHA driver of agents 1.5 to 1.8 with this file; `hbmgr agent remove`
+undoes that. The agents load it by name, with Python 2.6, 2.7 or 3, and offer only the standard library and
+their own modules. Nothing here may fail during the import or a status: the agent would not show the service
+at all. For agent 2.1, `opensvc_hb_hook.py` uses the parts that do not depend on the agent.
+A person's `svcmgr -s SVC start`, `stop`, `switch`, `freeze` and `thaw` are orders to the opensvc_hb daemon,
+which then calls the agent with --cluster. Calls by the daemon, and actions limited by --rid, are left to the
 agent.
-
-A person's `svcmgr -s SVC start`, `stop`, `switch`, `freeze` and `thaw` are orders to the daemon, which then calls
-the agent with --cluster. What the daemon calls, and what is limited to --rid, is none of ours.
 """
 
 from __future__ import print_function
@@ -27,18 +26,18 @@ except ImportError:  # agent 2.1
     resHb = None
 
 VERSION = "1"
-"""Of this file, told by `hbmgr agent check`."""
+"""The version of this file, shown by `hbmgr agent check`."""
 SOCKET = os.environ.get("OPENSVC_HB_SOCKET") or "/run/opensvc/hb.sock"
 PROTOCOL = 1
 USAGE = 2
-"""The code of an answer to what the daemon does not know."""
+"""The code with which the daemon answers an unknown request."""
 
 ANSWER_S = 0.5
 """How long a status waits for the daemon."""
 ORDER_S = 3600.0
 """How long an order waits: for the end of the actions that it causes, which have limits of their own."""
 BELIEVED_S = 1.0
-"""How old the daemon's word may be."""
+"""How long the daemon's answer is cached."""
 SILENT_S = 30.0
 """A daemon that did not answer in time is not asked again for so long: it costs half a second once."""
 
@@ -47,7 +46,7 @@ UNDETERMINED = "unable to determine cluster service state"
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
 BOTH_NODES = {"start": "on", "stop": "off"}
-"""What a person wants of the service, wherever it runs; an older daemon has no such verbs."""
+"""Verbs that apply to the service on any node; an older daemon does not know them."""
 SHOWN_AS = {"frozen_start": "start_ready"}
 """OpenHA has no word of its own for an instance that is frozen while it runs."""
 
@@ -57,7 +56,7 @@ class DaemonError(Exception):
 
 
 class DaemonSlow(DaemonError):
-    """It did not answer in time, and may still do what it was asked for."""
+    """The daemon did not answer in time, and may still carry out the request."""
 
 
 class UnknownVerb(DaemonError):
@@ -100,7 +99,7 @@ class Daemon(object):
             connection.close()
 
     def instance(self, name):
-        """Return the daemon's information on a service here; None if it does not know the service."""
+        """Return the daemon's cached record of a service here; None if the service is unknown."""
         now = time.time()
         if self.slow_at is not None and abs(now - self.slow_at) < SILENT_S:
             raise DaemonSlow("the heartbeat daemon does not answer")
@@ -134,10 +133,10 @@ DAEMON = Daemon()
 
 
 def carry_out(wish, name):
-    """Give the daemon an order in the agent's words, and return the daemon's answer.
+    """Translate a command of the agent for the daemon, send it, and return the daemon's answer.
 
-    The one place where words of the agent become those of the daemon. `wish` is start, stop, switch, freeze or
-    thaw, `name` the service's name in the heartbeat.
+    `wish` is start, stop, switch, freeze or thaw; `name` is the service's name in the heartbeat. This is the
+    only place where such commands are translated.
     """
     instance = DAEMON.instance(name)
     if instance is None:
@@ -149,13 +148,13 @@ def carry_out(wish, name):
         if wish == "thaw" and state in FROZEN:
             try:
                 DAEMON.order("unfreeze", name, reason)
-            except DaemonError:  # nobody froze it here but that wish
+            except DaemonError:  # only that target has frozen it here
                 pass
         return "%s is to be %s in the heartbeat until somebody starts it" % (name, kept)
     if wish == "stop" and kept != "held":
         nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
         frozen = sorted(node for node in nodes if nodes[node] == "FROZEN_START")
-        if frozen:  # the daemon would keep the word, and stop it at the thaw
+        if frozen:  # the daemon would keep the order, and stop it at the thaw
             raise DaemonError("%s is frozen on %s, and was not stopped: thaw it first" % (name, frozen[0]))
     if wish in BOTH_NODES:
         try:
@@ -168,13 +167,13 @@ def carry_out(wish, name):
     elif wish == "start" and state == "FROZEN_STOP":
         verbs = ["unfreeze", "start"]
     texts = [DAEMON.order(verb, name, reason) for verb in verbs]
-    if wish == "thaw":  # the agent takes its own flag away behind this, which the daemon still sees
+    if wish == "thaw":  # the agent removes its own flag later, so the daemon still sees it
         return "%s: the heartbeat decides again" % name
     return texts[-1]
 
 
 def stop_soon(name):
-    """Have a service stop here because a resource that the agent monitors is down; do not wait."""
+    """Ask the daemon to stop a service here because a monitored resource is down; do not wait."""
     request = {"request": "command", "verb": "freeze-stop", "services": [name]}
     try:
         DAEMON.ask(dict(request, reason="a resource that the agent monitors is down"), ANSWER_S)
@@ -245,7 +244,7 @@ class Hb(resHb.Hb if resHb else object):
         return {"up": rcStatus.UP, "down": rcStatus.DOWN}.get(word, rcStatus.WARN)
 
     def need_stonith(self):
-        """Tell whether the other node is silent; False if this node's daemon does not know."""
+        """Tell whether all other nodes are silent; False if this node's daemon cannot be asked."""
         try:
             answer = DAEMON.ask({"request": "instance", "service": self.cluster_name()}, ANSWER_S)
         except DaemonError:
@@ -257,18 +256,18 @@ class Hb(resHb.Hb if resHb else object):
     # -- what a person asks of it ---------------------------------------------------------
 
     def on_add(self):
-        """Called when the service is built, before any action."""
+        """Drop an outdated cached status and patch agent 1.5; called when the service is built."""
         try:
             if hasattr(rcEnv, "paths"):  # 1.8 has a picture of the whole service
                 picture = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 forget_old_status(picture, self.rid, self.cluster_name())
             if not hasattr(ex, "excEndAction"):
                 self.listen_to_people()
-        except Exception:  # the service is there without it
+        except Exception:  # the service works without this
             pass
 
     def listen_to_people(self):
-        """Have agent 1.5, which refuses start, stop and switch, pass them to us like later agents."""
+        """Patch agent 1.5, which refuses start, stop and switch, to pass them to the daemon."""
         service, act = self.svc, self.svc.action
 
         def action(verb, *args, **kwargs):
@@ -301,7 +300,7 @@ class Hb(resHb.Hb if resHb else object):
             raise ex.excError(str(error))
 
     def obey(self, wish):
-        """Pass a person's order to the daemon; the agent does everything else itself."""
+        """Pass an action to the daemon, unless it comes from the daemon or is only partial."""
         if self.is_not_a_persons():
             return
         self.pass_on(wish)
@@ -329,7 +328,7 @@ class Hb(resHb.Hb if resHb else object):
         self.pass_on("thaw")
 
     def freezestop(self):
-        """The agent's monitor action."""
+        """Ask the daemon to stop the service here; this is the agent's monitor action."""
         try:
             stop_soon(self.cluster_name())
         except DaemonError as error:

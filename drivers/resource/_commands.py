@@ -1,4 +1,4 @@
-"""Run a system tool as the agents did: its line in the log, then what it wrote. Shared by drivers."""
+"""Run a system tool, and log its command line and output as the agents did. Shared by drivers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ REASON_CHARS_MAX = 2000
 
 
 def attempt(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
-    """Run a command, and log its line and its output as the agents did; the caller judges its end."""
+    """Run a command, and log its command line and output; the caller checks the exit status."""
     return _told(context, begun(context, argv, timeout_s)())
 
 
@@ -21,7 +21,7 @@ def begun(
     timeout_s: float,
     environment: Optional[Mapping[str, str]] = None,
 ) -> Callable[[], CommandResult]:
-    """Log a command's line, and start it; secrets belong into its environment, not into `argv`."""
+    """Log and start a command; return a function that waits for it. Pass secrets in `environment`."""
     context.info(" ".join(argv))
     more: Dict[str, Any] = {"environment": environment} if environment else {}
     if context.begin is None:
@@ -46,9 +46,9 @@ def must(
     lasting: Sequence[int] = (),
     environment: Optional[Mapping[str, str]] = None,
 ) -> CommandResult:
-    """Run a command; the error names no argument, and a status among `lasting` needs a person.
+    """Run a command; raise ActionError if it fails, or PersonNeededError for a status in `lasting`.
 
-    People who may only look are shown the error.
+    The error omits the command's arguments, because read-only users can see it.
     """
     return must_end(context, begun(context, argv, timeout_s, environment), accepted, lasting)
 
@@ -65,7 +65,7 @@ def must_end(
 def until_free(
     context: ResourceContext, argv: Sequence[str], timeout_s: float, pause_s: float, count: int = 3
 ) -> CommandResult:
-    """Repeat a command that fails while somebody has a file or device open."""
+    """Run a command up to `count` times until it succeeds: a file or device may still be open."""
     result = attempt(context, argv, timeout_s)
     for _ in range(count - 1):
         if result.status == 0:

@@ -1,7 +1,7 @@
-"""Which disks of this node answer to a name that is written on them, such as UUID=... or LABEL=...?
+"""Which disks of this node carry a given name, such as UUID=... or LABEL=...?
 
-A snapshot or a clone has all names of its original. Udev's link leads to one of the two, but udev keeps who
-else wanted it. No disk is read for that: one that hangs would hold up a takeover.
+A snapshot or clone has all names of its original. Udev's link leads to only one of them, but udev records
+every device that claimed the link. No disk is read for this: a hung disk would delay a takeover.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ class DiskName(NamedTuple):
 
     @property
     def link(self) -> str:
-        """The link of udev, in which characters other than letters, digits and `#+-.:=@_` are escaped."""
+        """The path of udev's link, with all but letters, digits and `#+-.:=@_` escaped."""
         written = re.sub(r"[^\w#+\-.:=@]", lambda found: _escaped(found[0]), self.value)
         return str(LINKS / _FOLDERS[self.kind] / written)
 
 
 def disk_name(dev: str) -> Optional[DiskName]:
-    """Return the name by which a device is given, if it is a tag or udev's link."""
+    """Parse a tag such as UUID=... or a link below /dev/disk; None for any other device path."""
     kind, sign, value = dev.partition("=")
     if sign and kind in _FOLDERS:
         return DiskName(kind, value.strip("\"'"))
@@ -49,7 +49,7 @@ def disk_name(dev: str) -> Optional[DiskName]:
 
 
 def disks_with(context: ResourceContext, name: DiskName, sys_path: Path) -> Tuple[str, ...]:
-    """Return each disk that has a name, by one of its paths; without udev all disks are asked."""
+    """Return one path for each disk with this name; if udev knows none, blkid scans all disks."""
     paths = {number: _device_of(number, sys_path) for number in _claimants(name)}
     paths = {number: path for number, path in paths.items() if path}
     if not paths:
@@ -72,7 +72,7 @@ def _claimants(name: DiskName) -> Set[str]:
 
 
 def _device_of(number: str, sys_path: Path) -> str:
-    """Return the device node of a block device, as people know it; "" if it is gone."""
+    """Return the usual path in /dev of the block device `major:minor`; "" if it is gone."""
     folder = sys_path / "dev/block" / number
     volume = text_of(folder / "dm/name")
     if volume:
@@ -81,7 +81,7 @@ def _device_of(number: str, sys_path: Path) -> str:
 
 
 def number_of(path: Optional[str]) -> Optional[str]:
-    """Return `major:minor` of a block device, "" for a file, None for what does not exist."""
+    """Return `major:minor` of a block device; "" for any other file, None if the path is missing."""
     try:
         info = None if path is None else os.stat(path)  # noqa: PTH116 - its mode and numbers are wanted
     except OSError:

@@ -1,7 +1,7 @@
-"""A resource that another daemon runs: what its driver need not say.
+"""The base of drivers for resources that another daemon runs.
 
-A driver says which `ExternallyManaged` its section means, and what is to be done around a start and behind a
-stop. When something has ended is told by `linux/external_manager`.
+A driver says which `ExternallyManaged` its section means, and what to do before a start and around a stop.
+`linux/external_manager` decides when something has ended.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from opensvc_hb.linux.external_manager import CannotStartError, ExternallyManage
 from opensvc_hb.linux.processes import boottime
 
 CHECK_LIMIT_S = 10.0
-HUNG_S = 30.0  # what runs and does not answer may take so long to end before it is started anew
+HUNG_S = 30.0  # how long a hung application may take to end before it is started again
 
 
 def check_command(text: str) -> Tuple[str, ...]:
@@ -47,7 +47,7 @@ _STATUSES = {ReportedState.UP: Status.UP, ReportedState.DOWN: Status.DOWN, Repor
 
 
 class ExternallyManagedResource(Resource):
-    """Up while the other daemon says so, a warning where it does not answer, held while a process lives."""
+    """Up while the managing daemon says so, a warning if it does not answer, held while a process lives."""
 
     tells_activation = True
     keeps_process = True
@@ -68,14 +68,14 @@ class ExternallyManagedResource(Resource):
         """Called before each stop, even if the resource is down."""
 
     def ended(self) -> None:
-        """Called when nothing runs any more."""
+        """Called at the end of a stop, when nothing of the resource runs any more."""
 
     @property
     def label(self) -> str:
         return self.thing.name
 
     def status(self) -> Status:
-        """Ask the other daemon, and look for processes that it does not know."""
+        """Ask the managing daemon for the status, and report leftover processes."""
         answer = external_manager.settled(self.thing)
         if answer.why:
             self.say(answer.why)
@@ -150,7 +150,7 @@ class ExternallyManagedResource(Resource):
         self.context.info(f"{self.thing.name} {took}")
 
     def _stops_until(self) -> float:
-        """Return until when a program may take to end before it is killed."""
+        """Return the deadline of a stop, after which the program is killed."""
         now, own = boottime(), self._own_limit_s("stop_timeout")
         until = now + external_manager.MOMENTS_S if self.stop_by is None else self.stop_by
         return min(until, now + own) if own else until
@@ -167,7 +167,7 @@ class ExternallyManagedResource(Resource):
 
 @contextlib.contextmanager
 def _told() -> Iterator[None]:
-    """Turn errors of the other manager into errors of the action, with their reasons."""
+    """Convert errors of the external manager, and OSError, into errors of the action."""
     try:
         yield
     except CannotStartError as error:

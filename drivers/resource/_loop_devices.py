@@ -12,7 +12,7 @@ DELETED = " (deleted)"  # what the kernel appends to the name of a backing file 
 
 
 def is_backed_by(block_device: Path, image: str) -> bool:
-    """`block_device` is a folder of sysfs, such as /sys/block/loop0 or /sys/dev/block/7:0."""
+    """Tell whether a device, given by its sysfs folder, is a loop device bound to `image`."""
     bound = text_of(block_device / "loop/backing_file")  # "" for no loop device, or one bound to nothing
     if bound in (image, os.path.realpath(image)):
         return True
@@ -25,7 +25,7 @@ def is_backed_by(block_device: Path, image: str) -> bool:
 
 
 def devices_of(image: str, sys_path: Path) -> Tuple[str, ...]:
-    """Return the loop devices bound to a file by number, such as `/dev/loop0`."""
+    """Return the loop devices bound to a file, such as `/dev/loop0`, in numerical order."""
     folders = sorted(sys_path.glob("block/loop*"), key=lambda folder: (len(folder.name), folder.name))
     return tuple(f"/dev/{folder.name}" for folder in folders if is_backed_by(folder, image))
 

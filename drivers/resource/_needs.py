@@ -1,4 +1,4 @@
-"""What does this node have, that a start here would need? For `preflight`; shared by drivers."""
+"""Does this node have the programs that a start needs? For `preflight`; shared by drivers."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from opensvc_hb.linux.processes import SYSTEM_PATH
 
 
 def installed(program: str, path: Optional[str] = None) -> bool:
-    """Tell whether a program exists, in `path` or where the system's programs are."""
+    """Tell whether a program is in `path`, by default in PATH or the system's directories."""
     everywhere = f"{os.environ.get('PATH', '')}:{SYSTEM_PATH}"
     return shutil.which(program, path=everywhere if path is None else path) is not None

@@ -1,6 +1,6 @@
 """On which file systems of its service does a path lie, and are they mounted here?
 
-What lies on one that is not mounted is not there, and on a standby node that is as it should be.
+A path on an unmounted file system is missing, which is normal on a standby node.
 Shared by drivers; not a driver.
 """
 
@@ -26,7 +26,7 @@ class Place(NamedTuple):
 
 
 def place_of(context: ResourceContext, path: str, proc_path: Path = Path("/proc")) -> Place:
-    """Return where a path leads, among the file systems of the service."""
+    """Resolve a path, and find the service's file systems that it lies on."""
     mounts = parse_mountinfo((proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
     mount_points = frozenset(mount.mount_point for mount in mounts)
     followed = real_path(path, mount_points)
@@ -38,7 +38,7 @@ def place_of(context: ResourceContext, path: str, proc_path: Path = Path("/proc"
 
 
 def absence(context: ResourceContext, path: str) -> str:
-    """Return that a file is missing; "" if it exists, or will after a mount of the service."""
+    """Return a message if a file is missing, unless its file system is just not mounted yet."""
     if Path(path).exists() or place_of(context, path).missing:
         return ""
     return f"{path} does not exist: copy it to this node, or put it where all nodes see it"
@@ -48,7 +48,7 @@ def absence(context: ResourceContext, path: str) -> str:
 def _mount_points_of(
     service_resources: Callable[[], Sequence[Resource]], mount_points: FrozenSet[str]
 ) -> FrozenSet[str]:
-    """Cached until something is mounted or unmounted, because thousands of resources ask."""
+    """Return the service's resolved mount points; cached, because thousands of resources ask."""
     places = _RealPaths(mount_points)
     return frozenset(places.of(mnt) for mnt, _rid in _mounted_on(service_resources()))
 
@@ -59,14 +59,14 @@ def siblings_of(context: ResourceContext, rid: str, mounts: Sequence[Mount]) -> 
 
 
 def _mounted_on(resources: Sequence[Resource]) -> Iterator[Tuple[str, str]]:
-    """Yield the mount point of each file system of the service as written, and the resource's name."""
+    """Yield the configured mount point and the resource id of each file system."""
     for other in resources:
         if other.group == "fs" and other.options.get("mnt") is not None:
             yield str(other.options["mnt"]), other.rid
 
 
 class _RealPaths:
-    """Where paths lead, of which most lie side by side: a service with a thousand asks for each."""
+    """Resolves symbolic links with a cache per folder: a service may have a thousand mount points."""
 
     def __init__(self, mount_points: FrozenSet[str]) -> None:
         self._mount_points = mount_points

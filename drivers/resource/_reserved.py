@@ -1,4 +1,4 @@
-"""Is the reservation of a resource's disks held? Asked before the resource touches them.
+"""Does this node hold the reservation of a resource's disks? Asked before the resource uses them.
 
 An action on some resources only (`--rid`) may leave the reservation out; the disks must not be used then.
 Reservations come first, when an array is not assembled yet: the array's own disks stand for it.
@@ -11,14 +11,14 @@ from typing import Tuple
 from opensvc_hb.agent.resource import ActionError, Resource, Status
 
 ARRAY = "disk.md"
-SUFFIX = "pr"  # a reservation's name is that of the resource it protects, with this behind it
+SUFFIX = "pr"  # a reservation's name is that of the resource it protects, with this suffix
 
 
 def must_be_reserved(resource: Resource) -> None:
-    """Raise ActionError unless the reservation of a resource, if it has one, is this node's.
+    """Raise ActionError if the resource has a reservation and this node does not hold it.
 
     Disks that have appeared since the reservation was started are reserved now. A reservation without disks
-    protects nothing: a volume's disks are those of its group, which has its own.
+    is accepted: a volume's disks are those of its volume group, which has its own reservation.
     """
     rid = f"{resource.rid}{SUFFIX}"
     for other in resource.context.service_resources():
@@ -39,6 +39,6 @@ def must_be_reserved(resource: Resource) -> None:
 
 
 def disks_of_arrays(resource: Resource) -> Tuple[str, ...]:
-    """Return the disks of the service's arrays: a resource may be on one that is not assembled yet."""
+    """Return the disks of the service's RAID arrays, which may not be assembled yet."""
     arrays = (other for other in resource.context.service_resources() if other.type_name == ARRAY)
     return tuple(disk for array in arrays for disk in array.reservable_disks())

@@ -1,8 +1,7 @@
 """Which addresses does this node have, on which interfaces, and which of them were taken for a service?
 
-The kernel tells the first; the second is a note in the runtime directory for each resource that took an
-address, written before it does, so that a crash loses none: a name, or the service's file, may say something
-else by now.
+The kernel lists the addresses. Each resource writes a note in the runtime directory before it adds one, so
+that a crash loses none: a name, or the service's file, may mean another address by now.
 """
 
 from __future__ import annotations
@@ -92,7 +91,7 @@ CARD_BYTES = 6
 
 
 def cards_of(network: Snapshot) -> bytes:
-    """Return the hardware addresses from which this node answers on its networks, joined."""
+    """Return the concatenated MAC addresses of this node's interfaces that have an IP address."""
     speaking = {
         held.interface
         for held in network.addresses
@@ -124,7 +123,7 @@ def read_network(within_s: float = netlink.ANSWER_WITHIN_S) -> Snapshot:
 
 @functools.lru_cache(maxsize=4096)
 def _held(body: bytes, interface: str) -> Optional[InterfaceAddress]:
-    """Cached, because the kernel mostly tells the same as a moment ago."""
+    """Parse a netlink address message; cached, because the messages rarely change."""
     family, _index, length, flags, known = netlink.address_in(body)
     if family not in (socket.AF_INET, socket.AF_INET6):
         return None
@@ -139,7 +138,7 @@ def _held(body: bytes, interface: str) -> Optional[InterfaceAddress]:
 
 
 def lasting(bodies: Iterable[bytes]) -> Iterator[Tuple[int, Address]]:
-    """Yield interface and address of permanent addresses."""
+    """Yield the interface index and address of each permanent address in netlink messages."""
     for body in bodies:
         family, index, _length, flags, known = netlink.address_in(body)
         if family in (socket.AF_INET, socket.AF_INET6) and flags & IFA_F_PERMANENT:
@@ -165,7 +164,7 @@ def note_of(runtime: str, svcname: str, rid: str) -> Path:
 
 
 def read_note(path: Path) -> Optional[TakenAddress]:
-    """None if there is no complete note."""
+    """Read the record of a taken address; None if it is missing or incomplete."""
     try:
         name, address, interface, is_here, at = path.read_text(encoding="utf-8").split()
         return TakenAddress(name, ipaddress.ip_address(address), interface, is_here == "here", float(at))
@@ -174,7 +173,7 @@ def read_note(path: Path) -> Optional[TakenAddress]:
 
 
 def write_note(path: Path, taken: TakenAddress) -> None:
-    """Raises OSError. The note is not synced: a power cut removes the address, too."""
+    """Record a taken address; raises OSError. No fsync: a power cut also removes the address."""
     path.parent.mkdir(parents=True, exist_ok=True)
     new = path.with_name(f".{path.name}.new")
     state = "here" if taken.is_here else "gone"

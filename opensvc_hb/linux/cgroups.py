@@ -27,7 +27,7 @@ _MYSELF = b"0"  # as the kernel has it in `cgroup.procs`: the process that write
 
 
 class Groups(Protocol):
-    """How this process, a worker, comes into the group of a service, and straight into the next one's."""
+    """Moves this worker into a service's control group, or directly from one service's to the next."""
 
     @property
     def lets_go(self) -> bool: ...  # whether `leave` can succeed after `enter`
@@ -54,7 +54,7 @@ class ServiceGroups:
             try:
                 self._make(group)
                 self._move(group)
-            except OSError as error:  # whoever was there last may remove it just now
+            except OSError as error:  # the last process to leave it may have just removed it
                 problem = f"no control group for {svcname}: {error}"
             else:
                 return ""
@@ -69,7 +69,7 @@ class ServiceGroups:
         return True
 
     def _move(self, group: Path) -> None:
-        """Enter a group; the group of a service that was left is removed if nothing in it lives."""
+        """Move this process into a group, and remove the service's group that it left if now empty."""
         left = self._place
         if group == left:
             return
@@ -97,14 +97,14 @@ class ScopeForEach:
         return enter_scope(svcname, os.getpid())
 
     def leave(self) -> bool:
-        """A worker cannot leave its scope, which has its number."""
+        """Tell whether the worker never entered a scope; it cannot leave one, which bears its pid."""
         return self._is_out
 
 
 def groups_of_services(
     move: Callable[..., str] = move_to_scope, tree: Path = _TREE, own: Callable[[], str] = _OWN.read_text
 ) -> Optional[Groups]:
-    """Move this process, the runner, out of the daemon's group; return where services are to live."""
+    """Move the runner out of the daemon's control group; return how workers enter a service's group."""
     if not under_systemd():
         return None
     if _folder(tree, own()) is None:
@@ -116,7 +116,7 @@ def groups_of_services(
 
 
 def _folder(tree: Path, own: str) -> Optional[Path]:
-    """Return the directory of a process's group, by cgroups(7); None if systemd has several trees."""
+    """Return the directory of a process's cgroup v2; None if there is none or it is not writable."""
     paths = [line[len(_VERSION_2) :] for line in own.splitlines() if line.startswith(_VERSION_2)]
     folder = tree / "".join(paths)
     return folder if paths and os.access(folder / _MEMBERS, os.W_OK) else None

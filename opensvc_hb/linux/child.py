@@ -1,4 +1,4 @@
-"""A child that speaks in lines: how is one started, told something and heard, and begun anew when it ends?
+"""How is a child process started, talked to in lines, and restarted when it ends?
 
 `start_program` starts a program of ours. `Child` keeps such a process as long as it is needed, in a thread.
 """
@@ -48,7 +48,7 @@ def start_program(
 class Child:
     """A process of ours that reads lines from its standard input and writes lines, as long as it is needed.
 
-    One that ends by itself, or cannot be started, is begun anew after a pause. All is called in its thread.
+    If it ends or cannot be started, it is restarted after a pause. All callbacks run in this object's thread.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Child:
         # it was told. Asked when the process is to begin, and after each `wake`.
         says: Callable[[], Optional[bytes]],
         heard: Callable[[bytes], None],
-        ended: Callable[[str], None],  # told why there is none, although it is needed: behind its name
+        ended: Callable[[str], None],  # gets the reason why a needed process is gone, to follow its name
         again_s: float,  # the pause
     ) -> None:
         self._argv = tuple(argv)
@@ -74,17 +74,17 @@ class Child:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
-        """Start the thread; the process follows when it is needed."""
+        """Start the thread, which starts the process once it is needed."""
         self._bell = PolledBell()
         self._thread.start()
 
     def wake(self) -> None:
-        """Have `says` called. Never waits."""
+        """Make the thread call `says` again; never blocks."""
         if self._bell is not None:
             self._bell.ring()
 
     def close(self) -> None:
-        """Start no other process. The one that runs is still told what `says` has."""
+        """Prevent further restarts; a running process still gets the lines from `says`."""
         self._is_closed = True
         self.wake()
 
@@ -123,7 +123,7 @@ class Child:
     def _talk(
         self, bell: PolledBell, channel: Channel, process: subprocess.Popen[bytes], first: bytes
     ) -> str:
-        """Exchange messages with a process until it ends, and return how; "" if it is no longer needed."""
+        """Exchange lines with a process; return how it ended, or "" once it is no longer needed."""
         lines: Optional[bytes] = first
         while not channel.at_end:
             channel.say(lines or b"")
@@ -156,7 +156,7 @@ class Child:
 
 
 def _see_off(channel: Channel, process: subprocess.Popen[bytes]) -> None:
-    """Read the process's output until it has ended."""
+    """Discard the process's output until it ends, then reap the process."""
     while not channel.at_end:
         select.select([channel], [], [])
         channel.hear()

@@ -1,14 +1,12 @@
-"""What do others run for a resource, since its start has asked them to?
+"""Which containers and units do other daemons run because a resource's start asked them to?
 
-A launcher, or a unit of systemd's, may have docker or podman run a container, and systemd other units. These
-have control groups of their own and no mark of ours, and whoever asked for them may forget them: its stop
-ends well, and they go on. So the node's groups are compared before and after such a start, and what is its
-own is noted: from then on the guardian finds and ends it, too, and no stop is over before it has ended.
-
-Of what appears meanwhile, that is the start's own which it names: in the script, or in the unit's file.
-A container that nobody names is taken for its own where nothing else begins at the same time. A unit is
-its own if the unit requires it, unless it starts with the node, or something else needs it.
-
+A launcher or a systemd unit may have docker or podman run a container, or systemd run other units. These have
+their own control groups and no mark of ours, and may keep running after a successful stop. So the node's
+groups are compared before and after such a start, and the resource's new groups are recorded: the guardian
+then finds and ends them, and no stop is over before they have ended.
+A new container or unit belongs to the resource if the script or the unit's file names it. An unnamed
+container belongs to it if nothing else was starting at the same time. A unit belongs to it if the resource's
+unit requires it, unless it starts with the node or something else needs it.
 Runs in: the process of an action.
 """
 
@@ -52,10 +50,10 @@ APPEARS_WITHIN_S = 20.0
 STOPS_WITHIN_S = 10  # as docker and podman have it
 _LOOK_EVERY_S = 0.1
 _BEFORE = "before"  # among the notes of a service: the containers that ran when it was started
-_ASKED = "asked"  # the same: those of later whose name was looked at
+_ASKED = "asked"  # likewise: later containers whose names were already checked
 _CONTAINER = re.compile(r"(?:([a-z-]+)-)?([0-9a-f]{64})(?:\.scope)?")
 _MACHINE_PIDS = "/run/libvirt/qemu"  # not every machine has a control group of its own
-# By how the group of a container begins: the client of who runs it.
+# By the prefix of a container's control group: the client of its engine.
 _ENGINES = {"docker": "docker", "": "docker", "libpod": "podman"}
 _CLIENTS = re.compile(r"\b(?:docker|podman|nerdctl)\b")
 _RUNS = re.compile(r"\b(?:run|start|up)\b")
@@ -72,12 +70,11 @@ _NEEDED_BY = ("RequiredBy", "BoundBy", "WantedBy", "UpheldBy", "TriggeredBy")
 class Container(NamedTuple):
     """A container that runs, or a virtual machine."""
 
-    engine: str  # the client of who runs it, "" for one that is not known here
+    engine: str  # the client of its engine, "" if that is unknown
     group: str  # the directory of its control group; of a virtual machine the file with its process
     machine: str = ""  # the name of a virtual machine, "" for a container
 
     def processes(self) -> Tuple[Process, ...]:
-        """Return its living processes."""
         if not self.machine:
             return unit_groups.processes_below(self.group)
         pid = int(bytes_of(self.group) or 0)
@@ -87,14 +84,14 @@ class Container(NamedTuple):
 
 
 def _begun() -> FrozenSet[str]:
-    """Return what others run on this node: control groups, and the files with virtual machines' processes."""
+    """Return the control groups that other daemons run here, and the pid files of virtual machines."""
     return groups((*PARENTS, *_OF_USERS)) | {
         f"{_MACHINE_PIDS}/{name}" for name in names_in(_MACHINE_PIDS) if name.endswith(".pid")
     }
 
 
 def containers(begun: FrozenSet[str]) -> Dict[str, Container]:
-    """Return the containers among what others run, by id, and the virtual machines, by name."""
+    """Pick from the result of `_begun` the containers, by id, and the virtual machines, by name."""
     found = {}
     for group in begun:
         name = os.path.basename(group)  # noqa: PTH119  # text
@@ -108,13 +105,13 @@ def containers(begun: FrozenSet[str]) -> Dict[str, Container]:
 
 
 def machine_processes(note: str) -> Tuple[Process, ...]:
-    """Return what runs a virtual machine whose note has this name; nothing for another note."""
+    """Return the process of the virtual machine that a record names; nothing for other records."""
     name = note.partition("machine ")[2]
     return Container("", f"{_MACHINE_PIDS}/{name}.pid", name).processes() if name else ()
 
 
 def here(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[Holding, ...]:
-    """Return what other programs run for a service or for one of its resources, by our records."""
+    """Return the recorded containers, machines and units of a service or resource that still run."""
     folder = container_notes(runtime, svcname)
     notes = [name for name in names_in(str(folder)) if rid is None or _is_of(folder / name, rid)]
     running = containers(_begun()) if notes else {}
@@ -133,7 +130,7 @@ def _holding(each: str, container: Container) -> Holding:
 
 
 class Delegated:
-    """What others run for one resource."""
+    """The containers, virtual machines and units that other daemons run for one resource."""
 
     def __init__(
         self, runtime: str, owner: Owner, run: Run, text: Callable[[], str], units: Sequence[str] = ()
@@ -145,7 +142,7 @@ class Delegated:
         self._read = text  # returns what the resource is started by: a script, or the file of a unit
         self._units = units  # those that the resource is itself
         self._notes = container_notes(runtime, owner.svcname)
-        # There while it does: a start that was killed has noted nothing of what came with it.
+        # This file exists during a start, because a killed start has not recorded what it caused.
         self._begins = f"{self._notes}/{owner.rid} begins"
         self._before: FrozenSet[str] = frozenset()
         self._looked_ticks = _NEVER
@@ -157,7 +154,7 @@ class Delegated:
     # -- start -----------------------------------------------------------------------------------
 
     def look(self) -> None:
-        """Look at the node before the start. A note that cannot be written stops none."""
+        """Record what runs on the node before the start; a failure to write does not stop the start."""
         self._before, self._looked_ticks = _begun(), ticks_now()
         notes = names_in(self._notes)
         with contextlib.suppress(OSError):
@@ -169,7 +166,7 @@ class Delegated:
                     (self._notes / _BEFORE).write_text("\n".join(running))
 
     def note(self, begun: Callable[[], Sequence[Process]], say: Say) -> None:
-        """Note what others have begun since.
+        """Record the containers and units that the start has caused since `look`.
 
         Args:
             begun: returns what the resource itself runs: among that a client may still wait for a container.
@@ -189,7 +186,7 @@ class Delegated:
 
     @functools.cached_property
     def _is_alone(self) -> bool:
-        """Tell whether nobody else has started a container or unit since then."""
+        """Whether nothing else may have been starting containers since `look`."""
         return not _others_begin(self._owner.svcname, self._looked_ticks)
 
     def _may_have(self, container: Container) -> bool:
@@ -208,7 +205,7 @@ class Delegated:
         return {each: one for each, one in new.items() if each not in known}
 
     def _known(self) -> Set[str]:
-        """Return containers that are recorded for any service, and those that ran before this one."""
+        """Return the containers recorded for any service, and those older than this service's start."""
         notes = [name for name in names_in(self._runtime) if name.endswith(self._notes.suffix)]
         known = {each for folder in notes for each in names_in(f"{self._runtime}/{folder}")}
         with contextlib.suppress(OSError):
@@ -216,7 +213,7 @@ class Delegated:
         return known
 
     def _take(self, each: str, container: Container, say: Say) -> None:
-        """Record a container, and prevent that an engine starts it without the cluster."""
+        """Record a container as the resource's, and remove its restart policy."""
         with contextlib.suppress(OSError):
             (self._notes / each).write_text(self._owner.rid)
         if container.engine:
@@ -225,10 +222,10 @@ class Delegated:
         say(f"{_holding(each, container)} was started with it, and is stopped with it")
 
     def _names(self, each: str, container: Container, as_begun: bool = False) -> bool:
-        """Tell whether the resource's own text names a container, or its image, or its compose file.
+        """Tell whether the resource's script or unit names a container, its image or its compose file.
 
-        `as_begun` is stricter, for one that nobody has begun just now: its image says nothing, nor does a
-        command to a container that runs anyway.
+        `as_begun` is stricter, for a container that was not started just now: only commands that start a
+        container count, and the image does not.
         """
         clients = _MACHINES if container.machine else _CLIENTS
         lines = [line for line in _lines(self._text) if clients.search(line)]
@@ -248,7 +245,7 @@ class Delegated:
         return is_composed or any(_has_word(line, names) for line in lines)
 
     def _new_units(self) -> List[str]:
-        """Return the units that systemd has begun with the resource, and for nothing else."""
+        """Return the units that systemd has started only because of this resource."""
         new = {unit_groups.unit_of_group(group) for group in _begun() - self._before} - {*self._units}
         new = {unit for unit in new if unit_groups.split(unit)[0].endswith(".service")}
         named = [line for line in _lines(self._text) if _SYSTEMD.search(line)] if new else []
@@ -267,12 +264,12 @@ class Delegated:
         return sorted(unit for unit in found if shown.get(unit, {}).get("UnitFileState") != "enabled")
 
     def _has_run(self, line: str, shown: Mapping[str, str]) -> bool:
-        """Tell whether a line with systemd-run has begun a unit, whose description is the command."""
+        """Tell whether this systemd-run line started a unit, whose description shows the command."""
         programs = [word for word in shown.get("Description", "").split() if word.startswith("/")][:1]
         return shown.get("Transient") == "yes" and (self._is_alone or _has_word(line, programs))
 
     def _shown(self, units: Sequence[str]) -> Mapping[str, Mapping[str, str]]:
-        """Ask systemd who needs these units."""
+        """Ask systemd for the state of these units and for the units that need them."""
         asked = ",".join(("Id", "UnitFileState", "ActiveState", "Transient", "Description", *_NEEDED_BY))
         shown: Dict[str, Mapping[str, str]] = {}
         for user in {unit_groups.split(unit)[1] for unit in units}:
@@ -284,10 +281,10 @@ class Delegated:
         return shown
 
     def adopt(self, say: Say) -> None:
-        """Note the containers that somebody has made anew, by their names.
+        """Record containers that were recreated since the start, if the resource names them.
 
-        Whoever deploys a new version by `docker compose up` does that. Unnoted the container would have its
-        engine start it as the node boots, when another one has the service.
+        A deployment by `docker compose up` recreates them. Unrecorded, such a container would be started by
+        its engine at boot, even while another node has the service.
         """
         if _CLIENTS.search(self._text) is None or os.path.exists(self._begins):  # noqa: PTH110  # text
             return
@@ -304,13 +301,13 @@ class Delegated:
     # -- stop ------------------------------------------------------------------------------------
 
     def held(self) -> Tuple[str, ...]:
-        """Return what others still run for the resource, also what docker has started as it began."""
+        """Return what other daemons still run for the resource, including recreated containers."""
         self.adopt(lambda _text: None)
         found = here(self._runtime, self._owner.svcname, self._owner.rid)
         return tuple(str(thing) for thing in found if thing.name not in self._units)
 
     def end(self, until: float, say: Say) -> None:
-        """End what others still run for the resource, whose own stop is over.
+        """Stop the containers and units that still run for the resource after its own stop.
 
         Args:
             until: so long it may take to end by itself, seconds of CLOCK_BOOTTIME.
@@ -337,14 +334,14 @@ class Delegated:
         return [unit for unit, owner in owners if owner == self._owner and unit not in self._units]
 
     def was_stopped(self) -> bool:
-        """Tell whether somebody has stopped a unit that was started with the resource: that is no failure."""
+        """Tell whether a unit started with the resource was stopped on purpose, and has not failed."""
         units = [Unit(unit, self._run) for unit in self._own_units()]
         return any(
             unit.ask().says is external_manager.ReportedState.DOWN and unit.was_stopped for unit in units
         )
 
     def _own_containers(self) -> Iterator[Tuple[str, Container]]:
-        """Go through the containers that were noted, and through those begun since that the text names."""
+        """Yield the resource's containers, recorded or new; delete the records of ended ones."""
         running, known = containers(_begun()), self._known()
         is_cut = os.path.exists(self._begins) and self._is_alone  # noqa: PTH110  # text
         for each, container in running.items():
@@ -386,7 +383,7 @@ class Delegated:
 
 
 def _is_of(note: Path, rid: str) -> bool:
-    """Tell whether a note is that of a container, or of a virtual machine, of a resource."""
+    """Tell whether a file records a container or virtual machine of the resource `rid`."""
     is_one = _CONTAINER.fullmatch(note.name) is not None or note.name.startswith("machine ")
     try:
         return is_one and note.read_text(encoding="utf-8") == rid
@@ -399,15 +396,15 @@ def _is_users(group: str) -> bool:
 
 
 def _has_client(processes: Sequence[Process]) -> bool:
-    """Tell whether one of these processes is a client that waits for an engine."""
+    """Tell whether one of these processes is a client, such as docker, that is starting a container."""
     lines = (" ".join(command_line(process.pid)) for process in processes)
     return any(_CLIENTS.search(line) and _RUNS.search(line) for line in lines)
 
 
 def _others_begin(svcname: str, since_ticks: int = _NEVER) -> bool:
-    """Tell whether somebody else may be starting containers now.
+    """Tell whether something else may be starting containers now.
 
-    Another service that is started now, or docker's own daemon: it began since then, and starts what it ran.
+    That is the start of another service, or a dockerd started after `since_ticks`, which restarts containers.
     """
     own, living = f"start:{svcname}"[:15], [each for each in list_processes().values() if each.lives]
     return any(
@@ -422,7 +419,7 @@ def _needs(shown: Mapping[str, str]) -> Set[str]:
 
 
 def _lines(text: str) -> List[str]:
-    """Return the lines of a script or a unit's file, those that go on as one; no comments."""
+    """Return the lines of a script or unit file, with continuation lines joined and without comments."""
     lines = text.replace("\\\n", " ").splitlines()
     return [line for line in lines if not line.lstrip().startswith(("#", ";"))]
 

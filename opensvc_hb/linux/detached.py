@@ -1,7 +1,7 @@
-"""How does an action leave a small process behind that is no part of its service?
+"""How does an action leave a small process behind that is not part of its service?
 
-An errand outlives its action by seconds and holds nothing. So that it is not ended with the service, its
-environment has the marks of a stop action, and of a service that cannot exist.
+Such a process, an errand, outlives its action by seconds and holds nothing. So that it is not ended with the
+service, its environment has the marks of a stop action, and of a service that cannot exist.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _NOBODY = "(errand)"  # no service has such a name
 
 
 def begin_errand(code: str, arguments: Sequence[str]) -> int:
-    """Run Python code, with the standard library and `package_folder`, as a process of its own."""
+    """Run Python code in a detached process with only the standard library; return its pid."""
     streams = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (0, 1, 2)]
     return os.posix_spawn(
         sys.executable,

@@ -1,11 +1,10 @@
 """Blocks of a device or image file, read and written one piece at a time.
 
-Whoever touches a disk that hangs waits in the kernel, and not even SIGKILL ends that: locks and ports stay
-taken. So the daemon has it done by a process of its own, which is this module run as a program, with a
-thread for each file; `disk_process` asks it. It imports nothing of this package: 3 MiB, not 7.
-
-One message is one question or answer (SOCK_SEQPACKET): what, where, how much, then bytes; and an error's
-number, then bytes. Runs in: the thread of one link, or of the process.
+A process that touches a hung disk waits in the kernel, and not even SIGKILL ends it: its locks and ports stay
+taken. So the daemon leaves disk I/O to a separate process, which is this module run as a program, with a
+thread for each file; `disk_process` is its client. It imports nothing of this package: 3 MiB, not 7.
+Each message (SOCK_SEQPACKET) is a request (operation, offset, size, data) or an answer (errno, data). Runs
+in: the thread of one link, or of the process.
 """
 
 from __future__ import annotations
@@ -35,45 +34,44 @@ class DiskFile:
     _buffer: mmap.mmap | None = None
 
     def open(self, path: str, flags: int) -> None:
-        """Open it."""
         self.close()
         self._descriptor = os.open(path, flags | os.O_CLOEXEC)
 
     def close(self) -> None:
-        """Close it; may be called at any time."""
+        """Close the file, if it is open."""
         descriptor, self._descriptor = self._descriptor, -1
         if descriptor >= 0:
             os.close(descriptor)
 
     def read(self, at: int, size: int) -> bytes:
-        """Return what is there, less at the end; a device that says it read, and did not, shows zeros."""
+        """Read up to `size` bytes; if a device reports success without data, the result is zeros."""
         with memoryview(self._aligned(size)) as view:
             view[:] = bytes(size)
             return bytes(view[: os.preadv(self._descriptor, [view], at)])
 
     def write(self, at: int, content: bytes) -> int:
-        """Write once; return how many bytes are there."""
+        """Write once; return how many bytes were written."""
         with memoryview(self._aligned(len(content))) as view:
             view[:] = content
             return os.pwritev(self._descriptor, [view], at)
 
     def sync(self) -> None:
-        """Wait until the disk has what was written."""
+        """Wait until the written data are on the disk."""
         os.fdatasync(self._descriptor)
 
     def forget(self, at: int, size: int) -> None:
-        """Drop what the kernel's cache has of these bytes."""
+        """Drop this range from the kernel's page cache."""
         os.posix_fadvise(self._descriptor, at, size, os.POSIX_FADV_DONTNEED)
 
     def _aligned(self, size: int) -> mmap.mmap:
-        """Return a buffer that begins at a page, as direct I/O requires."""
+        """Return a page-aligned buffer, as direct I/O requires."""
         if self._buffer is None or len(self._buffer) != size:
             self._buffer = mmap.mmap(-1, size)
         return self._buffer
 
 
 def main() -> None:
-    """Serve whoever has the other end of the socket that is named first, until it is closed."""
+    """Serve the files requested on the socket whose descriptor is argv[1], until it is closed."""
     if os.geteuid() == 0:  # for others a limit might make a later allocation fail
         import ctypes
 
@@ -88,7 +86,7 @@ def main() -> None:
 
 
 def _serve(descriptor: int) -> None:
-    """Answer the questions about one file."""
+    """Serve the requests for one file, in a thread with real-time priority."""
     try:  # noqa: SIM105  # contextlib would be imported for this alone
         os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_PRIORITY))
     except OSError:

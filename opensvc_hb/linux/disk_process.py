@@ -1,7 +1,7 @@
-"""Files on disks that may hang, read and written by a process of their own: see `disk_file`.
+"""Files on disks that may hang, read and written by a separate process: see `disk_file`.
 
-Who waits for an answer here waits for a socket, and can be ended. One process serves all files of a daemon;
-it is started again if it has ended. Runs in: any thread; a file belongs to one.
+A caller here only waits for a socket, so it can be killed. One process serves all files of a daemon, and is
+restarted if it has ended. Runs in: any thread; each file belongs to one thread.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _READ_BYTES_MAX = 128 << 10  # at once, which every slot is; one message has roo
 
 
 class FarDisks:
-    """The process, as far as somebody needs it."""
+    """The disk I/O process, started on demand."""
 
     def __init__(self, environment: Mapping[str, str], start: Start = start_program) -> None:
         self._environment = environment
@@ -37,7 +37,7 @@ class FarDisks:
         return FarFile(self)
 
     def reach(self) -> socket.socket:
-        """Return our end of a socket to the process that serves one file."""
+        """Return a new socket to the disk process, for one file; start the process if necessary."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
             with theirs, self._lock:
@@ -99,13 +99,13 @@ class FarFile(DiskFile):
             raise
 
     def close(self) -> None:
-        """Have the process close the file as soon as it can, because the disk may hang."""
+        """Tell the process to close the file, without waiting, because the disk may hang."""
         end, self._end = self._end, None
         if end is not None:
             end.close()
 
     def read(self, at: int, size: int) -> bytes:
-        """Return fewer bytes at the end of the file."""
+        """Read `size` bytes at `at`; fewer at the end of the file."""
         found = b""
         while len(found) < size:
             wanted = min(size - len(found), _READ_BYTES_MAX)

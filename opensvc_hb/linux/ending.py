@@ -46,7 +46,7 @@ def end_all(running: List[int], grace_s: float) -> None:
 def end_those(
     processes: Iterable[Process], leave_s: float, grace_s: float, say: Callable[[str], None]
 ) -> None:
-    """Give processes `leave_s` to end by themselves, and `grace_s` to save data; `say` which were ended."""
+    """Wait `leave_s` for processes to end; report the rest by `say`, and end them with `grace_s`."""
     with contextlib.ExitStack() as opened:
         running: Dict[int, Process] = {}
         for process in processes:
@@ -62,14 +62,14 @@ def end_those(
 
 
 def wait_for_ends(processes: Iterable[Process], limit_s: float) -> None:
-    """Wait until all of these processes have ended, or the time is over; they need not be ours."""
+    """Wait up to `limit_s` for these processes to end; they need not be our children."""
     with contextlib.ExitStack() as opened:
         running = [descriptor for each in processes if (descriptor := _open(each, opened)) is not None]
         left_after(running, limit_s)
 
 
 def ended_within(pid: int, limit_s: float) -> bool:
-    """Wait for the end of a child, without reaping it."""
+    """Tell whether a child ends within `limit_s`; it is not reaped."""
     descriptor = os.pidfd_open(pid)
     try:
         poll = select.poll()
@@ -80,12 +80,12 @@ def ended_within(pid: int, limit_s: float) -> bool:
 
 
 def command_of(pid: int) -> str:
-    """Return the program that a process runs, for people."""
+    """Return the program that a process runs, for messages; "ended" if it is gone."""
     return program_in(command_line(pid)) or "ended"
 
 
 def program_in(words: Sequence[str]) -> str:
-    """Return the program of a command line, and none of its arguments, in which passwords may be."""
+    """Return the program of a command line without its arguments, which may contain passwords."""
     said = [word for word in words if word]
     is_script = len(said) > 1 and said[1].startswith("/") and said[0].rpartition("/")[2] in _INTERPRETERS
     return said[is_script][:PROGRAM_CHARS] if said else ""
@@ -110,7 +110,7 @@ def _open(process: Process, opened: contextlib.ExitStack) -> Optional[int]:
 
 
 def _opened(pid: int, opened: contextlib.ExitStack) -> List[int]:
-    """Return a pidfd of each process of the tree, parents first; `opened` closes them."""
+    """Return pidfds of a process and its descendants, parents first; `opened` closes them."""
     processes = list_processes()
     if pid not in processes:
         return []
@@ -122,7 +122,7 @@ def _opened(pid: int, opened: contextlib.ExitStack) -> List[int]:
 
 
 def left_after(descriptors: List[int], limit_s: float) -> List[int]:
-    """Return the processes that have not ended after this time."""
+    """Wait up to `limit_s` on these pidfds; return those whose processes still run."""
     poll = select.poll()
     left = list(descriptors)
     for descriptor in left:

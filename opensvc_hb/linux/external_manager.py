@@ -1,16 +1,14 @@
 """How does another daemon run something for a service: a unit of systemd's, a container, a virtual machine?
 
-How it is asked, how it is told to start something and to stop it, and whose the processes are differs
-(`ExternallyManaged`); what is made of the answers is the same for all.
-
-A daemon that does not answer says "unknown", and never "down". Nor is its "stopped" believed: a stop is over
-when the processes have gone. Somebody else's start may cancel our stop, so that is looked at after each
-order, and given again.
-
+Queries, orders and the search for processes differ by daemon (`ExternallyManaged`); the answers are
+interpreted in the same way for all.
+If a daemon does not answer, the state is "unknown", never "down". Its "stopped" is not trusted: a stop is
+over when the processes are gone. Somebody else's start may cancel our stop, so the order is checked and
+repeated.
 To add a daemon: a subclass of `ExternallyManaged`, as `systemd_unit`, and a driver that gives it to
-`drivers/resource/_external_manager`, as `app/unit`. What runs without a parent of ours needs `Holding`s,
-too, by which the guardian finds it when nobody answers (`unit_groups`). Runs in: the process of an action,
-or of a question.
+`drivers/resource/_external_manager`, as `app/unit`. Processes that do not descend from ours also need
+`Holding`s, by which the guardian finds them when no daemon answers (`unit_groups`). Runs in: the process of
+an action, or of a question.
 """
 
 from __future__ import annotations
@@ -35,11 +33,11 @@ Say = Callable[[str], None]
 
 
 class NotDoneError(HbError):
-    """The daemon did not do what it was told, or what it did was undone; the text says what is here now."""
+    """The daemon did not carry out an order, or the result was undone; the text gives the state now."""
 
 
 class CannotStartError(NotDoneError):
-    """No start can succeed on this node before a person has mended what the text says."""
+    """No start can succeed on this node until a person has fixed the problem in the text."""
 
 
 class ReportedState(enum.Enum):
@@ -51,7 +49,7 @@ class ReportedState(enum.Enum):
 
 
 class ManagerReply(NamedTuple):
-    """An answer, with `why` for people; what `is_ending` runs, and was told to end."""
+    """A daemon's answer; `why` is for people, and `is_ending` means running but already stopping."""
 
     says: ReportedState
     why: str = ""
@@ -67,19 +65,19 @@ class ExternallyManaged:
     has_parts: ClassVar[bool] = False
 
     def ask(self) -> ManagerReply:
-        """Ask the daemon; raises nothing."""
+        """Ask the managing daemon for the state; never raises."""
         raise NotImplementedError
 
     def processes(self) -> Tuple[Process, ...]:
-        """Return its living processes, without asking the daemon."""
+        """Return the living processes, without asking the managing daemon."""
         raise NotImplementedError
 
     def order_start(self, limit_s: float) -> None:
-        """Return when it has been started; raises HbError."""
+        """Order the start and wait until it is done; raises HbError."""
         raise NotImplementedError
 
     def order_stop(self) -> None:
-        """Give the order without waiting for the end; raises HbError."""
+        """Order the stop without waiting for it; raises HbError."""
         raise NotImplementedError
 
 
@@ -95,7 +93,7 @@ def settled(thing: ExternallyManaged) -> ManagerReply:
 
 
 def start(thing: ExternallyManaged, limit_s: float, say: Say) -> None:
-    """Start something that is not up; raises HbError if it is not up afterwards."""
+    """End leftover processes, then start `thing`; raises HbError if it is down afterwards."""
     left = () if thing.has_parts else thing.processes()
     if left:
         say(f"{thing.name} is not up, and has left {named(left)}: ended first")
@@ -110,7 +108,7 @@ def start(thing: ExternallyManaged, limit_s: float, say: Say) -> None:
 
 
 def stop(thing: ExternallyManaged, until: float, say: Say) -> None:
-    """Stop something by `until`, or kill it; raise NotDoneError if some of it still runs."""
+    """Stop `thing`, and kill it at the deadline `until`; raises NotDoneError if it still runs."""
     problem = ""
     order_at, pause_s = 0.0, _PAUSE_S
     while True:
@@ -136,7 +134,7 @@ def stop(thing: ExternallyManaged, until: float, say: Say) -> None:
 
 
 def held_of(thing: ExternallyManaged) -> Tuple[str, ...]:
-    """Return its processes, or its name if it is up without any."""
+    """Describe the running processes of `thing`; return only its name if it is up without any."""
     left = thing.processes()
     if left:
         return (f"{thing.name}: {named(left)}",)
@@ -144,19 +142,19 @@ def held_of(thing: ExternallyManaged) -> Tuple[str, ...]:
 
 
 def named(processes: Sequence[Process]) -> str:
-    """Return processes as one text for people, which names a few of many."""
+    """Return a list of processes for a message; beyond the first few they are only counted."""
     words = [f"process {each.pid} ({command_of(each.pid)})" for each in processes[:SHOWN_MAX]]
     more = len(processes) - SHOWN_MAX
     return ", ".join(words) + (f" and {more} more" if more > 0 else "")
 
 
 def because(answer: ManagerReply) -> str:
-    """Return the reason of an answer as the end of a sentence."""
+    """Return ": REASON" to append to a message, or "" if the reply has no reason."""
     return f": {answer.why}" if answer.why else ""
 
 
 def _ordered(thing: ExternallyManaged) -> str:
-    """Give the order to stop; return why the daemon refused it."""
+    """Order the stop; return the error text if that fails, otherwise ""."""
     try:
         thing.order_stop()
     except HbError as error:
@@ -165,7 +163,7 @@ def _ordered(thing: ExternallyManaged) -> str:
 
 
 def _rest(processes: Sequence[Process], limit_s: float) -> None:
-    """Wait until all processes have ended, at most until the time is over."""
+    """Wait up to `limit_s` for the processes to end; without processes just sleep."""
     if processes:
         wait_for_ends(processes, limit_s)
     else:
@@ -173,7 +171,7 @@ def _rest(processes: Sequence[Process], limit_s: float) -> None:
 
 
 def _kill(thing: ExternallyManaged, left: Sequence[Process], say: Say) -> None:
-    """Kill until nothing runs, or it is clear that something cannot be killed."""
+    """Send SIGKILL repeatedly until nothing of `thing` runs, for at most KILLED_WITHIN_S."""
     say(f"{thing.name} has not ended in its time: killed{f': {named(left)}' if left else ''}")
     give_up_at = boottime() + KILLED_WITHIN_S
     while boottime() < give_up_at:

@@ -1,8 +1,8 @@
-"""Who works on data that are not the service's, since its file system is not mounted?
+"""Which processes use data below a mount point while the service's file system is not mounted?
 
-Below a mount point may lie an old copy, from before there was a cluster. A database that somebody starts on
-the node that does not run the service finds that, and would go on with it, under the mount, after a
-takeover. Told by open files. Runs in: the process of an action, or of a question.
+An old copy of the data may lie there, from before the cluster. A database started on the standby node finds
+that copy, and after a takeover would keep using it, hidden under the mount. Such processes are found by their
+open files. Runs in: the process of an action, or of a question.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ def users_of(places: Sequence[str]) -> Tuple[Process, ...]:
 def _has_open(pid: int, places: Tuple[str, ...]) -> bool:
     for link, target in _opened(pid):
         if target.startswith(places):
-            with contextlib.suppress(OSError):  # of a container, say, whose path is another one
+            with contextlib.suppress(OSError):  # in a container the path may mean another file
                 if os.path.samestat(os.stat(link), os.stat(target)):  # noqa: PTH116  # text
                     return True
     return False
 
 
 def _opened(pid: int) -> Iterator[Tuple[str, str]]:
-    """Yield the files that a process has open: the link of each, and where it leads."""
+    """Yield the link in /proc and the target of each file that a process has open."""
     for name in names_in(f"/proc/{pid}/fd"):
         link = f"/proc/{pid}/fd/{name}"
         with contextlib.suppress(OSError):  # it is closed by now

@@ -1,10 +1,9 @@
-"""Is something of a service still held on this node, beside processes?
+"""Does this node still hold something of a service, other than processes?
 
 Answers come from /proc, /sys, udev's names and the kernel's list of addresses, never from a file system or a
-device that could hang, and no program is run. What cannot be read counts as held: a node is better reset
-than believed.
-
-Runs in: the guardian process, which asks after the deadline only; a worker of the runner, behind a stop.
+device that could hang, and no program is run. If a source cannot be read, the object counts as held: a
+needless reset is the safer error.
+Runs in: the guardian process, which asks after the deadline only; a worker of the runner, after a stop.
 """
 
 from __future__ import annotations
@@ -83,7 +82,7 @@ class NodeHoldings:
         return tuple(held)
 
     def _mount_points(self) -> Names:
-        """Source: proc(5), mountinfo: the fifth field, with octal escapes."""
+        """Return all mount points, from the fifth field of mountinfo; see proc(5)."""
         try:
             lines = (self._proc / "self/mountinfo").read_text(errors="surrogateescape").splitlines()
         except OSError:
@@ -92,7 +91,7 @@ class NodeHoldings:
         return frozenset(unescaped(each[4]) for each in fields if len(each) > 4)
 
     def _node_addresses(self, with_names: bool) -> Names:
-        """An address by itself and with its interface, and the names by which services took them."""
+        """Return each address with and without its interface; `with_names` adds recorded host names."""
         try:
             network = self._network()
         except OSError:
@@ -110,7 +109,7 @@ class NodeHoldings:
             return None
 
     def _pools(self) -> Names:
-        """Source: OpenZFS, module/zfs/spa_stats.c: a folder for each pool that is imported."""
+        """Return the imported ZFS pools; each has a folder in /proc (OpenZFS, spa_stats.c)."""
         try:
             return frozenset(pool.name for pool in (self._proc / "spl/kstat/zfs").iterdir())
         except FileNotFoundError:
@@ -119,7 +118,7 @@ class NodeHoldings:
             return None
 
     def _arrays(self) -> Names:
-        """Those of md that are assembled, by udev's name: the UUID; None where one has none."""
+        """Return the UUIDs of the assembled md arrays; None if udev has no link for one of them."""
         try:
             devices = [each for each in (self._sys / "block").iterdir() if each.name.startswith("md")]
         except OSError:
@@ -143,7 +142,7 @@ class NodeHoldings:
 
 @functools.lru_cache(maxsize=4096)
 def _comparable(holding: Holding) -> str:
-    """Return a name as the readers have it; for an address, `ADDRESS` or `ADDRESS on INTERFACE`."""
+    """Return a holding's name in the form that `NodeHoldings` reads, with IP addresses normalised."""
     address, on, interface = holding.name.partition(" on ")
     is_address = holding.kind is HoldingKind.ADDRESS and not _is_name(holding)
     return f"{ipaddress.ip_address(address)}{on}{interface}" if is_address else holding.name
@@ -160,7 +159,7 @@ def _is_name(holding: Holding) -> bool:
 
 
 def volume_group(device: Path) -> str:
-    """Return the volume group of an active volume's folder in sysfs; its name has hyphens doubled."""
+    """Return the volume group of a block device, given by its sysfs folder; "" if it is not LVM's."""
     if not device.name.startswith("dm-") or not text_of(device / "dm/uuid").startswith("LVM-"):
         return ""
     group = re.match(r"(?:[^-]|--)+", text_of(device / "dm/name"))
@@ -168,9 +167,9 @@ def volume_group(device: Path) -> str:
 
 
 def primaries(sys: str, dev: str) -> Names:
-    """Return the resources of DRBD that this node may write to; None where one has no name.
+    """Return the DRBD resources that are primary here; None if that cannot be determined.
 
-    A device is read-only unless its resource is primary here, and that is read without waiting for its disk.
+    A device is read-only unless its resource is primary, and this flag can be read even if the disk hangs.
     """
     try:
         devices = [each for each in (Path(sys) / "block").iterdir() if each.name.startswith("drbd")]
@@ -202,14 +201,14 @@ def groups(parents: Sequence[str] = PARENTS) -> FrozenSet[str]:
 
 
 def _is_begun(name: str) -> bool:
-    """Tell whether a control group belongs to a service of the system, not to a process of ours."""
+    """Tell whether a control group is a unit or container, other than ours or a shared daemon's."""
     if name in _SERVE_ALL or name.startswith("opensvc"):
         return False
     return name.endswith((".service", ".scope")) or len(name) == _ID_LENGTH
 
 
 def describe(holdings: Iterable[object]) -> str:
-    """Return what is held as one text for people, which names a few of many."""
+    """Return a list of holdings for a message; beyond the first few they are only counted."""
     words = [str(holding) for holding in holdings]
     shown = ", ".join(words[:SHOWN_MAX])
     return shown if len(words) <= SHOWN_MAX else f"{shown} and {len(words) - SHOWN_MAX} more"

@@ -1,4 +1,4 @@
-"""What do files and folders of the kernel say, which may disappear at any moment? Nothing then."""
+"""Reads files and folders of the kernel, which may vanish at any moment; the result is then empty."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def bytes_of(path: Union[str, Path]) -> bytes:
 
 
 def text_of(path: Union[str, Path]) -> str:
-    """Return the text of a file without its last line end."""
+    """Return the text of a file without trailing newlines; "" if it cannot be read."""
     return os.fsdecode(bytes_of(path)).rstrip("\n")
 
 
 def command_line(pid: int) -> List[str]:
-    """Return the words by which a process was called, among which passwords may be; none if it has ended."""
+    """Return a process's command line, which may contain passwords; empty if it has ended."""
     words = bytes_of(f"/proc/{pid}/cmdline").decode(errors="replace").split("\0")
     return [word for word in words if word]

@@ -1,17 +1,14 @@
-"""Whose is a process, and who says so? Anybody may start one that looks like a service's.
+"""Which service does a process belong to, given that anybody can start one that looks like a service's?
 
-The marks of an action are in the environment of what it starts (`ownership`), with a word that is drawn for
-each start: who does not know it cannot give it to a process of his own.
-
-`su -`, `runuser -l` and `env -i` wash these off. So an action gives one more, in a place that every process
-inherits and almost none looks at: its timer slack, by which the kernel may be late when it wakes a process,
-50,000 ns or less. Which number means which resource stands in a folder that is root's alone. There are few:
-so a process counts only if it belongs to the login that began the action, or to none as that did. That is
-inherited and cannot be changed.
-
-What another program starts when it is asked to (systemd, dockerd, libvirtd) has none, nor has who sets its
-own, or has real-time priority.
-
+An action puts marks into the environment of what it starts (`ownership`), with a random token for each start,
+so that another user cannot forge them.
+`su -`, `runuser -l` and `env -i` clear the environment. So an action sets one more mark, which every process
+inherits and almost none looks at: its timer slack, by which the kernel may wake a process late, 50,000 ns or
+less. A folder that only root can read maps these numbers to resources. The numbers are few and could be
+guessed, so a process counts only if it has the same login session as the action, or like the action has none.
+The session is inherited and cannot be changed.
+A process has no such mark if another daemon (systemd, dockerd, libvirtd) started it, if it sets its own timer
+slack, or if it has real-time priority.
 Source: proc(5), /proc/PID/timerslack_ns, /proc/PID/sessionid; PR_SET_TIMERSLACK(2const).
 """
 
@@ -57,7 +54,7 @@ class Mark(NamedTuple):
 
 
 class _Drawn(NamedTuple):
-    """What was drawn for a resource: the even number of a pair, and a word; and who has logged in for it."""
+    """A resource's random mark: the even number of a pair, a token, and the login sessions using it."""
 
     number: int
     word: str
@@ -70,7 +67,7 @@ _just_drawn: Dict[str, _Drawn] = {}
 
 
 def put(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
-    """Mark what this thread starts from now on; return the word for its environment, "" if there is none."""
+    """Mark the processes that this thread starts from now on; return their secret token, or ""."""
     global _own  # noqa: PLW0603  # as the environment is: of the whole process
     folder, owner = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
     path = f"{folder}/{_OWNER}{owner}"
@@ -88,12 +85,12 @@ def put(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
 
 
 def variables(runtime: str, svcname: str, rid: str) -> Dict[str, str]:
-    """Return the variables by which a program is known that is started for a resource."""
+    """Return the environment variables that mark a program as started for a resource."""
     return {**marks_of(Path(runtime).parents[1], svcname, "start"), RESOURCE_MARK: rid}
 
 
 def take_off() -> None:
-    """Start later programs without a mark."""
+    """Stop marking the programs that this process starts."""
     global _own  # noqa: PLW0603  # said above
     _own = 0
     _just_drawn.clear()
@@ -101,18 +98,18 @@ def take_off() -> None:
 
 
 def wash() -> None:
-    """Remove all marks from this process, whoever started it."""
+    """Reset this process's timer slack to the default, which removes any inherited mark."""
     _write("self", _USUAL)
 
 
 def hand_down(pid: int) -> None:
-    """Mark a program that was just started by real-time priority: this process had no slack to pass on."""
+    """Mark a new child explicitly if this process is real-time, and so has no timer slack to inherit."""
     if _own and os.sched_getscheduler(0) not in (os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE):
         _write(str(pid), _own)
 
 
 def mark(runtime: str, svcname: str, rid: str, pid: int) -> None:
-    """Mark a process that another program has begun for a resource."""
+    """Mark a process that another program has started for a resource."""
     drawn = _drawn_for(f"{runtime}/{FOLDER}", f"{svcname} {rid}")
     if drawn is not None:
         _write(str(pid), drawn.number)
@@ -156,7 +153,7 @@ def _text_of(drawn: _Drawn) -> str:
 
 
 def _begin(folder: str) -> None:
-    """Make the folder; what began to run before it was root's alone had nothing drawn."""
+    """Create the folder of marks for root only, and record from when on processes need a token."""
     if _link(f"{folder}/{_OWNER}") is None:
         is_new = not os.path.isdir(folder)  # noqa: PTH112
         os.makedirs(folder, exist_ok=True)  # noqa: PTH103
@@ -197,7 +194,7 @@ def _session_of(pid: str) -> str:
 
 @functools.cache
 def _own_session() -> str:
-    """Return the login of this process, and of those that it forks: nothing changes it."""
+    """Return this process's login session; cached, because it never changes, even in a fork."""
     return _session_of("self")
 
 
@@ -221,7 +218,7 @@ class Marks:
         self._since_ticks = 0
 
     def learn(self) -> bool:
-        """Read new marks, and forget old ones; tell whether there is any."""
+        """Reload the marks from their folder; tell whether there are any."""
         names = names_in(self._folder) if self._folder else []
         self._drawn = {
             name[1:]: drawn
@@ -239,7 +236,7 @@ class Marks:
         return bool(self._known)
 
     def of(self, pid: int) -> Optional[Mark]:
-        """Return the lasting mark of a process, None if it has none; call `learn` first."""
+        """Return the mark in a process's timer slack, None if it has none; call `learn` first."""
         try:
             mark = self._known.get(int(Path(f"/proc/{pid}/timerslack_ns").read_bytes()))
         except (OSError, ValueError):
@@ -266,7 +263,7 @@ class Marks:
         return Mark(svcname, rid, verb == STOP_ACTION)
 
     def is_of(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
-        """Tell whether a start of a service began a process, by either mark; call `learn` first."""
+        """Tell whether either mark shows that the service's start created a process; `learn` first."""
         if _is_started(self.of(pid), svcname, rid):
             return True
         try:
@@ -278,7 +275,7 @@ class Marks:
         return is_named and _is_started(self.told(pid, environment.split(b"\0")), svcname, rid)
 
     def _is_believed(self, pid: int) -> bool:
-        """Tell whether a process needs no proof: root has begun it, not `su`, or an earlier release."""
+        """Tell whether a mark needs no proof: its process runs as root or as us, or predates tokens."""
         process = look_at(pid)
         if process is None or process.started_ticks < self._since_ticks:
             return True
@@ -290,9 +287,9 @@ class Marks:
 
 
 def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[Process, ...]:
-    """Return the living processes that a start began, however they daemonised, by number.
+    """Return the living processes that a start created, even daemonised ones, sorted by pid.
 
-    Not what it had somebody else run (`delegated`), no program of ours, nor one that waits for this one.
+    Excluded are processes that another daemon runs (`delegated`), our own programs, and our ancestors.
     """
     marks = Marks(runtime)
     marks.learn()
@@ -303,7 +300,7 @@ def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[P
 
 
 def is_unreaped(runtime: str, svcname: str, rid: str) -> bool:
-    """Tell whether a process of a launcher has ended and keeps its number, since process 1 reaps nothing."""
+    """Tell whether a launcher's process stays a zombie because process 1 does not reap it."""
 
     def dead() -> Set[int]:
         marks = Marks(runtime)
@@ -323,7 +320,7 @@ def _is_ours(pid: int) -> bool:
 
 
 def began_by(runtime: str) -> Dict[str, Set[str]]:
-    """Return by service which of its resources have begun a process that lives."""
+    """Return, for each service, the resources whose start has left a living process."""
     marks = Marks(runtime)
     found: Dict[str, Set[str]] = {}
     for pid in _pids() if marks.learn() else ():

@@ -1,7 +1,7 @@
-"""How is a program of the site started? In the directory /, with what it is given and nothing else of ours.
+"""How is a site's program started? In the directory /, inheriting only what it is explicitly given.
 
-It stays in our session, process group and control group, has our limits, and signals as any program expects
-them. Runs in: any thread.
+It stays in our session, process group and control group, and has our limits and default signal handling. Runs
+in: any thread.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def own_environment(*added: Mapping[str, str]) -> Dict[str, str]:
 
 
 def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str, str]) -> int:
-    """Start a program without input, whose output goes to a descriptor or nowhere; return its number."""
+    """Start a program without input, with output to the descriptor `output` or none; return its pid."""
     if (output is None or output > 2) and os.readlink("/proc/self/cwd") == "/":  # noqa: PTH115  # text
         # takes half of the time: that counts where a thousand services start
         numbers = [int(name) for name in os.listdir("/proc/self/fd")]  # noqa: PTH208  # names only
@@ -46,5 +46,5 @@ def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str,
 
 
 def exit_code(pid: int) -> int:
-    """Wait for a program's end; a signal that ended it is a negative number."""
+    """Wait for a child; return its exit status, or the negative number of the signal that ended it."""
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

@@ -1,7 +1,7 @@
-"""How is read what others answer? With a limit for its size and one for the whole time, whoever answers.
+"""How are answers from other programs read? Always with a limit on their size and on the total time.
 
-A sender that sends drop by drop is given up as soon as a silent one, and an answer without an end costs no
-more memory than any other. Runs in: any thread.
+A sender that trickles times out as soon as a silent one, and an endless answer costs no more memory than any
+other. Runs in: any thread.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class CommandResult(NamedTuple):
 
 
 class TooLongError(OSError):
-    """An answer is longer than any that is meant to come there."""
+    """An answer exceeds its size limit."""
 
     def __init__(self, most_bytes: int) -> None:
         super().__init__(f"answers with more than {most_bytes >> 20} MiB")
@@ -57,7 +57,7 @@ class LimitedStream(io.RawIOBase):
         return True
 
     def readinto(self, buffer: WriteableBuffer) -> Optional[int]:
-        """Wait for the next part of the output, until the time is over."""
+        """Read the next bytes; raises an error if the time or size limit is exceeded."""
         self._end.settimeout(self._left_s())
         count = self._raw.readinto(buffer)
         self._read_bytes += count or 0
@@ -66,7 +66,7 @@ class LimitedStream(io.RawIOBase):
         return count
 
     def close(self) -> None:
-        """Leave the socket open for its owner."""
+        """Close the stream, but leave the socket open for its owner."""
         self._raw.close()
         super().close()
 
@@ -94,7 +94,7 @@ class _Kept:
             del self._tail[:excess]
 
     def content(self) -> bytes:
-        """Return the output; a line says how much of it is missing."""
+        """Return the kept output; if bytes were dropped, a line in the middle says how many."""
         self._cut()
         gap = b"\n(%d bytes are left out here)\n" % self.missing if self.missing else b""
         return bytes(self._head) + gap + bytes(self._tail)
@@ -108,7 +108,7 @@ def hear_out(
     is_cut: bool = True,  # else a longer output is a TooLongError
     undecoded: str = "replace",  # what becomes of bytes that are not UTF-8, as `bytes.decode` has it
 ) -> Tuple[str, str]:
-    """Tell a program something, and return what it prints on its two outputs until it has ended.
+    """Send `words` to a program's input, and return its stdout and stderr when it has ended.
 
     If it does not end in time, or this is interrupted, it is killed: with its process group, if it leads one.
 
@@ -184,7 +184,7 @@ def _heard_out(
 
 
 def _said(descriptor: int, words: memoryview) -> memoryview:
-    """Write as much as the program accepts now, and return the rest."""
+    """Write as much as the pipe accepts now, and return the rest."""
     try:
         return words[os.write(descriptor, words) :]
     except BlockingIOError:
@@ -194,7 +194,7 @@ def _said(descriptor: int, words: memoryview) -> memoryview:
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:
-    """Kill the program; if it cannot die, do not wait for it."""
+    """Kill the program, with its process group if it leads one, and wait only briefly for its end."""
     import subprocess
 
     if process.poll() is None:  # else its number may be another's
@@ -220,7 +220,7 @@ def finished(
     undecoded: str = "replace",
     **how: Any,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program whose answer is needed whole; raises OSError, subprocess.TimeoutExpired."""
+    """Run a program; raises OSError, also for output beyond `most_bytes`, or subprocess.TimeoutExpired."""
     import subprocess
 
     pipe = subprocess.PIPE

@@ -1,6 +1,6 @@
-"""How do two processes of ours speak in lines? Neither ever waits for the other.
+"""How do two of our processes exchange lines without ever blocking each other?
 
-`Channel` is one end of the socket between them. What the lines say is the business of both; most are JSON.
+`Channel` is one end of the socket between them. The content of the lines is up to its users; most are JSON.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class LineSplitter:
         return len(self._rest)
 
     def rest(self) -> bytes:
-        """Return, and forget, what came after the last line end."""
+        """Return the incomplete last line, and clear it."""
         rest = bytes(self._rest)
         self._rest.clear()
         return rest
@@ -72,7 +72,7 @@ class Channel:
 
     @property
     def unread_bytes(self) -> int:
-        """The length of the last line so far, if its end has not arrived."""
+        """The length of the incomplete last line received so far."""
         return self._splitter.rest_bytes
 
     def say(self, lines: bytes) -> None:
@@ -82,7 +82,7 @@ class Channel:
             self.waiting_bytes += len(lines)
 
     def flush(self, wait_s: float = 0.0) -> None:
-        """Write as much as the socket accepts now, or each time within `wait_s`."""
+        """Send queued lines until the socket stays full for `wait_s`; by default never wait."""
         while self._queue:
             first, *others = itertools.islice(self._queue, _LINES_PER_SEND)
             try:
@@ -102,7 +102,7 @@ class Channel:
                 self._sent_of_first -= len(self._queue.popleft())
 
     def hear(self) -> List[bytes]:
-        """Return a bounded number of complete lines that have arrived."""
+        """Return the complete lines that have arrived, reading a limited amount per call."""
         lines: List[bytes] = []
         for _ in range(_RECEIVES_PER_TURN):
             try:

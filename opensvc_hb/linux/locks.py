@@ -1,9 +1,7 @@
-"""Who may lock a file? Its owner alone: whoever may read a file may lock it, and hold up who needs it.
+"""Who may lock a file? Only its owner, because any user who can read a file can lock it and block us.
 
-So the files of our locks are 0600, also those that an earlier release made. One that somebody holds since
-before that cannot be taken from him: whether a lock is held by a program of ours is asked where it matters
-(`is_held_by_ours`).
-
+So our lock files are 0600, including those of an earlier release. A lock that another user took before that
+cannot be revoked: where it matters, `is_held_by_ours` checks whether a program of ours holds it.
 The locks of release 0.1.0 are below /var, and are looked at where they exist. Runs in: any thread.
 """
 
@@ -20,14 +18,14 @@ OWNER_ONLY = 0o600
 
 
 def open_lock(path: Union[str, Path], mode: int = os.O_RDWR) -> int:
-    """Open a lock file that only its owner can open from now on."""
+    """Open or create a lock file, and restrict it to its owner."""
     descriptor = os.open(path, mode | os.O_CREAT | os.O_CLOEXEC, OWNER_ONLY)
     keep_others_out(descriptor)
     return descriptor
 
 
 def open_lock_in_new_folder(path: Union[str, Path], mode: int = os.O_RDWR) -> int:
-    """As `open_lock`; a missing folder is created, too."""
+    """Open a lock file like `open_lock`, and create its folder if that is missing."""
     try:
         return open_lock(path, mode)
     except FileNotFoundError:
@@ -36,7 +34,7 @@ def open_lock_in_new_folder(path: Union[str, Path], mode: int = os.O_RDWR) -> in
 
 
 def open_existing(path: Union[str, Path]) -> Optional[int]:
-    """Open a lock's file, if there is one; its disk need not be writable."""
+    """Open a lock file read-only, which works on a read-only disk; None if it does not exist."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -62,7 +60,7 @@ def close_to_others(folder: Path) -> None:
 
 
 def lock_now(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
-    """Take a lock if nobody has it; tell whether that succeeded."""
+    """Try to take a lock without waiting; tell whether that succeeded."""
     try:
         fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -71,9 +69,9 @@ def lock_now(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
 
 
 def take_alone(path: Path, take: Callable[[int], bool] = lock_now) -> Optional[Tuple[int, int]]:
-    """Take a lock that one process has for all its life; None if another process of ours has it.
+    """Take a single-instance lock; return two descriptors that hold it, None if our other process has it.
 
-    A hidden file beside `path` decides, which no stranger can hold. Both returned descriptors keep the lock.
+    A hidden file next to `path` decides, because no other user can hold its lock.
     """
     hidden = open_lock(path.with_name(f".{path.name}"))
     shown = None
@@ -86,7 +84,7 @@ def take_alone(path: Path, take: Callable[[int], bool] = lock_now) -> Optional[T
 
 
 def _take_shown(path: Path, take: Callable[[int], bool]) -> Optional[int]:
-    """Take the lock that others look at; if only a stranger has it, in a new file."""
+    """Take the visible lock; if only another user holds it, replace the file and try again."""
     for is_new in (False, True):
         with contextlib.ExitStack() as undone:
             descriptor = open_lock(path)
@@ -101,7 +99,7 @@ def _take_shown(path: Path, take: Callable[[int], bool]) -> Optional[int]:
 
 
 def is_held_by_ours(descriptor: int) -> bool:
-    """Tell whether a program of this user holds the lock of a file: a stranger's is no reason to wait."""
+    """Tell whether a process of this user holds a file's lock; other users' locks are not waited for."""
     wanted = os.fstat(descriptor)
     return any(_has_open(pid, wanted, is_locked=True) for pid in _own_processes())
 
@@ -124,7 +122,7 @@ def _has_open(pid: int, wanted: os.stat_result, is_locked: bool = False) -> bool
 
 
 def _own_processes() -> Iterator[int]:
-    """Yield the processes of this user; the owner of /proc/PID says less: it is root for some programs."""
+    """Yield this user's pids, by their Uid line: /proc/PID belongs to root for some programs."""
     line = f"\nUid:\t{os.getuid()}\t{os.geteuid()}\t"
     for name in os.listdir("/proc"):  # noqa: PTH208  # names only
         if name.isdecimal():

@@ -21,7 +21,7 @@ _UUID = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
 
 
 def firmware_files(definition: str) -> Iterator[str]:
-    """Yield the paths of boot entries and keys, from the definition that libvirt writes."""
+    """Yield the paths of the UEFI variables and the TPM state in a libvirt machine definition."""
     for in_source, plain in _NVRAM.findall(definition):
         yield (in_source or plain).strip()
     uuid = _UUID.search(definition)
@@ -30,5 +30,5 @@ def firmware_files(definition: str) -> Iterator[str]:
 
 
 def disk_files(definition: str) -> List[str]:
-    """Return the paths of its disks that are files."""
+    """Return the paths of the disk image files in a libvirt machine definition."""
     return [path for disk in _DISK.findall(definition) for path in _FILE.findall(disk)[:1]]

@@ -20,9 +20,9 @@ _LARGE_BYTES = 128 << 10
 
 
 def give_back() -> None:
-    """Give the system what is free in this process's heap, and from now on large blocks at once.
+    """Return free heap memory to the system, and make later large blocks return as soon as freed.
 
-    To be called before memory is locked: later only large ones can go. Source: mallopt(3), malloc_trim(3).
+    Call this before locking memory: afterwards only large blocks can go. Source: mallopt(3), malloc_trim(3).
     """
     import ctypes  # nobody else needs it
 
@@ -34,7 +34,7 @@ def give_back() -> None:
 
 
 def lock_all() -> None:
-    """Lock the memory that is in use, and later what is touched; mlockall(2), MCL_ONFAULT."""
+    """Lock the memory in use now, and other pages when first touched (mlockall with MCL_ONFAULT)."""
     import ctypes  # nobody else needs it
 
     library = ctypes.CDLL(None, use_errno=True)
@@ -71,6 +71,6 @@ def _files() -> list[tuple[int, int]]:
 
 
 def _is_swapped() -> bool:
-    """Tell whether some of this process is on a swap device already."""
+    """Tell whether any page of this process is swapped out."""
     status = Path("/proc/self/status").read_text(errors="replace")
     return any(line.startswith("VmSwap:") and line.split()[1] != "0" for line in status.splitlines())

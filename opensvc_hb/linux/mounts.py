@@ -30,14 +30,14 @@ class Mount(NamedTuple):
     options: FrozenSet[str]  # of this mount and of the file system together
     fs_type: str
     source: str
-    # the kernel takes no more writes since an error. Who makes a file system read-only on purpose does so to
-    # the mount, too.
+    # the kernel takes no more writes since an error. A deliberate remount as read-only would also apply to
+    # the mount.
     is_given_up: bool = False
 
 
 @functools.lru_cache(maxsize=1)
 def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
-    """Return the mounts, oldest first; the last table is kept for a service's thousands of resources."""
+    """Parse mountinfo, oldest mount first; cached, because a service may have thousands of resources."""
     mounts = []
     options: Dict[
         Tuple[str, str], Tuple[FrozenSet[str], bool]
@@ -75,7 +75,7 @@ def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
 
 
 def mounts_at(mounts: Sequence[Mount], path: str) -> Tuple[Mount, ...]:
-    """Return the mounts on a mount point, the visible one last; links are followed if there is none."""
+    """Return the mounts on a path, the visible one last; if there are none, resolve links and retry."""
     here = tuple(mount for mount in mounts if mount.mount_point == path)
     if here:
         return here
@@ -84,9 +84,10 @@ def mounts_at(mounts: Sequence[Mount], path: str) -> Tuple[Mount, ...]:
 
 
 def real_path(path: str, mount_points: FrozenSet[str], on_root_only: bool = False) -> str:
-    """Follow the symbolic links of an absolute path, whether it exists or not.
+    """Resolve the symbolic links of an absolute path, whether it exists or not.
 
-    A mount point, whose storage may hang, is never asked; nor, `on_root_only`, what lies below one.
+    Mount points are never accessed, since their storage may hang; with `on_root_only`, nor are paths below
+    them.
     """
     done = "/"
     left = path.split("/")[::-1]
@@ -115,7 +116,7 @@ def real_path(path: str, mount_points: FrozenSet[str], on_root_only: bool = Fals
 
 
 def on_top_first(mounts: Sequence[Mount], roots: Sequence[Mount]) -> Tuple[Mount, ...]:
-    """Return mounts and everything mounted on them, in the order of unmounting."""
+    """Return `roots` and everything mounted on top of them, in the order of unmounting."""
     on: Dict[int, List[Mount]] = {}
     for mount in mounts:
         if mount.parent_id != mount.mount_id:
@@ -134,7 +135,7 @@ def on_top_first(mounts: Sequence[Mount], roots: Sequence[Mount]) -> Tuple[Mount
 
 
 def hidden_by(mounts: Sequence[Mount], mount: Mount) -> Optional[Mount]:
-    """Return what is mounted over a parent of a mount point, so that its path leads elsewhere."""
+    """Return the mount that hides `mount` by covering one of its parent directories, or None."""
     by_id = {each.mount_id: each for each in mounts}
     below = set()
     at: Optional[Mount] = mount
@@ -149,7 +150,7 @@ def hidden_by(mounts: Sequence[Mount], mount: Mount) -> Optional[Mount]:
 
 
 def location(mounts: Sequence[Mount], path: str) -> Optional[Tuple[str, str]]:
-    """Return (device, path inside the file system) of an absolute path, as a bind mount of it shows them."""
+    """Return a path's device and its path inside that file system, as a bind mount would show them."""
     containing = [
         m for m in mounts if path == m.mount_point or path.startswith(m.mount_point.rstrip("/") + "/")
     ]
@@ -163,7 +164,7 @@ def location(mounts: Sequence[Mount], path: str) -> Optional[Tuple[str, str]]:
 
 @functools.lru_cache(maxsize=1)
 def mount_points_of(proc_path: Path, _pid: int) -> FrozenSet[str]:
-    """Return the mount points; they are read once, because this process is short."""
+    """Return the mount points; they are read once per process, because the process is short-lived."""
     text = (proc_path / "self/mountinfo").read_text(errors="surrogateescape")
     return frozenset(mount.mount_point for mount in parse_mountinfo(text))
 

@@ -1,7 +1,7 @@
-"""Which number has a group, which name a user? A directory server that hangs holds nobody up.
+"""Looks up users and groups without blocking on a directory server that hangs.
 
-The C library asks such a server for a minute and more. So a thread asks, and who wants to know waits for a
-moment: then the last answer counts, where there was one.
+The C library waits a minute and more for such a server. So a thread does the lookup, and the caller waits
+only briefly; after that the previous answer is used, if there is one.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ HURRIED_S = 0.05  # while another question hangs: what is in this machine's own 
 
 
 class NotToldError(Exception):
-    """Nobody has answered, and nobody had before."""
+    """A lookup timed out, and there is no earlier answer."""
 
     def __init__(self) -> None:
         super().__init__("the server that knows its name (see /etc/nsswitch.conf) does not answer in time")
@@ -41,7 +41,7 @@ class _Question:
             self._error = error
 
     def answer(self) -> Any:
-        """Raises KeyError if there is no such name, `NotToldError` if nobody has answered."""
+        """Return the result; raises KeyError for an unknown name, NotToldError if still pending."""
         if self._has_answer:
             return self._answer
         raise self._error
@@ -53,17 +53,17 @@ _answered: Dict[Tuple[str, object], _Question] = {}
 
 
 def group_number(name: str) -> int:
-    """Raises KeyError if there is no such group, or `NotToldError`."""
+    """Return a group's gid; raises KeyError if it is unknown, NotToldError on timeout."""
     return int(_tell("group", name, lambda: grp.getgrnam(name).gr_gid))
 
 
 def user_number(name: str) -> int:
-    """Raises KeyError if there is no such user, or `NotToldError`."""
+    """Return a user's uid; raises KeyError if the user is unknown, NotToldError on timeout."""
     return int(_tell("user", name, lambda: pwd.getpwnam(name).pw_uid))
 
 
 def user_name(number: int) -> str:
-    """Return `uid N` if nobody tells the name."""
+    """Return a user's name, or `uid N` if the lookup fails."""
     try:
         return str(_tell("uid", number, lambda: pwd.getpwuid(number).pw_name))
     except (KeyError, NotToldError):

@@ -72,7 +72,7 @@ def raw_addresses(within_s: float = ANSWER_WITHIN_S) -> List[bytes]:
 
 
 def changes() -> socket.socket:
-    """Return a socket that has something to read once an interface or address has changed."""
+    """Return a socket that becomes readable when an interface or address changes."""
     end = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE)
     end.setblocking(False)
     end.bind((0, _CHANGES))
@@ -90,7 +90,7 @@ def add_address(
 ) -> None:
     """Add an address, given in network order; raises NetlinkError.
 
-    One that is not preferred is the source only for programs that have bound it, or if there is no other.
+    Unless `is_preferred`, it is a source address only for programs that bind it, or if there is no other.
     """
     body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _of_address(packed)
     body += _attribute(IFA_FLAGS, _FLAGS.pack(flags))
@@ -106,7 +106,7 @@ def delete_address(index: int, family: int, packed: bytes, prefix_length: int) -
 
 
 def attributes(data: bytes) -> Attributes:
-    """Return the attributes of a message by type; what follows a malformed one is left out."""
+    """Return a message's attributes by type; parsing stops at the first malformed attribute."""
     found: Attributes = {}
     at = 0
     while at + _ATTRIBUTE.size <= len(data):
@@ -119,7 +119,7 @@ def attributes(data: bytes) -> Attributes:
 
 
 def _of_address(packed: bytes) -> bytes:
-    """Return the two attributes of an address, which differ on a tunnel only."""
+    """Encode an address as both IFA_LOCAL and IFA_ADDRESS, which differ only on a tunnel."""
     return _attribute(IFA_LOCAL, packed) + _attribute(IFA_ADDRESS, packed)
 
 

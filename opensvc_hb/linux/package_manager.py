@@ -20,7 +20,7 @@ _FLOCK = "hhqqi4x"  # `struct flock`: kind, whence, start, length, process
 
 
 def at_work() -> str:
-    """Return the name of the package manager that changes something now, "" for none."""
+    """Return the name of the package manager that is running now, "" for none."""
     return next((name for name, paths in LOCKS.items() if any(map(_is_locked, paths))), "")
 
 

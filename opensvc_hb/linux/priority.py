@@ -74,9 +74,9 @@ def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
 
 
 def set_priority(nice: int, process_id: int = 0) -> None:
-    """Weigh a process, and what it starts, against others; raises OSError.
+    """Set the nice value of a process and of its session's autogroup; raises OSError.
 
-    Its own weight does not count if the kernel has a group for each session: sched(7), autogroup.
+    With autogroups, the process's own value has no effect against other sessions: see sched(7).
     """
     os.setpriority(os.PRIO_PROCESS, process_id, nice)
     with contextlib.suppress(FileNotFoundError):
@@ -88,10 +88,10 @@ def set_priority(nice: int, process_id: int = 0) -> None:
 
 
 def hurry_threads() -> Grant:
-    """Let ordinary threads that start from now on come before other programs.
+    """Raise the priority of the ordinary threads that are started from now on.
 
-    One of them may hold the interpreter's lock, for which a thread that sends heartbeats waits. The session
-    of this process is hurried, too, unless it is the terminal of somebody who tries a daemon out.
+    Such a thread may hold the GIL while a heartbeat thread waits for it. If this process leads its session,
+    the session's priority is also raised; a terminal in which somebody tries the daemon is left alone.
     """
 
     def schedule() -> None:
@@ -104,9 +104,9 @@ def hurry_threads() -> Grant:
 
 
 def lock_memory() -> Grant:
-    """Keep all of this process in memory, also what is touched later.
+    """Lock all current and future memory of this process.
 
-    It is refused if a limit would make a later allocation fail: better a late daemon than a dead one.
+    This is refused if a limit would make a later allocation fail: better a late daemon than a dead one.
     """
 
     def lock() -> None:
@@ -119,7 +119,7 @@ def lock_memory() -> Grant:
 
 
 def _is_above_limit() -> bool:
-    """Tell whether the limit on locked memory does not count: for root, but in no user namespace."""
+    """Tell whether RLIMIT_MEMLOCK does not apply: CAP_IPC_LOCK in the initial user namespace."""
     status = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
     effective = next(line.split()[1] for line in status.splitlines() if line.startswith("CapEff:"))
     is_first = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
@@ -127,12 +127,12 @@ def _is_above_limit() -> bool:
 
 
 def shield_from_memory_killer() -> Grant:
-    """Exempt this process and its children from the kernel's memory killer."""
+    """Exempt this process and its children from the OOM killer."""
     return _ask("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
 
 
 def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> RealtimeReport:
-    """Ask for priority for this thread, and what was not asked `before` for the process."""
+    """Request real-time priority, OOM protection and, unless `before` has that result, locked memory."""
     asked = before or (lock_memory(),)
     return RealtimeReport((make_thread_realtime(priority), *asked, shield_from_memory_killer()))
 

@@ -23,7 +23,7 @@ def boottime() -> float:
 
 
 def ticks_now() -> int:
-    """Return the time in ticks, as the kernel tells the start of a process."""
+    """Return the time since boot in clock ticks, the unit of a process's start time."""
     return int(boottime() * _TICKS_PER_S)
 
 
@@ -42,7 +42,7 @@ Processes = Mapping[int, Process]
 
 
 def look_at(pid: int) -> Optional[Process]:
-    """Return the process with this number, None when there is none.
+    """Return the process with this pid, None if there is none.
 
     Its name in /proc/PID/stat may hold any character, so fields count from the last parenthesis.
     """
@@ -68,7 +68,7 @@ def list_processes() -> Processes:
 
 
 def with_ancestors(pid: int) -> FrozenSet[int]:
-    """Return a process, its parent, and so on: the last of them must never end these."""
+    """Return the pids of a process and all its ancestors, which that process must never kill."""
     line = {0, 1}
     while pid not in line:
         line.add(pid)

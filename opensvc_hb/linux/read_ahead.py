@@ -1,4 +1,4 @@
-"""Programs that may not have run here for months are in memory when they are wanted."""
+"""Preloads programs that may not have run here for months, so that they start quickly."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _ASKED_BYTES = 1 << 17  # of more that is asked for at once the kernel reads the
 
 
 def read_ahead(programs: Sequence[str]) -> None:
-    """Have the kernel read these programs, by name or path, without waiting for it."""
+    """Start reading these programs, given by name or path, into the page cache; do not wait."""
     for path in map(shutil.which, programs):
         with contextlib.suppress(OSError):
             descriptor = os.open(path or "", os.O_RDONLY | os.O_CLOEXEC)

@@ -19,14 +19,14 @@ _WORDS = {int: "a whole number", float: "a number", str: "a text", bool: "true o
 
 
 def plain(record: Any) -> Any:
-    """Convert values that `json.dumps` does not know."""
+    """Convert an enum, mapping or dataclass for `json.dumps`, as its `default` function."""
     if isinstance(record, enum.Enum):
         return record.name
     return dict(record) if isinstance(record, abc.Mapping) else vars(record)
 
 
 def read_record(cls: Callable[..., Record], value: Any) -> Record:
-    """Return the record that JSON's value describes; the text of its ValueError is one line."""
+    """Build a record of type `cls` from decoded JSON; raises ValueError with a one-line message."""
     record: Record = _reader(cls)(value)
     return record
 
@@ -105,7 +105,7 @@ def _member(kind: Any, value: Any) -> Any:
 
 
 def _scalar(kind: Any, value: Any) -> Any:
-    """Return a number, text or truth; infinite numbers and texts with a zero byte are refused."""
+    """Validate a number, string or boolean; infinite numbers and strings with a zero byte are refused."""
     wanted = (int, float) if kind is float else kind
     is_one = isinstance(value, wanted) and isinstance(value, bool) == (kind is bool)
     if is_one and kind is float:

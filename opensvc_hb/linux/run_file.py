@@ -1,8 +1,7 @@
-"""Small files that speak of this life of the node, in `run/opensvc`: written whole or not at all (`put`).
+"""Small files in `run/opensvc` that are valid until the next boot; `put` writes them whole or not at all.
 
-Every start writes two of them: so their paths are text, and none is synced. `add` needs no rename: a process
-that is killed while it writes may leave the beginning of such a file, and who reads it must know that from a
-whole one.
+Every start writes two of them, so for speed their paths are strings and none is synced. `add` needs no
+rename: if the writer is killed, a partial file may remain, and its reader must be able to detect that.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 
 
 def put(path: str, content: bytes, mode: int = 0o644) -> None:
-    """Replace a file; after an OSError there is no file of ours."""
+    """Write or replace a file whole; after an OSError no partial file is left."""
     new = f"{path}.new"
     try:
         add(new, content, mode)
@@ -30,7 +29,7 @@ def put(path: str, content: bytes, mode: int = 0o644) -> None:
 
 
 def add(path: str, content: bytes, mode: int = 0o644) -> None:
-    """Write a new file; raises FileExistsError, or OSError, after which there is none."""
+    """Create a file; raises FileExistsError if it exists. If the write fails, the file is removed."""
     try:
         descriptor = os.open(path, _NEW_FILE, mode)
     except FileNotFoundError:

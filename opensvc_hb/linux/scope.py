@@ -30,7 +30,7 @@ def enter_scope(
     run: Callable[..., Any] = subprocess.run,
     own_group: Callable[[], str] = Path("/proc/self/cgroup").read_text,
 ) -> str:
-    """Move this process into a scope, by whose name the guardian knows it; return "" or why not."""
+    """Move a process into a scope named after its service, for the guardian; return the error or ""."""
     name = f"opensvc-{scope_part(svcname)}-{pid}.scope"
     why_not = move_to_scope(name, f"OpenSVC service {svcname}", pid, run, own_group)
     return f"no scope for {svcname}: {why_not}" if why_not else ""
@@ -46,8 +46,8 @@ def move_to_scope(
 ) -> str:
     """Move a process into a transient scope in opensvc.slice; return "" or the reason of a failure.
 
-    The scope stops after the daemon when the node halts: the daemon ends the services itself. systemd
-    answers before it has moved the process, so this waits until the kernel says so.
+    At shutdown the scope stops after the daemon, which stops the services itself. systemd answers before it
+    has moved the process, so this waits until the kernel shows the move.
     """
     read_group = group_of or Path(f"/proc/{pid}/cgroup").read_text
     left_to_us = ("Delegate", "b", "true", "TasksMax", "t", str(_ANY_NUMBER)) if is_ours else ()

@@ -1,15 +1,13 @@
 """What has a start brought to this node, and what of it is still here?
 
-A launcher, or a script in `services`, may mount a file system, take an address, or have systemd, docker or
-libvirt start something; no file of ours says so. So the node is compared before and after a start. What
-appeared meanwhile is on record in the runtime directory until the service is stopped, beside what its
-resources held as its file stood then.
-
-Another start, or a person, may have brought a thing in the same moments. What is on record for another
-service, too, is not this one's. Nothing is ever ended because of the record: that takes a mark
-(`lasting_mark`). It only keeps a service from counting as gone.
-
-Called by the agent, which writes, and by whoever must know what is left: agent, runner and guardian.
+A launcher, or a script in `services`, may mount a file system, add an address, or have systemd, docker or
+libvirt start something; no file of ours says so. So the node is compared before and after a start. The new
+objects are recorded in the runtime directory until the service is stopped, with those that its resources
+declared at that time.
+Another start, or a person, may have created an object at the same time: an object that is also recorded for
+another service does not count. Nothing is ever ended because of the record: that takes a mark
+(`lasting_mark`). The record only keeps a service from counting as gone.
+Written by the agent; read by the agent, the runner and the guardian.
 """
 
 from __future__ import annotations
@@ -39,7 +37,7 @@ _THE_SYSTEMS = ("/run/", "/proc/", "/sys/", "/dev/")
 
 
 class Ground(NamedTuple):
-    """The node at a moment, as the kernel tells it: what has not changed is never read."""
+    """A snapshot of the node, in the kernel's raw form: unchanged entries are never parsed."""
 
     mounts: FrozenSet[bytes]
     addresses: FrozenSet[bytes]
@@ -49,7 +47,7 @@ class Ground(NamedTuple):
 
 
 class Brought(NamedTuple):
-    """What is on record of a start."""
+    """The record of a start."""
 
     declared: Tuple[Holding, ...] = ()  # what its resources hold while they are up, as its file stood then
     appeared: Tuple[Holding, ...] = ()  # what else came with it
@@ -71,7 +69,7 @@ class _Watch:
         self._poll.register(self._network, select.POLLIN)
 
     def has_news(self) -> bool:
-        """Tell whether anything has changed since the last call; a fork takes nothing from its parent."""
+        """Tell whether anything has changed since the last call; always True in a forked child."""
         if os.getpid() == self._pid:
             if not self._poll.poll(0):
                 return False
@@ -85,7 +83,7 @@ _watch: Optional[_Watch] = None
 
 
 def watch() -> None:
-    """Have this process read again only what has changed: it will start one service after the other."""
+    """Make `look` reuse its last result until something changes; for a process that does many starts."""
     global _watch  # noqa: PLW0603  # the process's own
     with contextlib.suppress(OSError):
         _watch = _Watch()
@@ -124,7 +122,7 @@ def appeared(before: Ground, now: Ground) -> Tuple[Holding, ...]:
 
 
 def _new_mounts(before: Ground, now: Ground) -> Set[str]:
-    """Return where data are mounted that were not before, without those of automounters."""
+    """Return the mount points of newly mounted data file systems, except automounts."""
     new = now.mounts - before.mounts
     if not new:
         return set()
@@ -145,7 +143,7 @@ def _parsed(lines: FrozenSet[bytes]) -> Tuple[Mount, ...]:
 
 
 def _addresses(bodies: FrozenSet[bytes], interfaces: FrozenSet[object]) -> Set[str]:
-    """Return the lasting addresses on interfaces that existed before."""
+    """Return the permanent addresses in netlink messages, if they are on one of `interfaces`."""
     found = set()
     for index, address in lasting(bodies):
         with contextlib.suppress(OSError):
@@ -159,10 +157,10 @@ def _addresses(bodies: FrozenSet[bytes], interfaces: FrozenSet[object]) -> Set[s
 
 
 def begin(runtime: str, svcname: str, brought: Brought, known: Tuple[Holding, ...]) -> Ground:
-    """Put the node on record as it is before a start; return that.
+    """Record a snapshot of the node before a start, and return the snapshot.
 
-    The start may be killed: whoever reads the record before `write` compares the node with this.
-    Control groups are left out, since logins and other services have new ones, too. `known` is no news.
+    Until `write` is called, readers compare the node with it, because the start may be killed. They ignore
+    the objects in `known`, and control groups, which logins and other services also create.
     """
     before = look()
     lines = ([line.decode("latin-1") for line in part] for part in (before.mounts, before.addresses))
@@ -172,7 +170,7 @@ def begin(runtime: str, svcname: str, brought: Brought, known: Tuple[Holding, ..
 
 
 def write(runtime: str, svcname: str, brought: Brought) -> None:
-    """Put a start on record that has ended; a failure to do so stops no start."""
+    """Record what a finished start has created; a failure to write is ignored."""
     path, line = f"{runtime}/{svcname}{_SUFFIX}", _line(brought)
     with contextlib.suppress(OSError), open(path, "r+b", buffering=0) as file:  # noqa: PTH123  # quick
         if file.read(len(line)) == line:  # by `begin`; to replace the file would wait for the disk
@@ -199,7 +197,7 @@ def _put(path: str, text: bytes) -> None:
 def _since(
     mounts: List[str], addresses: List[str], interfaces: List[object], devices: List[str]
 ) -> Tuple[Holding, ...]:
-    """Return what has appeared on the node since the start of a running action."""
+    """Return what has appeared on the node since the snapshot that `begin` recorded."""
     now = look()
     old, taken = (frozenset(line.encode("latin-1") for line in part) for part in (mounts, addresses))
     return appeared(Ground(old, taken, frozenset(interfaces), frozenset(devices), now.groups), now)
@@ -236,10 +234,10 @@ def read_all(runtime: str) -> Dict[str, Brought]:
 
 
 def things_here(runtime: str, svcname: str) -> Tuple[Holding, ...]:
-    """Return what a start has brought that is still here, and that the resources do not declare.
+    """Return the undeclared objects that a start has created and that are still on this node.
 
-    Asked after a stop, and if a service should not run. Its processes are known by their marks
-    (`lasting_mark`), and what others run for it by their groups (`delegated`).
+    Called after a stop, and when a service should not run. The service's processes are found by their marks
+    (`lasting_mark`), and what other daemons run for it by their control groups (`delegated`).
     """
     came = [thing for thing in read(runtime, svcname).appeared if thing.kind.endangers]
     held = NodeHoldings(runtime=runtime).still_held(came) if came else ()

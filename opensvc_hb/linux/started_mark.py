@@ -22,7 +22,7 @@ _LONGEST = 256  # bytes that are read of a mark
 
 @functools.cache
 def this_life() -> str:
-    """Name this life of the node, whose process 1 may be a container's: the boot id, and when that began."""
+    """Identify this boot by the boot id and the start time of process 1, which may be a container's."""
     boot = BOOT_ID.read_text(encoding="ascii").strip()
     started = FIRST_PROCESS.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()[19]
     return f"{boot} {started}"
@@ -37,7 +37,7 @@ def _path(root: Root, svcname: str) -> str:
 
 
 def set_mark(root: Root, svcname: str) -> None:
-    """Note that the service was started as a whole, until the node's next boot, if the disk takes it."""
+    """Record until the next boot that the whole service was started; a failure to write is ignored."""
     path, content = _path(root, svcname), f"{this_life()}\n".encode("ascii")
     with contextlib.suppress(OSError):
         try:

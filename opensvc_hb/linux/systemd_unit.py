@@ -1,12 +1,11 @@
-"""A unit of systemd's: what do its states mean, and how is it stopped without waiting for itself?
+"""A unit of systemd's: what do its states mean, and how is it stopped without a deadlock?
 
-`systemctl` needs no D-Bus daemon as root, and asks again where systemd has just executed itself anew (seen
+As root, `systemctl` needs no D-Bus daemon. A query is repeated if systemd has just re-executed itself (seen
 with 252 and 257).
-
-Usually a stop has a start that somebody orders meanwhile refused. But a halt stops the units of services
-behind our own daemon: an ordinary stop would wait for the daemon, and that for the stop. So the order is
-ignored then, and with it what depends on the unit: that is named, too. Runs in: the process of an action, or
-of a question.
+Normally a stop job makes systemd refuse any start that is ordered during it. But at shutdown the units of
+services are stopped after our daemon: an ordinary stop would wait for the daemon, and the daemon for the
+stop. So dependencies are ignored then, and the dependent units are named explicitly. Runs in: the process of
+an action, or of a question.
 """
 
 from __future__ import annotations
@@ -41,8 +40,8 @@ ORDER_LIMIT_S = 10.0  # for an order that is not waited for; systemd reads all i
 STARTING_LIMIT_S = 120.0
 # Of a service whose type says only that its program was called: one that ends at once is no start.
 SETTLED_S = 0.1
-_ASK_AGAIN_S = (0.2, 0.8)  # systemd has executed itself anew: that is over in moments
-ASK_ALL_S = 15.0  # four questions, and the pauses between them (`entrusted.settled`)
+_ASK_AGAIN_S = (0.2, 0.8)  # systemd has re-executed itself: that is over in moments
+ASK_ALL_S = 15.0  # four questions, and the pauses between them (`external_manager.settled`)
 
 _OTHER_KINDS = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
 _ASKED = (
@@ -98,7 +97,7 @@ Run = Callable[
 
 
 def unit_name(text: str) -> str:
-    """Return the full name of a unit; raises ValueError if it can be no resource."""
+    """Return the full name of a unit; raises ValueError if the unit cannot be a resource."""
     name = text if text.endswith((*UNIT_KINDS, *_OTHER_KINDS)) else f"{text}.service"
     if not name.endswith(UNIT_KINDS):
         kinds = ", ".join(UNIT_KINDS)
@@ -107,7 +106,7 @@ def unit_name(text: str) -> str:
     if name == OUR_UNIT:
         raise ValueError(f"'{text}' starts the services, and is none")
     if (
-        not _NAME.fullmatch(name)  # a pattern, say, by which systemctl would stop many
+        not _NAME.fullmatch(name)  # such as a pattern, by which systemctl would stop many
         or name.startswith((".", "-"))
         or name.partition(".")[0].endswith("@")
     ):
@@ -116,7 +115,7 @@ def unit_name(text: str) -> str:
 
 
 def names_of(name: str, folders: Sequence[str] = _FOLDERS) -> Tuple[str, ...]:
-    """Return a unit and what it starts; for a socket with many instances their template's name."""
+    """Return a unit's name and that of the unit it triggers; for an Accept=yes socket, the template."""
     stem, _, kind = name.rpartition(".")
     if kind == "service":
         return (name,)
@@ -144,7 +143,7 @@ def text_of(name: str, folders: Sequence[str] = _FOLDERS) -> str:
 
 
 def _names_of_files(name: str) -> Tuple[str, ...]:
-    """An instance has the files of its template, too."""
+    """Return the file names that define a unit: its own and, for an instance, its template's."""
     stem, at, _ = name.partition("@")
     return (name, f"{stem}@{name[name.rindex('.') :]}") if at else (name,)
 
@@ -155,7 +154,7 @@ def _files_of(name: str, folders: Sequence[str]) -> List[str]:
 
 
 def asking(run: Run, user: int) -> Run:
-    """Return what has a user's own systemd asked, and not the system's; 0 for that."""
+    """Wrap `run` so that systemctl addresses this user's own systemd; for user 0 return `run` itself."""
     if not user:
         return run
     as_user = ["setpriv", f"--reuid={user}", "--clear-groups", "env", f"XDG_RUNTIME_DIR=/run/user/{user}"]
@@ -184,7 +183,7 @@ class Unit(ExternallyManaged):
         return tuple(process for unit in units for process in unit_groups.processes_of(unit))
 
     def shown(self, name: str = "") -> Mapping[str, str]:
-        """Return what systemd knows of the unit, or of another one; raises HbError."""
+        """Return the properties of this unit, or of the unit `name`; raises HbError after retries."""
         for pause_s in _ASK_AGAIN_S:
             try:
                 return self._shown(name)
@@ -202,7 +201,7 @@ class Unit(ExternallyManaged):
         return found
 
     def must_be_loadable(self) -> Mapping[str, str]:
-        """Return what systemd knows of the unit; raises CannotStartError if it cannot be started."""
+        """Return the unit's properties; raises CannotStartError if systemd cannot load it."""
         found = self.shown()
         problem = cannot_load(self.name, found)
         if problem:
@@ -210,7 +209,7 @@ class Unit(ExternallyManaged):
         return found
 
     def order_start(self, limit_s: float) -> None:
-        """A unit that failed too often before is started all the same."""
+        """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
         self._run(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
         ended = self._run(["systemctl", "start", "--", self.name], limit_s)
         if ended.status != 0:
@@ -257,7 +256,7 @@ def question(name: str) -> Sequence[str]:
 
 
 def answer_of(found: Mapping[str, str], now_s: float) -> ManagerReply:
-    """Return what systemd's properties of a unit mean; `now_s` is CLOCK_MONOTONIC, by which it counts."""
+    """Convert systemd's properties of a unit into a state; `now_s` is in CLOCK_MONOTONIC."""
     active, sub = found.get("ActiveState", ""), found.get("SubState", "")
     if active in ("active", "reloading", "refreshing"):
         return ManagerReply(ReportedState.UP, "" if active == "active" else f"systemd calls it {active}")
@@ -279,9 +278,9 @@ def answer_of(found: Mapping[str, str], now_s: float) -> ManagerReply:
 
 
 def was_stopped(found: Mapping[str, str]) -> bool:
-    """Tell whether somebody stopped the unit, successfully; otherwise its program has ended by itself.
+    """Tell whether a unit was stopped cleanly on request, rather than its program ending by itself.
 
-    A unit that is told to stop is no longer active when its program ends.
+    After a requested stop, the unit has left the active state before its program ends.
     """
     if found.get("ActiveState") != "inactive" or found.get("Result") != "success":
         return False
@@ -301,7 +300,7 @@ def cannot_load(name: str, found: Mapping[str, str]) -> str:
 
 
 def lacks_file(name: str, folders: Sequence[str] = _FOLDERS) -> str:
-    """Return why a unit cannot be started here, judged by its files alone."""
+    """Return a message if a unit's file is missing or masked, without asking systemd; otherwise ""."""
     for path in _files_of(name, folders):
         is_masked = os.path.realpath(path) == os.devnull
         return f"{name} {_CANNOT_LOAD['masked'].format(name=name)}" if is_masked else ""
@@ -309,7 +308,7 @@ def lacks_file(name: str, folders: Sequence[str] = _FOLDERS) -> str:
 
 
 def seconds_of(text: str) -> float:
-    """Return a time span that systemd writes, such as `1min 30s` or `infinity`."""
+    """Convert a systemd time span, such as `1min 30s` or `infinity`, to seconds."""
     if text == "infinity":
         return math.inf
     return sum(float(number) * _SECONDS.get(unit, 0.0) for number, unit in _SPAN.findall(text))
@@ -320,7 +319,7 @@ def _properties(text: str) -> Dict[str, str]:
 
 
 def units_in(text: str) -> Dict[str, Dict[str, str]]:
-    """Return what `systemctl show` has printed of several units, by their `Id`."""
+    """Parse the output of `systemctl show` into the properties of each unit, by `Id`."""
     units = (_properties(block) for block in text.split("\n\n"))
     return {unit.get("Id", ""): unit for unit in units}
 

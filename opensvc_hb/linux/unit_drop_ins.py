@@ -1,14 +1,12 @@
-"""Who else may start a unit that a service has? Nobody: a few lines beside its file see to that.
+"""How is a service's unit kept from being started outside the cluster? By a drop-in file.
 
-They lie in /etc, for the boot, which comes before us. With them a unit starts only while a service has noted
-it (`unit_groups`), and systemd does not start it again by itself, for the cluster counts that; at a halt it
-is left to us.
-
-Whoever starts it in vain is told of success: else the upgrade of its package would fail, and stay half done.
-
-To take effect systemd must read its files again, which takes moments in which it answers nobody. So that is
-done when the services' files are read, once for all units, and by a start only where it was not. Runs in:
-the runner's worker that reads the services' files; the process of a start.
+The drop-ins are in /etc, because the boot comes before our daemon. With one, a unit starts only while a
+service has permitted it (`unit_groups`). systemd does not restart the unit, because the cluster counts
+restarts, and at shutdown leaves its stop to us.
+A blocked start reports success: otherwise the upgrade of the unit's package would fail and stay half done.
+Drop-ins take effect after a daemon-reload, during which systemd does not answer. So that is done once for all
+units when the services' files are read, and by a start only if it was missed. Runs in: the runner's worker
+that reads the services' files; the process of a start.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ from opensvc_hb.linux.external_manager import NotDoneError
 from opensvc_hb.linux.systemd_unit import HANDOVER, ORDER_LIMIT_S, Run
 
 PLACE = Path("/etc/systemd/system")
-NAME = "zz-opensvc-hb.conf"  # behind all others, `override.conf` too: the last one counts
+NAME = "zz-opensvc-hb.conf"  # sorts after all others, even `override.conf`: the last one counts
 _HEAD = "# Made by opensvc-hb for the service "
 _TEXT = """\
 {head}{svcname}, which has this unit: the cluster alone starts it.
@@ -41,7 +39,7 @@ ManagedOOMPreference=omit
 
 
 class DropIns:
-    """The lines that we add to units."""
+    """The drop-in files that we add to units."""
 
     def __init__(self, runtime: str, run: Run, place: Path = PLACE) -> None:
         self._runtime = runtime
@@ -52,7 +50,7 @@ class DropIns:
         return self._place / f"{unit}.d" / NAME
 
     def here(self) -> Dict[str, str]:
-        """Return the service for which each unit has our lines, "" if that is unreadable."""
+        """Map each unit that has our drop-in to its service; "" if the drop-in names none."""
         found = {}
         for path in self._place.glob(f"*.d/{NAME}"):
             with contextlib.suppress(OSError):
@@ -61,7 +59,7 @@ class DropIns:
         return found
 
     def keep(self, wanted: Mapping[str, str], is_known: Callable[[str], bool]) -> None:
-        """Have the lines for all units of the services, and for no others; raises HbError, OSError.
+        """Write drop-ins for the units in `wanted`, and remove all others; raises HbError, OSError.
 
         Args:
             is_known: tells whether `wanted` has all units of a service. If its file cannot be read, its
@@ -79,14 +77,14 @@ class DropIns:
             self._reload()
 
     def ensure(self, units: Sequence[str], svcname: str, found: Mapping[str, str]) -> None:
-        """Have the lines in force before a start of the first unit, `found`, which may start the others."""
+        """Before a start, write the units' drop-ins and reload if needed; `found` describes the first."""
         has_changed = [self._write(unit, svcname) for unit in units]
         is_read = str(self.path_of(units[0])) in found.get("DropInPaths", "").split()
         if any(has_changed) or not is_read or found.get("NeedDaemonReload") == "yes":
             self._reload()
 
     def _write(self, unit: str, svcname: str) -> bool:
-        """Write the unit's lines; tell whether they have changed."""
+        """Write the unit's drop-in; tell whether it has changed."""
         note = unit_groups.note_path(self._runtime, unit)
         text = _TEXT.format(head=_HEAD, svcname=svcname, behind=HANDOVER, note=note.replace("%", "%%"))
         data = (text + (_OF_SERVICE if unit.endswith(".service") else "")).encode()

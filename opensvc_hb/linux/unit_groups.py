@@ -31,7 +31,7 @@ _BELOW = " of "
 
 
 class Owner(NamedTuple):
-    """Who has had a unit started."""
+    """The service and resource that started a unit."""
 
     svcname: str
     rid: str
@@ -45,7 +45,7 @@ def note_path(runtime: str, unit: str) -> str:
 
 
 def permit(runtime: str, unit: str, owner: Owner) -> None:
-    """Let a unit start, for a service; raises OSError."""
+    """Permit a unit to start, and record its owner; raises OSError."""
     path = note_path(runtime, unit)
     os.makedirs(os.path.dirname(path), exist_ok=True)  # noqa: PTH103, PTH120  # text, as everywhere here
     with open(path, "w", encoding="utf-8") as file:  # noqa: PTH123
@@ -54,7 +54,7 @@ def permit(runtime: str, unit: str, owner: Owner) -> None:
 
 
 def adopt(runtime: str, svcname: str, units: Iterable[str]) -> None:
-    """Note units that run already as a service's own: else a restart of one would only stop it."""
+    """Record running units as a service's; otherwise a restart of such a unit would only stop it."""
     owned = owners(runtime)
     for unit in units:
         if unit not in owned and processes_of(unit):
@@ -67,19 +67,19 @@ def is_permitted(runtime: str, unit: str) -> bool:
 
 
 def withdraw(runtime: str, unit: str) -> None:
-    """The unit may no longer start; its owner is still known."""
+    """Withdraw a unit's permission to start, but keep the record of its owner."""
     with contextlib.suppress(OSError):  # it has none
         os.rename(note_path(runtime, unit), _withdrawn(runtime, unit))  # noqa: PTH104
 
 
 def forget(runtime: str, unit: str) -> None:
-    """Remove the notes of a unit of which nothing runs."""
+    """Remove a stopped unit's permission and the record of its owner."""
     _remove(note_path(runtime, unit))
     _remove(_withdrawn(runtime, unit))
 
 
 def owners(runtime: str) -> Dict[str, Owner]:
-    """Return the owners of all units, including those that services are giving back."""
+    """Return the owner of each recorded unit, including units that are being stopped."""
     found: Dict[str, Owner] = {}
     for name in names_in(f"{runtime}/{FOLDER}") if runtime else ():
         with contextlib.suppress(OSError, ValueError):  # it is removed just now
@@ -106,7 +106,7 @@ def units_of(holdings: Iterable[Holding]) -> Tuple[str, ...]:
 
 
 def unit_of_group(group: str) -> str:
-    """Return the unit of a control group, whose name may have a `_` before it."""
+    """Return the unit that a control group's path belongs to, "" for none; a leading `_` is dropped."""
     user = ""
     for part in group.split("/"):
         if _MANAGER.fullmatch(part):
@@ -118,25 +118,25 @@ def unit_of_group(group: str) -> str:
 
 
 def split(unit: str) -> Tuple[str, int]:
-    """Return the name of a unit, and whose own manager runs it: a user's number; 0 for the system's."""
+    """Return a unit's name and the uid whose systemd runs it; 0 for the system's."""
     name, _, manager = unit.partition(_BELOW)
     return name, int(manager[len("user@") : -len(".service")]) if manager else 0
 
 
 def template_of(unit: str) -> str:
-    """Return the template of an instance; any other unit's own name."""
+    """Return the template's name for an instance; any other name is returned unchanged."""
     stem, at, rest = unit.partition("@")
     return f"{stem}@{rest[rest.rindex('.') :]}" if at and "." in rest else unit
 
 
 def owner_of(group: str, owned: Mapping[str, Owner]) -> Optional[Owner]:
-    """Return the service that owns a unit; the owner of a template owns all its instances."""
+    """Return the owner of a control group's unit; the owner of a template owns all its instances."""
     unit = unit_of_group(group)
     return owned.get(unit) or owned.get(template_of(unit))
 
 
 def processes_of(unit: str, tree: str = TREE) -> Tuple[Process, ...]:
-    """Return the living processes of a unit and of the groups below its own."""
+    """Return the living processes in a unit's control group and its subgroups."""
     return processes_below(
         *(found for place in (tree, f"{tree}/systemd") for found in _groups_of(unit, place))
     )
@@ -149,14 +149,14 @@ def processes_below(*folders: str) -> Tuple[Process, ...]:
 
 
 def units_with_processes(units: Iterable[str], tree: str = TREE) -> Optional[FrozenSet[str]]:
-    """Return the units that have processes; None if nobody can tell."""
+    """Return those of the units that have processes; None if control groups cannot be read."""
     if not names_in(tree):
         return None
     return frozenset(unit for unit in units if processes_of(unit, tree))
 
 
 def _groups_of(unit: str, tree: str) -> List[str]:
-    """The group of a unit is below the root or a slice, at any depth."""
+    """Return the control groups of a unit, searching the root and its slices at any depth."""
     name, _, manager = unit.partition(_BELOW)
     waiting, found = [(tree, "")], []
     while waiting:

@@ -1,7 +1,7 @@
-"""Does our daemon wait for something at a boot that waits for our daemon?
+"""Is our daemon part of an ordering cycle of systemd units at boot?
 
-systemd then leaves out a unit of that circle, perhaps the daemon, and says so only in its journal. Lines
-that somebody has written into other units can close one. Runs in: the process of a command.
+systemd then drops one unit of the cycle, perhaps the daemon, and says so only in its journal. Lines that
+somebody has added to other units can cause a cycle. Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from opensvc_hb.linux.systemd_unit import ORDER_LIMIT_S, OUR_UNIT, Run, units_in
 
 
 def circle(run: Run) -> str:
-    """Return a line that describes such a circle, "" if there is none; raises HbError."""
+    """Describe an ordering cycle that includes our daemon, "" if there is none; raises HbError."""
     ended = run(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
     orders = {name: unit.get("After", "").split() for name, unit in units_in(ended.stdout).items()}
     names = _circle_of(OUR_UNIT, orders)

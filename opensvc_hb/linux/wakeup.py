@@ -18,7 +18,7 @@ Item = TypeVar("Item")
 
 
 class Bell:
-    """Any thread rings, one thread waits. Who is rung for several times before it waits hears it once."""
+    """A wake-up signal from any thread to one waiting thread; several rings before a wait count as one."""
 
     def __init__(self) -> None:
         self._is_silent = threading.Lock()
@@ -34,7 +34,7 @@ class Bell:
 
 
 class PolledBell:
-    """A bell for who waits for descriptors: it can be read when it has rung."""
+    """A wake-up signal for a thread that polls descriptors: it is readable once it has rung."""
 
     def __init__(self) -> None:
         # An eventfd would do, but Python 3.9 has none.
@@ -46,12 +46,12 @@ class PolledBell:
         return self._ear.fileno()
 
     def ring(self) -> None:
-        """Never waits, and may be called in a signal handler."""
+        """Wake the waiting thread; never blocks, and may be called in a signal handler."""
         with contextlib.suppress(OSError):  # it has rung often, or is closed
             self._bell.send(b"!")
 
     def hush(self) -> None:
-        """Reset the bell, before looking at what it has rung for."""
+        """Reset the bell; call this before handling the work that it announced."""
         with contextlib.suppress(BlockingIOError):
             while self._ear.recv(4096):
                 pass
@@ -73,7 +73,7 @@ class TimedQueue(Generic[Item]):
         self._bell.ring()
 
     def get(self, timeout: Optional[float] = None) -> Item:
-        """Raises `queue.Empty` if there is no item after `timeout` seconds."""
+        """Return the next item; raises `queue.Empty` if there is none after `timeout` seconds."""
         until = None if timeout is None else time.monotonic() + timeout
         while not self._items:
             left_s = None if until is None else until - time.monotonic()

@@ -15,7 +15,7 @@ ROOM_BYTES = 1 << 20  # with less than this a program that writes when it starts
 
 
 def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
-    """Name the first folder that cannot be written, and the reason; "" if all can."""
+    """Return a message on the first folder that cannot be written; "" if all can."""
     whole: Set[int] = set()  # devices that take writes: folders mostly lie on the same one
     for folder in folders:
         try:
@@ -35,7 +35,7 @@ def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_resu
 
 
 def _is_given_up(device: int, table: Path = Path("/proc/self/mountinfo")) -> bool:
-    """Tell whether the kernel takes no more writes since an error, on a file system that is not `ro`."""
+    """Tell whether the kernel refuses writes to a device's file system after an error."""
     place = f" {os.major(device)}:{os.minor(device)} "
     lines = [line for line in table.read_text(errors="replace").splitlines() if place in line]
     return any(mount.is_given_up for mount in parse_mountinfo("\n".join(lines)))

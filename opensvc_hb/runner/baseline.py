@@ -1,4 +1,4 @@
-"""Is a worker, after an action, what it was before? Only then it takes another.
+"""Is a worker in the same state after an action as before? Only then does it take another.
 
 A driver is any code, and may change whatever a process has. What can be put back is; a worker that cannot be
 made what it was ends: that costs the next action a fork.
@@ -36,7 +36,7 @@ _LISTED = "/proc/self/fd"
 
 
 class Baseline:
-    """What this worker is like when it has nothing to do, taken down when this is made."""
+    """The state of this worker when it is idle, recorded when this object is created."""
 
     def __init__(self, births: Leftovers) -> None:
         self._births = births
@@ -58,7 +58,7 @@ class Baseline:
         self._births.begin(svcname)
 
     def regain(self, is_kept: bool = False) -> bool:
-        """Restore what can be restored; tell whether everything is as before."""
+        """Restore the worker's initial state as far as possible; tell whether that fully succeeded."""
         if is_kept:
             return threading.active_count() == 1 and _reaped_all() and not self._births.may_be_left()
         try:
@@ -91,7 +91,7 @@ class Baseline:
         return True
 
     def _put_back_signals(self) -> bool:
-        """Put back the handlers; tell whether the kernel sees the same signals and rights as before."""
+        """Restore the signal handlers; tell whether signals and capabilities are as before."""
         if self._handles_none and _signals_and_rights() == self._signals_and_rights:
             return True
         for number, handler in zip(_SIGNALS, self._handlers):
@@ -116,7 +116,7 @@ def _is_alone() -> bool:
 
 
 def _reaped_all() -> bool:
-    """Reap ended children that nobody waited for; tell whether none is left."""
+    """Reap ended children; tell whether this process has no children left."""
     try:
         while os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG) is not None:
             pass
@@ -126,7 +126,7 @@ def _reaped_all() -> bool:
 
 
 def _descriptors() -> Dict[str, str]:
-    """Return what each open descriptor leads to; the one of the listing itself is closed again."""
+    """Return the target of each open descriptor, except the one used for this listing."""
     found: Dict[str, str] = {}
     for name in os.listdir(_LISTED):  # noqa: PTH208  # names only
         with contextlib.suppress(FileNotFoundError):
@@ -135,7 +135,7 @@ def _descriptors() -> Dict[str, str]:
 
 
 def _signals_and_rights() -> bytes:
-    """Return the lines SigBlk to Mems_allowed_list of proc(5), status: signals, capabilities, processors."""
+    """Return the lines of /proc/self/status on signals, capabilities and processor affinity."""
     text = _read("/proc/self/status")
     return text[text.index(b"SigBlk:") : text.index(b"\nvoluntary_ctxt_switches:")]
 

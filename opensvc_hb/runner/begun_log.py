@@ -1,11 +1,10 @@
-"""Who has begun what? A book that outlives those who write into it.
+"""Which worker has begun which request? A log that outlives its writers.
 
-A worker notes a request before it does anything for it, and a start that has ended well. When the runner
-dies the daemon knows by it which processes are to be ended before anybody acts on the service again, and
-what the next runner only looks at. What is not in the book has not begun.
-
-It is a file in memory, without a name: the daemon makes it, the runner and its workers inherit it. Runs in:
-the daemon's runner thread (`Book`), workers of the runner process.
+A worker logs a request before it acts on it, and logs a successful start. If the runner dies, the log tells
+the daemon which processes to end before the next action on the service, and which starts the next runner only
+has to check. A request that is not in the log has not begun.
+It is an unnamed file in memory: the daemon creates it, the runner and its workers inherit it. Runs in: the
+daemon's runner thread (`Book`), workers of the runner process.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ _LONG_BYTES = 1 << 20
 
 
 class Book:
-    """The daemon's hold of it; raises OSError when there is none to be had."""
+    """The daemon's handle on the log; raises OSError if the log cannot be created."""
 
     def __init__(self) -> None:
         self.descriptor = os.memfd_create("begun")
         fcntl.fcntl(self.descriptor, fcntl.F_SETFL, os.O_APPEND)
 
     def read(self) -> Dict[int, Optional[Session]]:
-        """Return by request the session that has begun it; None for a start that has ended well."""
+        """Map each begun request to its worker's session, or to None for a successful start."""
         found: Dict[int, Optional[Session]] = {}
         size = os.fstat(self.descriptor).st_size
         text = os.pread(self.descriptor, size, 0)
@@ -41,7 +40,7 @@ class Book:
         return found
 
     def tear_out(self) -> None:
-        """Empty a long log when no answer is awaited."""
+        """Empty the log if it has grown large; call this only while no request is pending."""
         if os.fstat(self.descriptor).st_size > _LONG_BYTES:
             os.ftruncate(self.descriptor, 0)
 
@@ -54,5 +53,5 @@ def note_begin(descriptor: int, request_id: int, session: Session) -> None:
 
 
 def note_started(descriptor: int, request_id: int) -> None:
-    """Record what the action of a successful start left running, which belongs to the service."""
+    """Log that a start has succeeded, so that its processes are not ended if the runner dies."""
     os.write(descriptor, _ENTRY.pack(request_id, 0, 0, 0))

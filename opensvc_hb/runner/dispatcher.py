@@ -43,12 +43,12 @@ from opensvc_hb.runner.workers import ORDER_BYTES_MAX, Worker, WorkerExit, Worke
 _BEGINS_PER_TURN = 8
 # So many more workers are kept for a moment than are busy at once: some have a start ready, and wait.
 _WAITING = 4
-_HANGING_EXIT_S = 1.0  # how long a worker that says that a thread of it hangs is waited for all the same
+_HANGING_EXIT_S = 1.0  # how long a worker that says that a thread of it hangs is still waited for
 _NEVER = float("inf")
 
 
 class Desk:
-    """All that was asked for, and who does it."""
+    """All pending requests, and the workers that handle them."""
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class Desk:
         return None if first == _NEVER else max(0.0, first - self._clock())
 
     def drain(self) -> None:
-        """The daemon asks nothing more: start nothing new, and end running questions, but tell the site."""
+        """Fail queued requests and end running queries, as the daemon ends; notifications still go out."""
         self._draining = True
         self._waiting.notices.end()
         for request in self._waiting.take_out_requests():
@@ -153,7 +153,7 @@ class Desk:
         return ""
 
     def answer_void(self, up_to: int) -> None:
-        """Answer requests for starts that may no longer begin."""
+        """Drop queued starts up to action id `up_to`, whose permit is void; report them as not begun."""
 
         def is_void(request: Request) -> bool:
             is_bound = request.verb is ActionVerb.START and request.begin_by is not None
@@ -170,7 +170,7 @@ class Desk:
         return self._workers.has_free or (self._workers.has_place and not self._no_room)
 
     def _begin_waiting(self) -> None:
-        """Begin a few actions at a time."""
+        """Hand a few queued requests to workers, as far as there is capacity."""
         for _ in range(_BEGINS_PER_TURN):
             if not (self._has_place() and self._pace.has_room()):
                 return
@@ -202,7 +202,7 @@ class Desk:
         self._deadlines.look_at(job.deadline)
 
     def _not_forked(self, job: Job, error: OSError) -> None:
-        """Put an action back if there is no memory for its process; refuse any other request."""
+        """Handle a failed fork: requeue an action until a busy worker is free, else fail the request."""
         no_room = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
         waits = no_room and bool(self._at_work) and job.request.is_action
         self._no_room = self._no_room or waits
@@ -266,7 +266,7 @@ class Desk:
             self._done(job)
 
     def _begin_again(self, job: Job, worker: Worker) -> None:
-        """Queue a job again whose free worker was killed before it took it."""
+        """Requeue a job whose worker was killed before it took the order."""
         self._pace.ended(job.request.request_id)
         self._part_with(worker)
         if job.order.verb is ActionVerb.EXAMINE:
@@ -298,7 +298,7 @@ class Desk:
         self._deadlines.look_at(job.ending.look_at_s)
 
     def _done(self, job: Job) -> None:
-        """Finish a job whose worker has done it, or never will."""
+        """Release a job's worker; then finish the job, or queue the check of a start's result."""
         worker = job.worker
         assert worker is not None, "only a worker can be done"
         self._pace.ended(job.request.request_id)

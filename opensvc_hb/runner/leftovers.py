@@ -22,7 +22,7 @@ from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.processes import Process, boottime, look_at
 from opensvc_hb.ownership import SERVICE_MARK
 
-_LONGEST_S = 2.0  # after that the numbers may have been given out all round, and begun anew
+_LONGEST_S = 2.0  # after that the numbers may have wrapped around
 _MOST_NUMBERS = 500
 # A look is repeated until no process was born meanwhile, which might be a child of one just ended.
 _ROUNDS_MAX = 8
@@ -52,7 +52,7 @@ class LastNumber:
 
 
 def session_of(pid: int) -> Optional[int]:
-    """A process that has ended but is not reaped still has a session."""
+    """Return a process's session id, even for a zombie; None if the process is gone."""
     try:
         return os.getsid(pid)
     except ProcessLookupError:
@@ -88,7 +88,7 @@ class Leftovers:
         self._svcname = svcname
 
     def may_be_left(self) -> bool:
-        """Tell whether a process that was born since `begin`, and is not another service's, may live."""
+        """Tell whether a process created since `begin`, and not by another service, may still run."""
         if self._since is None or self._clock() - self._began_at > _LONGEST_S:
             return True
         seen = self._since

@@ -1,4 +1,4 @@
-"""One runner process, as the daemon has it: started, asked now and then whether it lives, and buried.
+"""One runner process, as the daemon sees it: started, pinged now and then, and reaped.
 
 Runs in: runner thread.
 """
@@ -57,13 +57,13 @@ class RunnerProcess:
         self._owes_a_word = self._owes_a_word and number != self._pings
 
     def check_at(self, is_owing: bool) -> Optional[float]:
-        """Return when `check` is due; None while the runner owes nobody an answer."""
+        """Return when `check` is due; None while no request or ping awaits an answer."""
         if self._owes_a_word:
             return max(self._asked_at, self._heard_at) + _PONG_WITHIN_S
         return self._asked_at + _PING_EVERY_S if is_owing else None
 
     def check(self, now: float, is_owing: bool) -> str:
-        """Ping the runner when that is due; return why it is to be given up, "" if it is not."""
+        """Ping the runner if that is due; return the reason if it counts as hung, otherwise ""."""
         due_at = self.check_at(is_owing)
         if due_at is None or now < due_at:
             return ""

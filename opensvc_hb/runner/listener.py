@@ -20,7 +20,7 @@ from opensvc_hb.runner.workers import Worker, WorkerExit
 
 _READ_BYTES = 65536
 _DRAIN_BYTES = 1 << 20  # a process that an action left behind may write for ever
-_UNHEARD_S = 0.1  # So long the output of an action is not heard. Most take less.
+_UNHEARD_S = 0.1  # an action's output is not read for this long; most actions take less
 
 TakeLines = Callable[[Worker, List[bytes]], None]
 
@@ -50,7 +50,7 @@ class WorkerListener:
         self._selector.register(worker.handle, selectors.EVENT_READ, lambda _mask: self._on_exit(worker))
 
     def expect(self, worker: Worker, is_patient: bool = False) -> None:
-        """Listen to the worker from now on; if nobody waits for its reports, read several at a time."""
+        """Listen to a worker that gets an order; with `is_patient` its reports are read in batches."""
         if is_patient:
             self._patient.add(worker.pid)
         else:
@@ -61,7 +61,7 @@ class WorkerListener:
         return next((at for at, _worker in self._unheard.values()), None)
 
     def hear_more(self) -> None:
-        """Listen to the output of actions that were ordered a moment ago."""
+        """Start streaming the output of actions that take longer, and read batched reports."""
         now = self._clock()
         for at, worker in list(self._unheard.values()):
             if now < at:
@@ -73,7 +73,7 @@ class WorkerListener:
                 self._on_result(worker)
 
     def drain(self, worker: Worker) -> None:
-        """Read everything that was written, then stop listening."""
+        """Read a worker's remaining reports and output, and stop watching its pipes."""
         self._forget(worker)
         self._leave_alone(worker.output)
         self._leave_alone(worker.result)
@@ -90,7 +90,7 @@ class WorkerListener:
             self._take_output(worker, [rest])
 
     def close(self, worker: Worker) -> None:
-        """Listen only for the worker's end from now on."""
+        """Close a worker's pipes; only its exit is still watched."""
         self._forget(worker)
         worker.output, worker.result = self._closed(worker.output), self._closed(worker.result)
 
@@ -136,7 +136,7 @@ class WorkerListener:
         self._take_exit(worker, worker.exit)
 
     def _closed(self, descriptor: int) -> int:
-        """Close a watched descriptor; the returned -1 is its new value."""
+        """Stop watching a descriptor and close it; return -1 for the caller to store."""
         self._leave_alone(descriptor)
         if descriptor >= 0:
             os.close(descriptor)

@@ -26,7 +26,7 @@ IN_HAND = "another action of the service was under way"
 
 
 def status_text(document: Mapping[str, Any]) -> str:
-    """Return a status document as text; its second line has the time of the check."""
+    """Encode a status document as two JSON lines: its content, then its time stamps."""
     made = {name: document[name] for name in _MADE if name in document}
     says = {name: value for name, value in document.items() if name not in made}
     return f"{json.dumps(says)}\n{json.dumps(made)}"
@@ -51,7 +51,7 @@ def report_of(service: str, document: Mapping[str, Any]) -> ResourcesReported:
 
 
 def reports_of(document: Mapping[str, Any]) -> Tuple[ResourceReport, ...]:
-    """Return the monitored resources; `unknown` if the document cannot tell."""
+    """Return the status of each monitored resource; `unknown` where the document is inconclusive."""
     unsure = FROZEN_HERE if document.get("frozen") else IN_HAND if document.get("in_hand") else ""
     unknown = document.get("unknown", ())
     found = []

@@ -17,7 +17,7 @@ from typing import Any, Callable, Dict, List, Optional
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.runner.wire import Request
 
-PATIENCE_S = 3.0  # so long a command has no other beside it
+PATIENCE_S = 3.0  # for this long no other command is started
 FAREWELL_S = 60.0
 NEVER = float("inf")
 _VARIABLES = {
@@ -36,12 +36,12 @@ _VARIABLES = {
 
 
 class Notices:
-    """The events that wait; `next_at` is when the next command may begin."""
+    """The queue of notifications; `next_at` is when the next command may begin."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._waiting: List[Request] = []
-        self._running: Dict[int, float] = {}  # by number of the request: until when it has no other beside it
+        self._running: Dict[int, float] = {}  # by number of the request: until when no other command starts
         self._ends_at = self.next_at = NEVER
 
     def __len__(self) -> int:
@@ -52,7 +52,7 @@ class Notices:
         self._plan()
 
     def take(self) -> Optional[Request]:
-        """Return the first that is due; None if none may begin."""
+        """Remove and return the first notification that is due; None if none may begin now."""
         now = self._clock()
         if now >= self._ends_at:
             self._waiting.clear()
@@ -70,7 +70,7 @@ class Notices:
             self._plan()
 
     def end(self, within_s: float = FAREWELL_S) -> None:
-        """Give up what is not begun within this time."""
+        """Set a deadline `within_s` from now, after which queued notifications are dropped."""
         self._ends_at = self._clock() + within_s
         self._waiting = [request for request in self._waiting if request.due_at < self._ends_at]
         self._plan()
@@ -81,7 +81,7 @@ class Notices:
 
 
 def failure_of(order: Request) -> str:
-    """Run the command to its end; return why it failed, "" if it did not."""
+    """Run the site's notification command; return why it failed, or "" on success."""
     assert order.event is not None, "it is what the command is told"
     told = {name: str(order.event.get(key, "")).replace("\0", "") for name, key in _VARIABLES.items()}
     how: Dict[str, Any] = {"env": {**os.environ, **told}, "stderr": subprocess.STDOUT}

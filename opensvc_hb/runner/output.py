@@ -24,7 +24,7 @@ _UNSENT_BYTES_MAX = 4 << 20  # output beyond what the daemon has not taken yet i
 
 
 class Output:
-    """Passes output on, of the loop's jobs that have begun and not ended."""
+    """Forwards the output of the running jobs to the daemon."""
 
     def __init__(self, channel: Channel, jobs: Mapping[int, Job], clock: Callable[[], float]) -> None:
         self._channel = channel
@@ -53,13 +53,13 @@ class Output:
         self._pass_on(worker, texts)
 
     def let_go(self, is_quiet: bool) -> None:
-        """Send the collected lines, a moment later while many services are being started."""
+        """Send the buffered output if the runner `is_quiet`, or the output has waited long enough."""
         if self._held and (is_quiet or self._clock() >= self.goes_at()):
             for label in list(self._held):
                 self.let_go_of(label)
 
     def let_go_of(self, label: str) -> None:
-        """Send the output of this label now, because its end is reported next."""
+        """Send this label's buffered output now; write it to stderr if the daemon is gone."""
         texts = self._held.pop(label, None)
         if texts is None:
             return
@@ -70,7 +70,7 @@ class Output:
                 _say(f"{label}: {text}")
 
     def goes_at(self) -> float:
-        """Return when the collected lines are due."""
+        """Return when the buffered output must be sent at the latest."""
         return self._held_since + _HELD_S if self._held else float("inf")
 
     def forget(self, worker: Worker) -> None:
@@ -116,7 +116,7 @@ class Output:
 
 
 def _say(text: str) -> None:
-    """Write a line to stderr if that takes it at once: its reader may have ended with the daemon."""
+    """Write a line to stderr unless that would block: its reader may have ended with the daemon."""
     poll = select.poll()
     poll.register(2, select.POLLOUT)
     with contextlib.suppress(OSError):

@@ -26,7 +26,7 @@ _PER_PROCESSOR = 2
 
 
 def running_now() -> int:
-    """Return how many threads of the machine run or could run, this one included (/proc/loadavg)."""
+    """Return the number of runnable threads on the machine, including this one (/proc/loadavg)."""
     descriptor = os.open("/proc/loadavg", os.O_RDONLY | os.O_CLOEXEC)
     try:
         return int(os.read(descriptor, 128).split()[3].partition(b"/")[0])
@@ -35,7 +35,7 @@ def running_now() -> int:
 
 
 class Pace:
-    """Counts what is busy, of which there may be `most` while every processor has something to do."""
+    """Counts the busy actions; while no processor is idle, at most `most` are allowed."""
 
     def __init__(
         self, clock: Callable[[], float], processors: int = 0, running: Callable[[], int] = running_now
@@ -78,7 +78,7 @@ class Pace:
         return min(next(iter(self._begun.values()), 0.0) + BUSY_S, self._look_at)
 
     def _forget(self, now: float) -> None:
-        """Forget the actions that began long ago."""
+        """Stop counting the actions that began more than BUSY_S ago."""
         while self._begun:
             first = next(iter(self._begun))
             if now < self._begun[first] + BUSY_S:

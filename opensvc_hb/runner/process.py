@@ -37,7 +37,7 @@ def load_adapter(place: str) -> AgentAdapter:
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
-    """Run the runner on our end of the daemon's socket pair, `--fd`; other defaults suit a test."""
+    """Run the runner on the socket `--fd`; a test may replace the agent with `--adapter`."""
     words = sys.argv[1:] if arguments is None else arguments
     options = dict(zip(words[::2], words[1::2]))
     most = options.get("--max")

@@ -33,12 +33,12 @@ class Session:
     pid: int
     started_ticks: int
     # when its present action began. A leader takes one action after another only where nothing was left of
-    # the one before; should that ever be wrong, what is older than the action is none of it all the same.
+    # the one before; should that ever be wrong, processes older than the action still do not count.
     since_ticks: int = 0
 
 
 def members_of(session: Session, processes: Processes) -> Tuple[Process, ...]:
-    """Return the living processes of a session's present action, its leader included."""
+    """Return the living processes of a session's current action, including the session leader."""
     leader = processes.get(session.pid)
     if leader is not None and leader.started_ticks != session.started_ticks:
         return ()  # the number is another's: so nobody was left in the session

@@ -1,8 +1,7 @@
-"""Until when may starts begin? A page on which the daemon writes that after each turn, and workers read it.
+"""Until when may starts begin? The daemon writes that to a shared page after each turn; workers read it.
 
-On a busy machine an order is older than a leave lasts, so no order can tell it. What the page means is
-`core.permission`'s.
-
+An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
+`core.permission` defines what the page means.
 Runs in: the daemon's monitor thread (`LeavePage`), workers of the runner process (`may_still_begin`).
 """
 
@@ -20,7 +19,7 @@ _PAGE = struct.Struct("=dq")
 
 
 class LeavePage:
-    """The daemon's hold of it: a file in memory, without a name, that each runner process inherits."""
+    """The daemon's handle on the page: an unnamed file in memory that each runner process inherits."""
 
     def __init__(self) -> None:
         self.descriptor = os.memfd_create("leave")
@@ -30,12 +29,12 @@ class LeavePage:
         os.pwrite(self.descriptor, _PAGE.pack(leave.until, leave.void_up_to), 0)
 
     def __del__(self) -> None:
-        """Close the descriptor only now, because threads that use it end in any order."""
+        """Close the descriptor only at destruction, because the threads that use it end in any order."""
         os.close(self.descriptor)
 
 
 def may_still_begin(descriptor: int, order: Request) -> bool:
-    """Tell whether an action may still begin: its permit and its time have not run out."""
+    """Tell whether an action may still begin: neither its permit nor its deadline has expired."""
     is_start = order.verb is ActionVerb.START
     leave = StartPermit(*_PAGE.unpack(os.pread(descriptor, _PAGE.size, 0))) if is_start else StartPermit()
     return may_begin(leave, order.action_id, order.begin_by, boottime())

@@ -31,7 +31,7 @@ from opensvc_hb.runner.start_permit import LeavePage
 _ATTEMPTS_MAX = 5  # runners that may die before they begin a request, until that is answered as failed
 _PAUSE_FIRST_S = 0.1
 _PAUSE_LONGEST_S = 5.0
-_STEADY_AFTER_S = 10.0  # a runner that lived so long was a good one: the pauses begin anew
+_STEADY_AFTER_S = 10.0  # a runner that lived so long was a good one: the pause is reset
 # So long a document that a start brought along answers the question for the service's status.
 _DOCUMENT_VALID_S = 10.0
 _CANCELLED = "cancelled before it began"
@@ -49,7 +49,7 @@ class _Known:
 
 
 class _Asked:
-    """One request without its answer. Owned by the keeper."""
+    """One request that has not been answered yet. Owned by the keeper."""
 
     def __init__(self, ask: Ask) -> None:
         self.ask = ask
@@ -58,12 +58,12 @@ class _Asked:
         self.deaths = 0
 
     def is_started(self) -> None:
-        """The start has ended well, so only its examination is left."""
+        """Reduce the request to the check of its result, because the start itself has succeeded."""
         self.request = replace(self.request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
 
 
 class _Orphan(NamedTuple):
-    """A request that a runner had begun when it died: what runs of it is ended, then it is answered."""
+    """A request that a runner had begun when it died: its processes are ended, then it is answered."""
 
     asked: _Asked
     end: SessionEnd
@@ -96,7 +96,7 @@ class Keeper:
         # ask at once: no step may go through all of `_asked` for each of them.
         self._unsent: Dict[int, _Asked] = {}
         self._orphans: Dict[int, _Orphan] = {}
-        # Actions that were dropped and not found: they have ended, or are about to be asked for anew.
+        # Actions that were dropped and not found: they have ended, or are about to be requested again.
         self._dropped: Deque[int] = deque(maxlen=_DROPPED_MAX)
         self._known: Dict[str, _Known] = {}
         self._next_id = 1
@@ -183,7 +183,7 @@ class Keeper:
             command.is_obeyed.set()
 
     def _without_known(self, ask: Ask) -> Tuple[str, ...]:
-        """Answer at once for services whose last start brought a status document; return the others."""
+        """Answer a status query from what recent starts reported; return the remaining services."""
         unknown: List[str] = []
         for svcname in (ask.request.svcname, *ask.request.others):
             known = self._known.pop(svcname, None)
@@ -208,7 +208,7 @@ class Keeper:
             self._dropped.append(action_id)
 
     def _tell(self, message: wire.Message) -> None:
-        """A runner that is not ready yet gets the requests that wait, and nothing else."""
+        """Send a message to the runner; drop it if no runner is ready."""
         if self._child is not None and self._child.is_ready:
             self._child.channel.send(message)
 
@@ -251,7 +251,7 @@ class Keeper:
         elif isinstance(message, wire.Finished):
             asked = self._asked.pop(message.request_id, None)
             if asked is not None:
-                if asked.cancelled and message.outcome is ActionResult.NOT_BEGUN:  # nor may it begin anew
+                if asked.cancelled and message.outcome is ActionResult.NOT_BEGUN:  # it must not be retried
                     message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED)
                 if message.document is not None and asked.request.is_action:
                     self._known[asked.request.svcname] = _Known(message.document, self._clock())
@@ -299,7 +299,7 @@ class Keeper:
     def _retry(
         self, now: float, reason: str, begun: Mapping[int, Optional[Session]] = MappingProxyType({})
     ) -> None:
-        """Have another runner started after a pause, for what the last one had not begun."""
+        """Schedule a new runner after a pause; requeue unbegun requests, and end the begun ones."""
         self._spawn_at = now + self._pause_s
         self._pause_s = min(self._pause_s * 2, _PAUSE_LONGEST_S)
         self._log.error("%s", reason)
@@ -326,7 +326,7 @@ class Keeper:
         self._asked.pop(request_id).ask.answer(wire.Finished(request_id, outcome, detail=detail))
 
     def _end_orphans(self) -> None:
-        """End the actions of a dead runner, and answer them when nothing of them runs."""
+        """End the actions of a dead runner, and report each as failed once its processes are gone."""
         now = self._clock()
         processes: Optional[Processes] = None
         for request_id, orphan in list(self._orphans.items()):

@@ -49,7 +49,7 @@ _READ_BYTES = 65536
 
 @dataclass(frozen=True)
 class Descriptors:
-    """A worker's ends of what it has in common with the runner."""
+    """A worker's ends of the pipes and the socket that connect it to the runner."""
 
     output: int  # becomes stdout and stderr
     result: int  # takes the `Report` lines
@@ -58,7 +58,7 @@ class Descriptors:
 
 
 def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: WorkerSettings) -> NoReturn:
-    """Be a worker: called right after the fork, this ends the process."""
+    """Run a worker's main loop right after the fork; exits the process instead of returning."""
     status = 1
     try:
         _become_ordinary(descriptors, settings)
@@ -75,7 +75,7 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
                 session = Session(process.pid, process.started_ticks, ticks_now())
                 note_begin(settings.book, order.request_id, session)
             if _is_runner_gone(descriptors.orders):
-                break  # who read the book before we wrote into it has another one do this
+                break  # the daemon may have read the log before our entry, and will retry
             orders_left -= 1
             goes_on = _obey(order, adapter, settings, descriptors, rest, orders_left > 0)
             text = _next_order(descriptors.orders, settings.groups) if goes_on else b""
@@ -91,7 +91,7 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
 
 
 def _next_order(descriptor: int, groups: Optional[Groups]) -> bytes:
-    """Wait for the next order, outside any service's control group; nothing if that cannot be had."""
+    """Return the next order, waiting outside any service's control group; b"" if the worker must end."""
     poll = select.poll()
     poll.register(descriptor, select.POLLIN)
     ready = poll.poll(0)
@@ -165,7 +165,7 @@ def _become_ordinary(descriptors: Descriptors, settings: WorkerSettings) -> None
 
 
 def _close_others(keep: Sequence[int], highest: int) -> None:
-    """Close all descriptors but those that are kept."""
+    """Close all descriptors up to `highest`, except those in `keep`."""
     low = 0
     for kept in (*sorted(keep), highest + 1):
         if low < kept:
@@ -183,21 +183,21 @@ def _set_name(name: str) -> None:
 
 
 def take_streams() -> None:
-    """The three streams of an action name only the descriptors 0, 1 and 2: each worker has its own."""
+    """Rebind Python's standard streams to the descriptors 0, 1 and 2, which each worker redirects."""
     sys.stdin = open(0, closefd=False)  # noqa: SIM115  # the process's own, open until it ends
     sys.stdout = _text_writer(1)
     sys.stderr = _text_writer(2)
 
 
 def make_first_thread() -> None:
-    """Have the C library prepare for threads, which handle one more signal, before any worker is forked."""
+    """Run one empty thread before any fork, so that the C library installs its signal handler now."""
     thread = threading.Thread(target=int)
     thread.start()
     thread.join()
 
 
 def _text_writer(descriptor: int) -> Any:
-    """The stream never refuses a character and passes on each line at once."""
+    """Return a line-buffered text stream that escapes any character it cannot encode."""
     return open(  # the process's own, open until it ends
         descriptor, "w", buffering=1, encoding="utf-8", errors="backslashreplace", closefd=False
     )

@@ -19,7 +19,7 @@ OOM_ADJUSTMENT = Path("/proc/self/oom_score_adj")
 
 @dataclass(frozen=True)
 class WorkerSettings:
-    """What they are told when they are forked."""
+    """The settings that every worker gets when it is forked."""
 
     # where the agent keeps one lock per service, and where an earlier release did
     lock_directories: Tuple[Path, ...]

@@ -39,7 +39,7 @@ def most_workers() -> int:
 
 
 class Orders:
-    """The orders of one worker: it takes one after another. What it has not taken can be had back."""
+    """The queue of orders for one worker; orders that the worker has not taken can be taken back."""
 
     def __init__(self) -> None:
         self._ours, self._its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -57,7 +57,7 @@ class Orders:
         self._ours.send(encode(order))
 
     def take_back(self) -> Set[int]:
-        """Return the requests that a dead worker had not taken."""
+        """Return the ids of the requests that a dead worker had not taken."""
         found: Set[int] = set()
         with contextlib.suppress(BlockingIOError):
             while text := self._its.recv(ORDER_BYTES_MAX, socket.MSG_DONTWAIT):
@@ -67,7 +67,7 @@ class Orders:
         return found
 
     def end(self) -> None:
-        """End the worker after its last request."""
+        """Close the queue, which makes the worker exit."""
         self._ours.close()
 
     def close(self) -> None:
@@ -140,7 +140,7 @@ class Workers:
         return self._free.pop() if self._free else self._fork()
 
     def set_free(self, worker: Worker, is_kept: bool = True, is_expected: bool = False) -> None:
-        """Take back a worker that can do another order.
+        """Put a worker into the pool of free workers.
 
         Args:
             is_kept: for a moment; otherwise it is only for what waits already, unless it was made ready.
@@ -154,12 +154,12 @@ class Workers:
         self._free.insert(len(self._free) if is_kept else 0, worker)
 
     def fork_ahead(self, actions: int) -> None:
-        with contextlib.suppress(OSError):  # the action tries again, and says what it says
+        with contextlib.suppress(OSError):  # the action forks again, and reports any error
             while len(self._free) < min(actions, self._free_max) and self.has_place:
                 self.set_free(self._fork(), is_expected=True)
 
     def retire(self) -> None:
-        """Nothing waits: end the free workers above the limit, and those that were free for long."""
+        """End the free workers that exceed the limit or have been idle too long."""
         while self._free and (len(self._free) > self._free_max or self._clock() >= self.retires_at()):
             self._free.pop(0).orders.end()
 

@@ -1,6 +1,6 @@
 """[hb#N] type = OpenHA in OpenSVC agent 2.1, which finds it by `opensvc_hb_hook.py`.
 
-What it shows, and how the daemon is asked, is in `resHbOpenHA.py`, the driver of the agents before.
+The status and the requests to the daemon are in `resHbOpenHA.py`, the driver for older agents.
 """
 
 import os
@@ -47,26 +47,26 @@ class HbOpenha(Resource):
         return self.name or self.svc.name
 
     def on_add(self):
-        """Called as the service is built."""
+        """Drop an outdated cached status; the agent calls this while it builds the service."""
         try:
             forget_old_status(os.path.join(self.svc.var_d, "status.json"), self.rid, self.hb_name)
-        except Exception:  # the service is there without it
+        except Exception:  # the service works without this
             pass
 
     def status(self, **kwargs):
-        """Tell the status of this moment: the agent's cache is as old as its last look."""
+        """Return the current status, bypassing the agent's cache, which may be outdated."""
         kwargs["refresh"] = True
         return super(HbOpenha, self).status(**kwargs)
 
     def _status(self, verbose=False):
-        # The agent's daemon shows this until the next look: it must not be a word of a second ago.
+        # The agent's daemon shows this until the next look: it must not come from the cache.
         word, texts = seen(self.hb_name, DAEMON.instance_now)
         for level, text in texts:
             self.status_log(text, level)
         return {"up": core.status.UP, "down": core.status.DOWN}.get(word, core.status.WARN)
 
     def freezestop(self):
-        """The agent's monitor action."""
+        """Ask the daemon to stop the service here; this is the agent's monitor action."""
         try:
             stop_soon(self.hb_name)
         except DaemonError as error:

@@ -1,4 +1,4 @@
-"""Where does an application come in the start and the stop of its service, if it need not say so?"""
+"""What is an application's position in the start and stop order, if its section may omit it?"""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any, Mapping, Tuple, Union
 
 from opensvc_hb.agent.resource import integer, scoped
 
-LAST = 1 << 31  # sequence number of one without any: behind the others
+LAST = 1 << 31  # the default sequence number: after all others
 
 POSITIONS = (
     scoped(
@@ -29,7 +29,7 @@ def start_key(options: Mapping[str, Any], rid: str) -> Tuple[Union[int, str], ..
 
 
 def stop_key(options: Mapping[str, Any], rid: str) -> Tuple[Union[int, str], ...]:
-    """Launchers without a number reverse the order of the start."""
+    """Return the sort key for a stop; without a `stop` number the start order is reversed."""
     number, start = options.get("stop"), options.get("start")
     if number is not None:
         return (number, rid)

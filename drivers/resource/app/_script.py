@@ -1,4 +1,4 @@
-"""A launcher as a file: can it be run here, and what has it said?"""
+"""A start script as a file: can it be run here, and what was its last output?"""
 
 from __future__ import annotations
 

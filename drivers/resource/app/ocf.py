@@ -49,7 +49,7 @@ _OF_PACEMAKER = frozenset(
 
 
 def agent_name(text: str) -> str:
-    """Convert PROVIDER:TYPE, with or without `ocf:` before it."""
+    """Parse the agent's name PROVIDER:TYPE, with an optional `ocf:` prefix."""
     name = text[4:] if text.startswith("ocf:") else text
     found = _NAME.match(name)
     if found is None:
@@ -112,7 +112,7 @@ class OcfApp(SimpleApp):
         return stop_key(self._written, self.rid)
 
     def status(self) -> Status:
-        """The agent checks closely only on the node that runs the service."""
+        """Run the agent's monitor; only as a probe (interval 0) if the service runs elsewhere."""
         self._is_probe = self.is_elsewhere
         try:
             return super().status()
@@ -120,7 +120,7 @@ class OcfApp(SimpleApp):
             self._is_probe = True
 
     def start(self) -> None:
-        """Create the directory for the agent's notes, and start."""
+        """Create the directory for the agent's state files, then start the resource."""
         try:
             self.scratch.mkdir(mode=0o755, parents=True, exist_ok=True)
         except OSError as error:
@@ -167,14 +167,14 @@ class OcfApp(SimpleApp):
         return self._call_limit_s("status") or CHECK_TIMEOUT_S
 
     def _call_limit_s(self, verb: str) -> Optional[float]:
-        """The section's limit counts first, then the service's, then the agent's."""
+        """Return a call's time limit: the section's, else the service's, else the agent's own."""
         of_service = None if verb == "status" else self.context.default(f"{verb}_timeout")
         limit = super()._call_limit_s(verb) or of_service
         return float(limit) if limit else self._own_limits_s.get("monitor" if verb == "status" else verb)
 
     @functools.cached_property
     def _own_limits_s(self) -> Dict[str, float]:
-        """How long each action may take, by the agent's description; the first monitor counts."""
+        """The timeout of each action in the agent's metadata; of several monitors the first."""
         found: Dict[str, float] = {}
         for action in _ACTION.findall(self._text):
             said = dict(_SAID.findall(action))
@@ -185,7 +185,7 @@ class OcfApp(SimpleApp):
 
     @functools.cached_property
     def _text(self) -> str:
-        """Return the agent's script, which contains its description."""
+        """The text of the agent's script, which contains its metadata."""
         try:
             return self.script_path.read_text(errors="replace")
         except OSError:
@@ -198,7 +198,7 @@ class OcfApp(SimpleApp):
         return {**super()._environment(verb), **self._variables(verb)}
 
     def _variables(self, verb: str) -> Dict[str, str]:
-        """Return the variables of the API, and two of Pacemaker by which agents plan their time."""
+        """Return the OCF environment for a call, including Pacemaker's timeout and interval."""
         provider, _, kind = self.label.partition(":")
         limit_s = self.status_limit_s if verb == "status" else self._call_limit_s(verb)
         interval_ms = RUNNING_INTERVAL_MS if verb == "status" and not self._is_probe else 0
@@ -215,7 +215,7 @@ class OcfApp(SimpleApp):
         }
 
     def _reskeys(self) -> Dict[str, str]:
-        """Return the parameters by the agent's own names, some of which have capitals."""
+        """Return the parameters with their names spelt as in the agent, which may use capitals."""
         names = {name.lower(): name for name in _SPELT.findall(self._text)}
         plain = (
             (name[4:] if name.startswith("ocf_") else name, said) for name, said in self.parameters.items()

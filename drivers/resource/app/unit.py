@@ -1,7 +1,7 @@
 """An application that systemd runs: `[app#N] unit = NAME.service`.
 
-The unit stays as its package made it: how it is started, stopped and confined is systemd's. When, and on
-which node, is the cluster's alone (`linux/unit_drop_ins`).
+The unit stays as its package made it: systemd decides how it is started, stopped and confined. Only the
+cluster decides when and on which node it runs (`linux/unit_drop_ins`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ OF_THE_NODE = "/run/opensvc"
 
 
 def one_unit(text: str) -> str:
-    """Remove the semicolon or comma that may follow the name in a shell's line or a list."""
+    """Parse a unit's name, ignoring a trailing semicolon or comma."""
     return unit_name(text.rstrip(";, "))
 
 
@@ -76,7 +76,7 @@ class UnitApp(ExternallyManagedResource):
         return stop_key(self.options, self.rid)
 
     def status(self) -> Status:
-        """Return the unit's status; one that somebody has stopped has not failed."""
+        """Return the unit's status; a unit that was stopped on purpose is not reported as failed."""
         status = super().status()
         is_ours = unit_groups.is_permitted(self.context.runtime, self.thing.name)
         if status is Status.DOWN and self.thing.was_stopped and is_ours:
@@ -86,7 +86,7 @@ class UnitApp(ExternallyManagedResource):
         return status
 
     def prepare(self) -> None:
-        """Allow the unit to start, but only by us."""
+        """Permit the unit to start, and install the drop-ins that block starts outside the cluster."""
         found = self.thing.must_be_loadable()
         if self._is_guarded:
             self._drop_ins.ensure(self.thing.names, self.context.svcname, found)
@@ -108,13 +108,13 @@ class UnitApp(ExternallyManagedResource):
 
     @functools.cached_property
     def _others(self) -> Delegated:
-        """Return what other daemons run for the unit, such as docker for a `docker run`."""
+        """The containers and units that other daemons run for this unit, as after a `docker run`."""
         name, run = self.thing.name, self.context.run
         owner = unit_groups.Owner(self.context.svcname, self.rid)
         return Delegated(self.context.runtime, owner, run, lambda: text_of_unit(name), self.thing.names)
 
     def _count_others_runs(self) -> None:
-        """Tell systemd when a timer last ran on any node; otherwise a persistent one runs again here."""
+        """Advance the timer's stamp, so that systemd does not repeat another node's runs here."""
         told = self.context.ask_daemon({"request": "ran", "service": self.context.svcname})
         until = float(told.get("elsewhere_until") or 0.0)
         stamp = self.stamps / f"stamp-{self.thing.name}"
@@ -128,7 +128,7 @@ class UnitApp(ExternallyManagedResource):
             unit_groups.withdraw(self.context.runtime, name)
 
     def ended(self) -> None:
-        """Remove the note, and end what other daemons run for the unit."""
+        """Remove the record of the unit's owner, and stop what other daemons run for the unit."""
         for name in self.thing.names:
             unit_groups.forget(self.context.runtime, name)
         self._others.end(self._stops_until(), self.context.warning)
@@ -170,7 +170,7 @@ class UnitApp(ExternallyManagedResource):
 
     @property
     def _is_guarded(self) -> bool:
-        """Tell whether the cluster runs the unit, and not a person who calls svcmgr."""
+        """Whether the cluster controls the unit, and not a person who calls svcmgr."""
         has_heartbeat = any(other.group == "hb" for other in self.context.service_resources())
         return has_heartbeat and self.context.runtime == OF_THE_NODE
 

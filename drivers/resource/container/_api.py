@@ -1,8 +1,7 @@
-"""How is a docker daemon asked something? By HTTP on its socket, each question within a limit.
+"""How is a docker daemon queried? By HTTP on its socket, each request with a time limit.
 
-Nobody there, no answer in time, and a refusal are three things: under the first no container has a daemon,
-under the second all may be running, and with the third nothing may be concluded.
-
+Three failures differ: if nobody listens, the daemon is down; after a timeout, any container may be running;
+after a refusal, nothing may be concluded.
 Source: Docker Engine API.
 """
 
@@ -37,14 +36,13 @@ class EngineSilentError(ActionError):
 
 
 class EngineRefusedError(ActionError):
-    """The daemon answered, and will not do it; or it cannot be asked, for a reason that is told."""
+    """The daemon refused a request, or cannot be queried for the reason in the message."""
 
 
 class Conversation:
-    """Questions to a daemon that has said that it is there.
+    """A series of requests to a docker daemon, beginning with a ping.
 
-    Raises:
-        EngineDownError, EngineSilentError, EngineRefusedError: it has not; as does each question.
+    The constructor and each request may raise EngineDownError, EngineSilentError or EngineRefusedError.
     """
 
     def __init__(self, path: str, limit_s: Optional[float], clock: Callable[[], float] = boottime) -> None:
@@ -59,7 +57,7 @@ class Conversation:
         self._version = f"/v{version[1].decode()}" if version else ""
 
     def ask(self, method: str, target: str, document: Any = None) -> Any:
-        """Return the answer's document; None if it has none, or there is nothing of this name."""
+        """Send a request and return its JSON answer; None if that is empty or a GET finds nothing."""
         sent = "" if document is None else json.dumps(document)
         status, _, body = self._exchange(method, self._version + target, sent)
         if status == _NOT_FOUND and method == "GET":
@@ -72,7 +70,7 @@ class Conversation:
             raise _unknown(error) from error
 
     def _exchange(self, method: str, target: str, sent: str = "") -> Tuple[int, bytes, bytes]:
-        """Return status, head and body of an answer; in HTTP 1.0 it ends with its connection."""
+        """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
         kind = "Content-Type: application/json\r\n" if sent else ""
         asked = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{kind}Content-Length: {len(sent)}\r\n\r\n"
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as asking:
@@ -108,7 +106,7 @@ class Conversation:
 
 @contextlib.contextmanager
 def answers_of_docker() -> Iterator[None]:
-    """Refuse an answer that lacks what each docker daemon says."""
+    """Raise EngineRefusedError if the block fails on an answer that is not in docker's format."""
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
@@ -116,7 +114,7 @@ def answers_of_docker() -> Iterator[None]:
 
 
 def is_listening(path: str) -> bool:
-    """Return False only if the kernel says that nobody listens on a socket."""
+    """Tell whether a process listens on a Unix socket; True in case of doubt."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as asking:
         asking.settimeout(CONNECT_LIMIT_S)
         try:

@@ -47,7 +47,7 @@ def daemon_lacks(context: ResourceContext, daemon: Optional[PrivateDaemon], clie
 def container_lacks(
     svcname: str, definition: Definition, engine: Engine, daemon: Optional[PrivateDaemon]
 ) -> List[Concern]:
-    """Return what one container would lack; without a daemon only its ports are checked."""
+    """Return what this node lacks to run a container; if docker is down, the image is not checked."""
     found = []
     try:
         view = engine.look()
@@ -71,7 +71,7 @@ def container_lacks(
 
 
 def published_ports(words: Sequence[str], usual_address: str) -> Iterator[Port]:
-    """Yield ports that options of docker run publish; `usual_address` is for those that name none."""
+    """Yield the ports that `docker run` options publish; `usual_address` is the default address."""
     for word in words:
         found = _PUBLISHED.fullmatch(word[len("--publish=") :]) if word.startswith("--publish=") else None
         if found is not None:
@@ -114,7 +114,7 @@ def _name(pid: Optional[int]) -> str:
 
 
 def _wrong_arguments(context: ResourceContext, daemon: PrivateDaemon) -> str:
-    """Have dockerd check its options: with --help it starts nothing."""
+    """Return dockerd's objection to `docker_daemon_args`, or ""; with --help it starts nothing."""
     arguments = daemon.settings.arguments
     if not arguments:
         return ""

@@ -1,9 +1,8 @@
 """Which containerd does a service's own docker daemon use?
 
-One of its own, too: else a docker daemon takes the system's, where its containers would be neither begun nor
-ended with the service. The configuration is the one that a docker daemon writes when it starts a containerd
-by itself, so that data written under such a one are used on.
-
+A private one: in the system's containerd the containers would not start and stop with the service. The
+configuration equals the one that a docker daemon writes when it starts a containerd itself, so existing data
+remain usable.
 Source: containerd-config.toml(5), version 2.
 """
 
@@ -28,12 +27,12 @@ def socket_path(exec_root: str) -> str:
 
 
 def configuration_path(exec_root: str) -> str:
-    """Return the path, which is in its command line."""
+    """Return the path of containerd's configuration, which also appears in its command line."""
     return f"{exec_root}/containerd/containerd.toml"
 
 
 def configuration(places: Places) -> str:
-    """Settings that docker does not use are left out."""
+    """Return the text of containerd's configuration, without settings that docker does not use."""
     at = f"{places.exec_root}/containerd"
     # a JSON string is a TOML string, for whatever a path may hold
     return f"""version = 2
@@ -51,7 +50,7 @@ address = {json.dumps(f"{at}/containerd-debug.sock")}
 
 
 def write_configuration(places: Places) -> None:
-    """Write it; raises OSError."""
+    """Write containerd's configuration file; raises OSError."""
     path = Path(configuration_path(places.exec_root))
     path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
     path.write_text(configuration(places), encoding="utf-8")

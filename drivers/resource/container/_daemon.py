@@ -1,12 +1,10 @@
-"""A docker daemon of a service's own: started before its first container, gone after its last.
+"""A service's private docker daemon: started before its first container, ended after its last.
 
 Its data are on a file system of the service: it is not started before that is mounted, and nothing of it is
-left when that is about to be unmounted. A daemon that was killed leaves containers that run on, sockets, a
-pid file whose number may be another process's, and mounts; all of that is cleared away at a start and at a
-stop.
-
-Two of a service's containers may be started at once: the daemon is started and ended under a lock, and not
-ended under a container that is just being started. Two services' daemons share nothing.
+left when that is unmounted. A killed daemon leaves running containers, sockets, mounts, and a pid file whose
+pid may have been reused; a start and a stop remove all of these.
+Two of a service's containers may be started at once: the daemon is started and ended under a lock, and is not
+ended while a container is being started. Two services' daemons share nothing.
 """
 
 from __future__ import annotations
@@ -36,9 +34,9 @@ from ._settings import Settings, option, settings_of
 from ._storage import leftover_mounts, missing_file_system, moves_with_service
 
 # From its start to its first answer: a daemon reads all of its containers first, and after a crash of the
-# other node it makes their networks anew, beside all else that is taken over: 140 s on half a processor.
+# other node it recreates their networks, during the rest of the takeover: 140 s on half a processor.
 START_LIMIT_S = 240.0
-# So long it waits for another service that makes its bridge: that is a matter of moments.
+# How long to wait while another service creates its bridge, which takes moments.
 NETWORK_LIMIT_S = 30.0
 UNSEEN_S = 2.0  # while a process becomes another program it shows no command line for a moment
 END_LIMIT_S = 15.0  # from SIGTERM to SIGKILL, as long as the later agents wait
@@ -100,7 +98,7 @@ class PrivateDaemon:
         )
 
     def leftovers(self) -> Tuple[EngineProcess, ...]:
-        """Return living processes of the daemon and its containers, if nobody answers."""
+        """Return the living processes of the daemon and its containers, without asking the daemon."""
         return self.processes.find()
 
     def objection(self) -> str:
@@ -135,7 +133,7 @@ class PrivateDaemon:
     def ensure_running(self, quietly: bool = False) -> bool:
         """Start the daemon unless it answers; tell whether it was started.
 
-        `quietly`: only obstacles are logged. Raises ActionError, also if a daemon runs and does not answer.
+        With `quietly`, only problems are logged. Raises ActionError, also if a daemon runs but hangs.
         """
         if self._answers() and self.has_containerd():
             return False
@@ -181,13 +179,13 @@ class PrivateDaemon:
             self.clear_away()
 
     def end_by_force(self, why: str) -> None:
-        """End a daemon that no longer answers, and all that runs in it."""
+        """Kill a daemon that no longer answers, together with its containers."""
         self.context.warning(f"{why}: it is killed, and its containers with it")
         with self._locked(self.places.start_lock):
             self.clear_away()
 
     def clear_away_leftovers(self) -> bool:
-        """End what a dead daemon left, mounts included; tell whether there was anything."""
+        """Remove a dead daemon's processes and mounts; tell whether there were any."""
         found = bool(self.leftovers() or self._leftover_mounts())
         if found or is_left(self.places.packet_filter, self._names):
             with self._locked(self.places.start_lock):
@@ -197,7 +195,7 @@ class PrivateDaemon:
     def clear_away(self, left_by: str = "") -> None:
         """Kill the daemon's processes, and remove its mounts, socket and pid file.
 
-        If a process cannot be killed, ActionError is raised: its data may be written to.
+        Raises ActionError if a process survives, because it could still write to the daemon's data.
         """
         living = self.leftovers()
         if living and left_by:
@@ -281,7 +279,7 @@ class PrivateDaemon:
             raise ActionError(f"{argv[0]} cannot be started: {self._last_words()}")
 
     def _answers(self) -> bool:
-        """Tell whether a daemon answers; raises ActionError if it exists and does not."""
+        """Tell whether the daemon answers; False if it is down, ActionError if it hangs."""
         try:
             self.engine.greet()
         except EngineDownError:
@@ -375,7 +373,7 @@ class PrivateDaemon:
 
     @contextlib.contextmanager
     def _unused(self) -> Iterator[bool]:
-        """Tell whether no container of the service is being started, and prevent a start meanwhile."""
+        """Yield True if no container is being started, and block such starts inside the block."""
         descriptor = self._open_lock(self.places.use_lock)
         try:
             yield lock_now(descriptor)
@@ -406,7 +404,7 @@ def program_path(program: str) -> str:
 
 
 def _environment(base: Mapping[str, str]) -> Dict[str, str]:
-    """Return our variables, with the marks of the action, and all folders with tools in PATH."""
+    """Return the environment `base` with the system's program directories added to PATH."""
     folders = dict.fromkeys((*base.get("PATH", "").split(":"), *SYSTEM_PATH.split(":")))
     return {**base, "PATH": ":".join(folder for folder in folders if folder)}
 

@@ -1,6 +1,6 @@
 """What does a docker daemon run, and how is it told to start or stop something?
 
-Every request has a time limit; one look is one deadline for all its requests. Source: Docker Engine API.
+Every request has a time limit; all requests of one `look` share one deadline. Source: Docker Engine API.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Container:
     labels: Mapping[str, str] = field(default_factory=dict)  # as people and `docker` gave them
     # {place in it: name} of volumes that were made for it alone
     own_volumes: Mapping[str, str] = field(default_factory=dict)
-    command: Tuple[str, ...] = ()  # the words behind the image, or the image's own
+    command: Tuple[str, ...] = ()  # the arguments after the image, or the image's own
     stop_signal: str = "SIGTERM"
 
     @property
@@ -52,7 +52,7 @@ class Container:
 
     @property
     def may_have_been_told(self) -> bool:
-        """Tell whether a container ended as after a stop signal, or was killed after one."""
+        """Whether the exit code fits an ordered stop: 0, SIGTERM or SIGKILL."""
         return self.exit_code in (0, 128 + signal.SIGTERM, 128 + signal.SIGKILL)
 
 
@@ -76,7 +76,7 @@ class View:
         return next((found for found in self.containers if found.name == name), None)
 
     def image_called(self, text: str) -> Optional[Image]:
-        """Return the image for an id or the begin of one, `name:tag`, `name`, or a digest."""
+        """Return the image with this id, id prefix, `name:tag`, `name` or digest, if there is one."""
         digits = _plain_id(text)
         by_id = [image for image in self.images if image.id.startswith(digits)] if digits else []
         named = text if ":" in text.rpartition("/")[2] or "@" in text else f"{text}:latest"
@@ -87,7 +87,7 @@ class View:
 
 
 class Engine:
-    """One docker daemon. All that it is asked raises the errors of `_api`."""
+    """One docker daemon. Every request may raise the errors of `_api`."""
 
     def __init__(
         self, socket_path: str, look_limit_s: float = LOOK_LIMIT_S, clock: Callable[[], float] = boottime
@@ -130,7 +130,7 @@ class Engine:
         return False
 
     def stop(self, container: Container, usual_grace_s: int) -> None:
-        """Have a container end within its own grace, or else the daemon's; a paused one is woken first."""
+        """Stop a container within its grace period, by default `usual_grace_s`; unpause it first."""
         grace_s = usual_grace_s if container.stop_grace_s is None else container.stop_grace_s
         talk = self._talk(None if grace_s < 0 else ACT_LIMIT_S + grace_s)
         if container.state == "paused":
@@ -144,7 +144,7 @@ class Engine:
         self._talk(ACT_LIMIT_S).ask("POST", f"/containers/{container_id}/kill")
 
     def tell_to_end(self, container: Container) -> None:
-        """Send a container its own stop signal without waiting; a paused one is woken first."""
+        """Send a container its stop signal without waiting; unpause it first if necessary."""
         talk = self._talk(ACT_LIMIT_S)
         if container.state == "paused":
             talk.ask("POST", f"/containers/{container.id}/unpause")

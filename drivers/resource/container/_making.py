@@ -1,7 +1,7 @@
-"""Is a container still what its section says, and how is it made anew?
+"""Does a container still match its section, and how is it recreated?
 
-A container is made once and started for years, while run_args, run_command and the image under a tag change.
-It has a label that tells of its definition; of one from an earlier release only the image is compared. Pure.
+A container is created once and started for years, while run_args, run_command and a tag's image change. A
+label holds a digest of its definition; without the label (earlier releases) only the image is compared. Pure.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _OPTIONS_OF_PLACES = ("--volume=", "--mount=", "--tmpfs=")
 
 @dataclass(frozen=True)
 class Definition:
-    """What a section says of its container; if it `is_conf`, its command is words of a shell."""
+    """A container as its section defines it; with `is_conf`, the command is split as by a shell."""
 
     name: str
     image: str
@@ -34,7 +34,7 @@ class Definition:
 
     @property
     def name_aside(self) -> str:
-        """The name of the replaced container, which keeps what was written outside of volumes."""
+        """The name under which a replaced container is kept, with its data outside of volumes."""
         return f"{self.name}.before"
 
     @property
@@ -53,7 +53,7 @@ class Definition:
         return ", and ".join(found)
 
     def create_words(self, view: View, before: Optional[Container]) -> Tuple[str, ...]:
-        """Return the words of `docker create`; the container `before` is replaced."""
+        """Return the arguments of `docker create`; `before` is the container to replace, if any."""
         volumes = self._kept_volumes(before) if before is not None else ()
         label = f"--label={LABEL}={self.digest}"
         own = ("create", "-t", "-i", f"--name={self.name}", label)
@@ -82,14 +82,14 @@ class Definition:
         return f"run_command is one argument in SVC.env, and no program has that name: {remedy}: {failure}"
 
     def _means_other_words(self, container: Container) -> bool:
-        """Tell whether the container's command was split into other words than today's."""
+        """Tell whether the container's command differs from `run_command` as it is split now."""
         try:
             return bool(self.command and container.command) and container.command != self.command_words
         except ActionError:
             return False  # a new one could not be made
 
     def _image_to_name(self, view: View) -> str:
-        """Return the name of an image that is given by its id: `docker ps` shows that."""
+        """Return the configured image, with an id replaced by a tag, which `docker ps` then shows."""
         image = view.image_called(self.image)
         is_id = image is not None and image.id.startswith(self.image)
         return image.tags[0] if image is not None and is_id and image.tags else self.image

@@ -1,10 +1,9 @@
 """Where on the network are the containers of a service's own docker daemon?
 
-On a bridge, a range of addresses and chains of the packet filter that no other daemon has, as docker's own
-documents ask for where several run on one node. Docker does all the rest as ever.
-
-The bridge's range is chosen at each start, among what this node has no route to. Networks that people make
-keep theirs in the daemon's data, wherever it runs: it comes from a block that the service's name decides.
+Each daemon has its own bridge, address range and iptables chains, as docker's documentation requires for
+several daemons on one node. Docker does the rest as usual.
+The bridge's range is chosen at each start, among those that this node has no route to. A user-defined network
+keeps its range in the daemon's data, on any node: so that comes from a block derived from the service's name.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ _OF_THE_KERNEL = ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING")
 
 @dataclass(frozen=True)
 class Names:
-    """What the network things of one service's daemon are called."""
+    """The names of the bridge and the iptables chains of one service's daemon."""
 
     bridge: str  # an interface's name has room for 15 characters
     chains: str  # the first word of its chains, whose names have room for 28
@@ -70,7 +69,7 @@ def blocks(digest: int) -> Iterator[IPv4Network]:
 
 
 def free_address(digest: int, routes: Iterable[IPv4Network]) -> IPv4Interface:
-    """Return a bridge's address whose range overlaps none of this node's routes; raises ActionError."""
+    """Return a bridge address whose subnet overlaps no route; raises ActionError if there is none."""
     taken = tuple(routes)
     for block in blocks(digest):
         own = next(block.subnets(new_prefix=BRIDGE_BITS))
@@ -98,7 +97,7 @@ def routes_of(text: str) -> Tuple[IPv4Network, ...]:
 
 
 def make_bridge(context: ResourceContext, names: Names, bridge: str, address: str) -> None:
-    """Make a bridge, unless the administrator has; without an `address` it gets a free one."""
+    """Create a bridge unless it exists; without `address` it gets a free one."""
     if _has_interface(bridge):
         return
     given = address or str(free_address(names.digest, routes_of(ROUTES.read_text())))
@@ -117,7 +116,7 @@ def make_bridge(context: ResourceContext, names: Names, bridge: str, address: st
 
 
 def filter_environment(folder: Path, names: Names, path: str) -> Dict[str, str]:
-    """Make a folder with the daemon's own `iptables`; return the environment in which it uses them."""
+    """Create a folder with the daemon's iptables wrappers; return the variables that select them."""
     folder.mkdir(parents=True, exist_ok=True)
     for program in FILTERS:
         (folder / program).unlink(missing_ok=True)
@@ -131,7 +130,7 @@ def is_left(folder: Path, names: Names) -> bool:
 
 
 def remove_network(context: ResourceContext, folder: Path, names: Names) -> None:
-    """Remove bridges, chains and rules that docker has left; what stays is a warning, and no harm."""
+    """Remove the bridges, chains and rules that docker has left; a failure is only a warning."""
     bridges = {names.bridge}
     try:
         for program in FILTERS:
@@ -148,7 +147,7 @@ def remove_network(context: ResourceContext, folder: Path, names: Names) -> None
 
 
 def own_bridges(saved: str, names: Names) -> Set[str]:
-    """Return the daemon's first bridge, and others that docker named and its own chains mention."""
+    """Return the daemon's main bridge, and the docker-made bridges that its iptables rules mention."""
     rules = (shlex.split(line) for line in saved.splitlines() if line.startswith("-A "))
     spoken_of = {
         interface
@@ -160,10 +159,10 @@ def own_bridges(saved: str, names: Names) -> Set[str]:
 
 
 def removal(saved: str, names: Names) -> List[Tuple[str, ...]]:
-    """Return arguments of iptables that remove only this daemon's rules and chains.
+    """Return the iptables arguments that remove only this daemon's rules and chains.
 
-    The kernel's chains have rules that lead to its own, rules about its bridges, and for each published port
-    one about a container that asks itself.
+    Its rules in the built-in chains are jumps to its chains, rules for its bridges, and one hairpin rule for
+    each published port.
     """
     bridges = own_bridges(saved, names)
     rules: List[Tuple[str, ...]] = []

@@ -1,4 +1,4 @@
-"""Where is what belongs to a service's own docker daemon?
+"""Where are the files and directories of a service's own docker daemon?
 
 Two services never share a path, and two roots on one machine neither. Socket and pid file are where the
 agents had them, since operators' scripts name them, but in /run on a node whose /var cannot be written.
@@ -41,7 +41,7 @@ class Places:
 
     @property
     def packet_filter(self) -> Path:
-        """A folder with the daemon's own `iptables`; it exists since its start, if it uses them."""
+        """The folder with the daemon's iptables wrappers; created at its start if it uses iptables."""
         return Path(self.exec_root, "packet-filter")
 
 
@@ -63,7 +63,7 @@ def private_places(context: ResourceContext, data_root: str) -> Places:
 
 
 def _folder_of_socket(usual: str, spare: str) -> str:
-    """Return where the running daemon has its socket, or the next one will have it."""
+    """Return the folder of the running daemon's socket; if none runs, `usual` unless it is read-only."""
     if Path(spare, _SOCKET).exists():
         return spare
     there = Path(usual)
@@ -75,7 +75,7 @@ def _folder_of_socket(usual: str, spare: str) -> str:
 
 
 def _exec_root(runtime: str, svcname: str) -> str:
-    """Return a directory in which the path of every socket has room, whatever the service's name."""
+    """Return the daemon's exec root, short enough for its socket paths whatever the service's name."""
     usual = f"{runtime}/{svcname}.docker"
     if not socket_path_excess(usual + _LONGEST_SOCKET):
         return usual
@@ -83,7 +83,7 @@ def _exec_root(runtime: str, svcname: str) -> str:
 
 
 def noted_containers(notes: Path) -> FrozenSet[str]:
-    """Return the ids of containers that were started for the service in this life of the node."""
+    """Return the ids of the containers that were started for the service since the node booted."""
     try:
         return frozenset(os.listdir(notes))  # noqa: PTH208  # names only
     except OSError:

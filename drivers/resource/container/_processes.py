@@ -92,7 +92,7 @@ class EngineProcesses:
 
 
 def kill_all(processes: EngineProcesses, limit_s: float) -> Tuple[EngineProcess, ...]:
-    """Kill all processes, the daemon last, because it would restart them; return those that survive."""
+    """Kill all processes, the daemon last because it would restart the others; return the survivors."""
     deadline = boottime() + limit_s
     _send([process for process in processes.find() if process.role >= Role.CONTAINERD], signal.SIGSTOP)
     while True:
@@ -104,7 +104,7 @@ def kill_all(processes: EngineProcesses, limit_s: float) -> Tuple[EngineProcess,
 
 
 def end_in_order(processes: EngineProcesses, limit_s: float) -> Tuple[EngineProcess, ...]:
-    """Ask the daemon to end, then its containerd, and wait for each; return what is left of all."""
+    """Send SIGTERM to the daemon, then to its containerd, waiting for each; return the processes left."""
     deadline = boottime() + limit_s
     for role in (Role.DAEMON, Role.CONTAINERD):
         _send([process for process in processes.find() if process.role is role], signal.SIGTERM)
@@ -121,7 +121,7 @@ def _send(processes: Iterable[EngineProcess], number: int) -> None:
 
 
 def _command_line(pid: int) -> bytes:
-    """Return the command line, by another thread if the first one has ended."""
+    """Return a process's command line, read from another thread if the main thread has ended."""
     text = bytes_of(PROC / str(pid) / "cmdline")
     if text:
         return text

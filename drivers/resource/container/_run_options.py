@@ -88,7 +88,7 @@ _OF_THE_CLIENT = re.compile(
 
 
 def without_values(words: Sequence[str]) -> Tuple[Tuple[str, ...], Dict[str, str]]:
-    """Return options without the values of variables, and these values: everybody can read arguments."""
+    """Split off the values of `--env` options, because every user can read a command line."""
     bare: List[str] = []
     values: Dict[str, str] = {}
     follows = False
@@ -110,13 +110,13 @@ def image_name(text: str) -> str:
 
 
 def with_blanks(text: str, before: str = r"\s+-|\Z") -> str:
-    """Remove commas between words, which people write, if the pattern `before` follows them."""
+    """Replace each unquoted comma or semicolon by a blank if the pattern `before` follows it."""
     commas = re.compile(rf"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|[,;](?={before})""", re.DOTALL)
     return commas.sub(lambda found: found[1] or " ", text)
 
 
 def run_options(text: str) -> RunOptions:
-    """Convert `run_args`; an option that is unknown, or the agent's matter, is refused."""
+    """Parse `run_args`; refuse options that are unknown or reserved for the agent."""
     try:
         waiting = shlex.split(with_blanks(text))
     except ValueError as error:
@@ -135,7 +135,7 @@ def run_options(text: str) -> RunOptions:
 
 
 def _next_options(waiting: List[str]) -> List[Tuple[str, str]]:
-    """Take one option, or several short ones written together, off the front: (long name, value)."""
+    """Pop one option, or a group of short ones, from `waiting`; return (long name, value) pairs."""
     word = waiting.pop(0)
     if word.startswith("--"):
         return [_long_option(word, waiting)]

@@ -1,9 +1,9 @@
 """Which settings does a service's own docker daemon get?
 
-With the places, sockets and bridges of the node's /etc/docker/daemon.json a second one does not start. What
-holds for any daemon there, as registries, logs and storage, is copied into a file of its own, unless
-`docker_daemon_args` names another `--config-file`. An option beats the files: docker refuses both. Pure.
-
+A second daemon cannot start with the paths, sockets and bridges of the node's /etc/docker/daemon.json. The
+settings that suit any daemon, such as registries, logs and storage, are copied into a private file, unless
+`docker_daemon_args` names another `--config-file`. An option replaces the file's setting, because docker
+refuses to get both. Pure.
 Source: dockerd(8), "Daemon configuration file".
 """
 
@@ -46,7 +46,7 @@ _KEYS = {
 
 @dataclass(frozen=True)
 class Settings:
-    """What a daemon is told besides its places."""
+    """The settings of a daemon, except its paths."""
 
     arguments: Tuple[str, ...]
     file: Mapping[str, Any]
@@ -61,7 +61,7 @@ class Settings:
 
 
 def settings_of(arguments: Sequence[str], names: Names, node_file: str) -> Settings:
-    """Return a daemon's settings, by `docker_daemon_args` and the node's own file; raises ValueError."""
+    """Merge `docker_daemon_args` and the node's daemon.json into settings; raises ValueError."""
     remark = ""
     own_file, rest = option(arguments, "--config-file")
     if own_file:
@@ -94,7 +94,7 @@ def settings_of(arguments: Sequence[str], names: Names, node_file: str) -> Setti
 
 
 def stop_grace_s(file: str) -> int:
-    """Return how long a daemon waits for a container that sets no time itself."""
+    """Return the default stop timeout of containers from a daemon's configuration file."""
     try:
         return int(_read(file).get(GRACE_KEY, 10))
     except (TypeError, ValueError):

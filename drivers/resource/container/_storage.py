@@ -35,7 +35,7 @@ def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
 
 
 def leftover_mounts(resources: Sequence[Resource], places: Places) -> Tuple[str, ...]:
-    """Return only mounts that the daemon made for its containers, the inmost first."""
+    """Return the mounts that the daemon made for its containers, innermost first."""
     table = parse_mountinfo(Path("/proc/self/mountinfo").read_text(errors="surrogateescape"))
     folders = (places.exec_root, *(f"{places.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
     points = [mount.mount_point for mount in table]
@@ -46,7 +46,7 @@ def leftover_mounts(resources: Sequence[Resource], places: Places) -> Tuple[str,
 
 
 def _file_systems_of(resources: Sequence[Resource], data_root: str) -> Iterator[Tuple[Resource, Status]]:
-    """Yield the service's file systems around or below the data, the inmost first."""
+    """Yield the service's file systems above or below `data_root` with their status, innermost first."""
     concerned: List[Tuple[Resource, str]] = [
         (resource, mnt)
         for resource, mnt in _mount_points(resources)

@@ -1,4 +1,4 @@
-"""Has a container come up, or gone down? Asked until it has: docker tells a stranger nothing at once."""
+"""Has a container come up, or gone down? The docker daemon is polled until it has."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ STEP_S = 0.2
 
 
 def wait_until_up(engine: Engine, container: Container, svcname: str) -> None:
-    """Raises ActionError if the container has ended, or does not come up."""
+    """Wait until the container runs; raises ActionError if it has ended or the time is over."""
     deadline = boottime() + UP_LIMIT_S
     while True:
         try:

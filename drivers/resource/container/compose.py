@@ -1,11 +1,9 @@
 """The containers of one compose file: `[container#N] type = compose`.
 
-They are the system's docker daemon's. Docker's own command makes them and knows what the file means. All else
-goes by the label that it gives to each of them, which needs no file: a stop works while that is not mounted.
-
-When they start is the cluster's decision. A restart policy in the file would have the docker daemon start
-them by itself, after a power cut before anybody has asked the other node: it is taken from each container
-before its first start.
+They run in the system's docker daemon. Only `docker compose` reads the file, to create them. Everything else
+finds them by their project label, so a stop works while the file is not mounted.
+The cluster decides when they start. With a restart policy, the docker daemon would start them after a power
+cut without asking the other node: so the policy is removed from each container before its first start.
 """
 
 from __future__ import annotations
@@ -74,7 +72,7 @@ class Project(ExternallyManaged):
         return tuple(each for each in found if each.labels.get(ONE_OFF, "").lower() != "true")
 
     def ask(self) -> ManagerReply:
-        """Up if one container runs and none has failed: some finish their work and end."""
+        """Report up if a container runs and none has failed; some may have finished normally."""
         self.was_told = True
         try:
             found = self.containers()
@@ -90,7 +88,7 @@ class Project(ExternallyManaged):
         return ManagerReply(ReportedState.DOWN, ", ".join(ended) if living else "")
 
     def processes(self) -> Tuple[Process, ...]:
-        """The containers' processes are found even if the daemon is gone."""
+        """Return the containers' processes, even if the docker daemon is gone."""
         try:
             ids = frozenset(each.id for each in self.containers())
         except ActionError:
@@ -98,16 +96,16 @@ class Project(ExternallyManaged):
         return tuple(found.process for found in EngineProcesses("", "", ids).find()) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
-        """Make the missing containers, then start all."""
+        """Create the missing containers, then start all containers."""
         for how in ("--no-start", "--detach"):
             told = must(self._context, (*self._compose(), "up", how), limit_s)
             self._remove(_ORPHANS.findall(told.stderr))
             self.take()
 
     def _remove(self, orphans: Sequence[str]) -> None:
-        """Remove containers without a service in the file: a renamed one has their address, or port.
+        """Remove containers whose service has left the file: a renamed one needs their address or port.
 
-        Containers that another file of the same project has made stay.
+        Containers from another file of the same project are kept.
         """
         names = re.split(r"[\s,]+", " ".join(orphans))
         for container in self.containers() if orphans else ():
@@ -125,7 +123,7 @@ class Project(ExternallyManaged):
             note_container(self._notes, container.id)
 
     def order_stop(self) -> None:
-        """Send each container its own stop signal; docker itself would kill it after 10 s."""
+        """Send each container its stop signal; `docker stop` would kill it after 10 s."""
         for container in self.containers():
             if container.is_alive:
                 self._engine.tell_to_end(container)
@@ -139,7 +137,7 @@ class Project(ExternallyManaged):
 
     @functools.cached_property
     def program(self) -> Tuple[str, ...]:
-        """Return docker's compose client: a plugin today, a program of its own before."""
+        """The compose command: the plugin `docker compose`, or else the older `docker-compose`."""
         docker = str(self._context.default("docker_exe") or "docker")
         try:
             if self._context.run([docker, "compose", "version"], ORDER_LIMIT_S).status == 0:
@@ -197,7 +195,7 @@ class ComposeProject(ExternallyManagedResource):
         return Project(name, str(self.options["file"]), self.context, self.socket)
 
     def status(self) -> Status:
-        """Return the status; an upgrade of the docker daemon that ends its containers is no failure."""
+        """Return the status; containers that a package upgrade has stopped do not count as failed."""
         status = super().status()
         manager = at_work() if status is Status.DOWN and self.thing.was_told and not self.is_elsewhere else ""
         if manager:
@@ -210,7 +208,7 @@ class ComposeProject(ExternallyManagedResource):
             raise NotDoneError(absent)
 
     def start(self) -> None:
-        """Start the project; containers that somebody has started already now belong to the service."""
+        """Start the project; if its containers already run, adopt them for the service."""
         super().start()
         if not self.activated:
             self.thing.take()
@@ -220,7 +218,7 @@ class ComposeProject(ExternallyManagedResource):
             self.thing.forget()
 
     def dangers(self) -> Tuple[str, ...]:
-        """Report containers that docker starts at boot, until a start of the service prevents that."""
+        """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
             return tuple(text for each in self.thing.containers() for text in starts_by_itself(each))
         return ()

@@ -1,14 +1,12 @@
 """A virtual machine of libvirt's: `[container#N] type = kvm`.
 
-Its definition goes with the service's file: the node that starts it keeps a copy, which is sent to the
-others, and a node that does not know the machine takes it from there. Whether it runs is told by its process,
-too: libvirtd may be restarted under it, and says nothing then.
-
-A managed save is never resumed: the disk has other content since, when another node has run the machine.
-
-Libvirt is told of a machine by its UUID: a name that is a number is the number of another machine for it.
-Who moves a machine by `virsh migrate` leaves one behind that is off here and runs there. So what was started
-here, and has gone so, or for a reason that nobody knows, is not started again before the service was stopped.
+The node that starts the machine keeps a copy of its definition, which is sent to the other nodes with the
+service's file; a node that does not know the machine defines it from that copy. The machine's process also
+shows whether it runs, because libvirtd does not answer while it is restarted.
+A managed save is never resumed: if another node has run the machine since, the disk has changed.
+Libvirt is given the machine's UUID, because it would take a numeric name for another machine's id.
+After `virsh migrate` a machine is off here and runs elsewhere. So if a machine that was started here is off
+by migration or for an unknown reason, it is not started again until the service has been stopped.
 """
 
 from __future__ import annotations
@@ -69,7 +67,7 @@ def machine_name(text: str) -> str:
 class Machine(ExternallyManaged):
     """A machine, as libvirt calls it."""
 
-    order_again_s = 30.0  # a guest that is told twice may take it for another wish
+    order_again_s = 30.0  # a guest may take a second shutdown request for a different order
 
     def __init__(self, name: str, context: ResourceContext, top: Path = Path("/")) -> None:
         self.name = name
@@ -83,7 +81,7 @@ class Machine(ExternallyManaged):
 
     @property
     def called(self) -> str:
-        """Return the UUID; without one the name, unless virsh would take that for a number."""
+        """The machine's identifier for virsh: its UUID, or else its name unless that is numeric."""
         with contextlib.suppress(OSError):
             found = _UUID.search(self.definition.read_text(errors="replace"))
             if found is not None:
@@ -94,7 +92,7 @@ class Machine(ExternallyManaged):
         return next((each[0] for each in lines if each[1:] == [self.name]), _NO_MACHINE)
 
     def virsh(self, *words: str, limit_s: float = ASK_LIMIT_S) -> CommandResult:
-        """Run libvirt's client; raises ActionError if it does not end."""
+        """Run virsh; raises ActionError on timeout."""
         return self._context.run(["virsh", "--connect", "qemu:///system", *words], limit_s)
 
     def ask(self) -> ManagerReply:
@@ -122,11 +120,11 @@ class Machine(ExternallyManaged):
 
     @property
     def may_have_moved(self) -> bool:
-        """Tell whether it was started here and may run elsewhere now, by libvirt's last answer."""
+        """Whether the machine was started here and, by libvirt's last answer, may have migrated."""
         return self.is_off and self.reason in _MAY_RUN_ELSEWHERE and self._note.exists()
 
     def note(self, is_here: bool) -> None:
-        """Note that it was started here, or has ended."""
+        """Record that the machine was started here, or remove that record."""
         if is_here:
             self._note.parent.mkdir(parents=True, exist_ok=True)
             self._note.touch()
@@ -134,7 +132,7 @@ class Machine(ExternallyManaged):
             self._note.unlink(missing_ok=True)
 
     def processes(self) -> Tuple[Process, ...]:
-        """Return the process that is the machine."""
+        """Return the machine's qemu process, if it runs."""
         with contextlib.suppress(OSError, ValueError):
             pid = int(self._pid_file.read_text())
             words = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
@@ -149,7 +147,7 @@ class Machine(ExternallyManaged):
             raise NotDoneError(f"virsh start {self.name}: {' '.join(told.stderr.split())}")
 
     def order_stop(self) -> None:
-        """Tell the guest to end."""
+        """Ask the guest to shut down."""
         told = self.virsh("shutdown", self.called, limit_s=ORDER_LIMIT_S)
         if told.status != 0:
             raise NotDoneError(f"virsh shutdown {self.name}: {' '.join(told.stderr.split())}")
@@ -193,11 +191,11 @@ class KvmMachine(ExternallyManagedResource):
 
     @property
     def _copy(self) -> Path:
-        """Return the path of the definition that is sent with the service."""
+        """The path of the copy of the machine's definition that is sent to the other nodes."""
         return Path(self.context.var) / f"{self.context.svcname}.{self.thing.name}.xml"
 
     def prepare(self) -> None:
-        """Define the machine here if it is unknown, and keep its definition."""
+        """Check that the machine may start, define it if it is unknown, and disable its autostart."""
         machine = self.thing
         if self.lacks():
             raise CannotStartError(self.lacks())
@@ -218,7 +216,7 @@ class KvmMachine(ExternallyManagedResource):
             self.context.warning(f"{machine.name} has a managed save, which is not resumed: {machine.saved}")
 
     def start(self) -> None:
-        """Start it, and mark its process here, because libvirtd has created it."""
+        """Start the machine, mark its process as the service's, and save a copy of its definition."""
         super().start()
         self.thing.note(is_here=True)
         for process in self.thing.processes():
@@ -229,7 +227,7 @@ class KvmMachine(ExternallyManagedResource):
         self.thing.note(is_here=False)
 
     def files_to_push(self) -> Tuple[str, ...]:
-        """Return the machine's definition, renewed where it runs, and the files of its firmware."""
+        """Return the definition's copy, refreshed if the machine runs here, and the firmware files."""
         if self.thing.processes():
             self._keep_copy()
         return (str(self._copy), *map(str, self._firmware()))
@@ -244,7 +242,7 @@ class KvmMachine(ExternallyManagedResource):
         return ""
 
     def _keep_copy(self) -> None:
-        """Copy the whole definition or nothing; without a copy the other node keeps what it has."""
+        """Copy the definition atomically; if that fails, the other nodes keep their old copy."""
         with contextlib.suppress(OSError):
             data = self.thing.definition.read_bytes()
             aside = self._copy.with_suffix(".new")
@@ -259,7 +257,7 @@ class KvmMachine(ExternallyManagedResource):
         return f"libvirt has no machine {self.thing.name} here: virsh define FILE.xml"
 
     def dangers(self) -> Tuple[str, ...]:
-        """Reasons why something else may start the machine, or start another one."""
+        """Report libvirt's autostart, missing firmware files, and an outdated definition."""
         return tuple(self._dangers())
 
     def _dangers(self) -> Iterator[str]:
@@ -291,5 +289,5 @@ class KvmMachine(ExternallyManagedResource):
 
 
 def _names(word: str, name: str) -> bool:
-    """Tell whether an argument of qemu's names a machine: `guest=NAME,debug-threads=on`."""
+    """Tell whether a qemu argument, such as `guest=NAME,debug-threads=on`, names this machine."""
     return word == name or word.partition(",")[0] == f"guest={name}"

@@ -1,11 +1,10 @@
 """A container of podman's: `[container#N] type = podman`, with the keywords of agent 2.1.
 
-Podman has no daemon: of a container whose processes were killed it says "running" for ever, and starts
-nothing. So its processes decide, which are known by the id in their control group; and what podman can start
-no more is made anew.
-
-When it starts is the cluster's decision: one that was made by hand with a restart policy is refused, since
-podman starts it at a boot, and whenever it has ended.
+Podman has no daemon: if a container's processes were killed, podman reports "running" for ever and does not
+start it. So the processes decide, found by the id in their control group; a container that podman can no
+longer start is recreated.
+Only the cluster decides when a container starts. A hand-made container with a restart policy is refused,
+because podman would start it at boot and whenever it has ended.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ _NAMELESS = re.compile(r"[0-9a-f]{64}")
 
 
 def run_options(text: str) -> Tuple[str, ...]:
-    """Convert options of podman run, without those for its own terminal."""
+    """Parse options of `podman run`; drop `--detach` and refuse `--cgroups`."""
     try:
         words = shlex.split(with_blanks(text))
     except ValueError as error:
@@ -68,12 +67,12 @@ def run_options(text: str) -> Tuple[str, ...]:
 
 
 def places(text: str) -> Tuple[str, ...]:
-    """Split a list at blanks and commas, except commas inside of options."""
+    """Split a list of volumes or devices at blanks and commas, except commas between mount options."""
     return arguments(with_blanks(text, r"\s|\Z|/|[^,\s]*:"))
 
 
 def variables(text: str) -> Tuple[str, ...]:
-    """A comma with a blank after it is no part of a value, unless in quotes."""
+    """Split a list of variables; an unquoted comma before a blank is a separator."""
     return arguments(with_blanks(text, r"\s|\Z"))
 
 
@@ -87,7 +86,7 @@ class Container(ExternallyManaged):
         name: str,
         options: Sequence[str],
         words: Sequence[str],
-        is_brief: bool,  # each start makes it anew
+        is_brief: bool,  # each start recreates it
         context: ResourceContext,
     ) -> None:
         self.name = name
@@ -101,7 +100,7 @@ class Container(ExternallyManaged):
         self.restarts = ""  # why podman would start it again by itself, as the last look found it; "" for not
 
     def look(self) -> Mapping[str, Any]:
-        """Return podman's record of it, {} if there is none; raises ActionError."""
+        """Return podman's record of the container, {} if there is none; raises ActionError."""
         told = self._context.run(["podman", "container", "inspect", self.name], ASK_LIMIT_S)
         if told.status != 0 and "no such container" in told.stderr.lower():
             return {}
@@ -118,7 +117,7 @@ class Container(ExternallyManaged):
         return found
 
     def ask(self) -> ManagerReply:
-        """Ask podman, and verify that there are processes."""
+        """Return podman's state of the container; without processes it counts as down."""
         try:
             found = self.look()
         except ActionError as error:
@@ -135,12 +134,12 @@ class Container(ExternallyManaged):
         return ManagerReply(ReportedState.DOWN, f"it is {state} ({code})" if code else "")
 
     def processes(self) -> Tuple[Process, ...]:
-        """Return what runs in it, and the process that watches over that."""
+        """Return the container's processes, including its monitor process."""
         ids = self._ids()
         return tuple(found.process for found in EngineProcesses("", "", ids).find()) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
-        """Make the container first, if there is none, or none that agrees with its section."""
+        """Start the container; create it first if it is missing, outdated or unusable, or with `rm`."""
         found = self.look()
         why = "rm = true" if self._is_brief else ""
         if found and _state(found) not in _CAN_START:
@@ -162,7 +161,7 @@ class Container(ExternallyManaged):
         must(self._context, ("podman", "start", self.name), limit_s)
 
     def order_stop(self) -> None:
-        """Send it its image's stop signal; after a `podman stop` no policy restarts it."""
+        """Send the stop signal; with a restart policy use `podman stop`, which prevents a restart."""
         found = self.look()
         if _state(found) == "paused":  # it would never hear of it
             self._context.run(["podman", "unpause", self.name], ORDER_LIMIT_S)
@@ -183,7 +182,7 @@ class Container(ExternallyManaged):
             forget_container(self._notes, each)
 
     def _ids(self) -> FrozenSet[str]:
-        """Return its id, and earlier ones of this life of the node."""
+        """Return the container's id, and the earlier ids of its name since the node booted."""
         found = {self._id} - {""}
         for note in self._notes.glob("*"):
             with contextlib.suppress(OSError):  # another action has just removed it
@@ -308,7 +307,7 @@ class PodmanContainer(ExternallyManagedResource):
         return str(self.options["name"] or f"{self.context.svcname}.{self.rid.replace('#', '.')}")
 
     def _words(self) -> Iterator[str]:
-        """Yield its options; the last one counts if one is repeated."""
+        """Yield the options for `podman create`; of a repeated option the last one counts."""
         options = self.options
         yield from options["run_args"]
         yield from (
@@ -326,7 +325,7 @@ class PodmanContainer(ExternallyManagedResource):
         yield f"--name={self.container_name}"
 
     def _of(self, value: str) -> str:
-        """Replace the name of another resource by the name of its container."""
+        """Replace the id of another podman resource by `container:NAME`; keep any other value."""
         for other in self.context.service_resources():
             if other.rid == value and isinstance(other, PodmanContainer):
                 return f"container:{other.container_name}"
@@ -364,7 +363,7 @@ class PodmanContainer(ExternallyManagedResource):
 
 
 def _restarts(found: Mapping[str, Any]) -> str:
-    """Report a restart policy that a person gave it."""
+    """Return a message with the remedy if the container has a restart policy, otherwise ""."""
     policy = found.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
     if policy == "no":
         return ""
@@ -382,7 +381,7 @@ def _labels(found: Mapping[str, Any]) -> Mapping[str, str]:
 
 
 def _kept_volumes(found: Mapping[str, Any], words: Sequence[str]) -> Iterator[str]:
-    """Yield options for volumes that only its image asked for: a database's data may be there."""
+    """Yield `--volume` options that keep the container's anonymous volumes, which may hold data."""
     for each in found.get("Mounts") or ():
         place = str(each.get("Destination"))
         if _NAMELESS.fullmatch(str(each.get("Name"))) and not any(place in word for word in words):

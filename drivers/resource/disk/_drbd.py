@@ -50,17 +50,17 @@ class Seen(NamedTuple):
 
     @property
     def is_connected(self) -> bool:
-        """Tell whether the other node gets what is written here; during the handshake it does not."""
+        """Whether the other node receives this node's writes; False during the handshake."""
         return self.connection == CONNECTED and all(volume.replication != "Off" for volume in self.volumes)
 
     @property
     def is_cut(self) -> bool:
-        """Tell whether it is unknown whose copy is older: both were whole when the connection was lost."""
+        """Whether the local copy is up to date, the connection is lost, and the peer's disk unknown."""
         return self._is_whole_alone and any(volume.peer_disk == UNTOLD for volume in self.volumes)
 
     @property
     def is_behind(self) -> bool:
-        """Tell whether the copy is complete, but lacks what the other node may be writing."""
+        """Whether the local copy is complete, but disconnected and secondary: it may miss writes."""
         return self._is_whole_alone and not self.is_primary
 
     @property
@@ -70,12 +70,12 @@ class Seen(NamedTuple):
 
     @property
     def is_split(self) -> bool:
-        """Tell whether only a person can have it connect again."""
+        """Whether the connection is StandAlone, so that only an operator can reconnect it."""
         return self.connection == ALONE
 
     @property
     def copying(self) -> str:
-        """Return how much of a copy between the nodes is done, in tens of per cent."""
+        """A message on the progress of a resync, in steps of 10 %; "" if none is under way."""
         under_way = [volume for volume in self.volumes if "Sync" in volume.replication]
         missing = max((volume.missing for volume in under_way if volume.missing is not None), default=None)
         if not under_way:
@@ -85,7 +85,7 @@ class Seen(NamedTuple):
         return f"{done}, and it is paused: drbdadm resume-sync {self.name}" if is_paused else done
 
     def lacks(self) -> str:
-        """Return why nothing can be started from this node's copy alone."""
+        """Return why the service cannot start from this node's copy; "" if it can."""
         for volume in self.volumes:
             if volume.disk != WHOLE:
                 why = _OF_DISK.get(volume.disk, f"its disk here is {volume.disk}")
@@ -103,7 +103,7 @@ def _share(part: str, whole: str) -> Optional[float]:
 
 
 def parse(text: str) -> Optional[Seen]:
-    """Return the state of one resource from the answer of events2."""
+    """Parse the output of `drbdsetup events2` for one resource; None if it shows no resource."""
     found: Dict[str, List[Dict[str, str]]] = {}
     for line in text.splitlines():
         words = line.split()

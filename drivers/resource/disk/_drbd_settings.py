@@ -1,7 +1,7 @@
-"""Is a resource of DRBD configured so that no data are lost, and does a boot leave it to the cluster?
+"""Is a DRBD resource configured so that no data are lost, and does a boot leave it to the cluster?
 
-Told by `drbdadm dump`, and by systemd of DRBD's units. What is not said there has DRBD's default, of which
-some lose data: drbd.conf(5).
+The answers come from `drbdadm dump` and from systemd. A setting that the dump omits has DRBD's default, and
+some defaults lose data: drbd.conf(5).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _HOST = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
 
 
 def settings_of(dump: str) -> Mapping[str, str]:
-    """Return the settings of a resource; a word without a value is `yes`."""
+    """Parse `drbdadm dump` for the settings that matter; a setting without a value is `yes`."""
     found = dict(_DEFAULTS)
     for name in _DEFAULTS:
         said = re.search(rf"^\s*{re.escape(name)}(?:\s+\"?([^;\"]*)\"?)?\s*;", dump, re.MULTILINE)
@@ -42,7 +42,7 @@ def question(name: str) -> Sequence[str]:
 
 
 def at_boot(name: str, shown: str) -> Iterator[Tuple[str, bool]]:
-    """Report what a boot or shutdown would do to a resource without asking the cluster."""
+    """Yield problems with DRBD's units at boot or shutdown, each with whether it prevents a start."""
     found = units_in(shown)
     together, own, promoting = "drbd.service", f"drbd@{name}.target", f"drbd-promote@{name}.service"
     enabled = [unit for unit in found if found[unit].get("UnitFileState", "").startswith("enabled")]
@@ -59,7 +59,7 @@ def at_boot(name: str, shown: str) -> Iterator[Tuple[str, bool]]:
 
 
 def objections(name: str, dump: str, nodes: Collection[str]) -> Iterator[Tuple[str, bool]]:
-    """Return settings in `drbdadm dump` that must change, and whether a start would fail or do harm."""
+    """Yield the bad settings in `drbdadm dump`, each with whether it prevents a start."""
     said, where = settings_of(dump), f"/etc/drbd.d/{name}.res"
     if said["protocol"] != "C":
         yield f"{where}: protocol {said['protocol']} loses what was written last: net {{ protocol C; }}", True

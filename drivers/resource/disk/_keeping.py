@@ -1,8 +1,8 @@
-"""Does this node still have the disks that it reserved? Judged from one look to the next.
+"""Does this node still hold the disks that it reserved? Judged by comparing one poll with the next.
 
-Another node has taken a disk when its key holds the reservation and ours is gone, or when the disk has
-counted more changes than we make by giving back. A disk array that lost its power counts anew: nobody has
-taken anything. Nor has anybody where the key may be this node's own, from before `prkey` was changed.
+Another node has taken a disk if its key holds the reservation and ours is gone, or if the disk's generation
+has grown by more than our own release explains. A disk array that lost power restarts its count: that is no
+takeover. Neither is a key that may be this node's own, from before `prkey` was changed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Ask = Callable[[str], Shown]
 
 
 class Kept(NamedTuple):
-    """What was found: another node has taken a disk, or `what` is wrong without that, "" for nothing."""
+    """The result of a poll: whether another node has taken a disk, and the problem, "" for none."""
 
     is_taken: bool
     what: str
@@ -41,11 +41,11 @@ class Keeping:
         self._has_seen_key = False
 
     def forget_names(self) -> None:
-        """Search for the disks again: they may have other names after a new login."""
+        """Forget what is known by disk name, because names may change with a new login."""
         self._generations.clear()
 
     def look(self, disks: Sequence[ScsiDisk]) -> Kept:
-        """Ask every disk by the first path that answers."""
+        """Poll each disk by its first answering path; return the worst finding."""
         found = [self._look_at(disk, self._judge) for disk in disks]
         return max(found, key=lambda kept: (kept.is_taken, bool(kept.what)), default=Kept(False, ""))
 

@@ -79,7 +79,7 @@ def parse_report(text: str, kind: str) -> Tuple[Row, ...]:
 
 
 def volume_group(context: ResourceContext, name: str) -> Optional[VolumeGroup]:
-    """Ask LVM for a volume group; raises ActionError if LVM cannot tell, or knows two of this name."""
+    """Ask LVM for a volume group; raises ActionError if LVM fails or finds two of this name."""
     # vg_all: LVM refuses a field by name that its version does not know
     groups = _report(context, "vgs", ["-o", "vg_all", name], "vg")
     if not groups:
@@ -94,7 +94,7 @@ def volume_group(context: ResourceContext, name: str) -> Optional[VolumeGroup]:
 
 
 def group_of(group: Row, volumes: Sequence[Row]) -> VolumeGroup:
-    """Return a volume group from its row of `vgs -o vg_all` and those of its volumes of `lvs`."""
+    """Build a volume group from its row of `vgs -o vg_all` and its rows of `lvs`."""
     missing = group.get("vg_missing_pv_count", "0")
     return VolumeGroup(
         name=group.get("vg_name", ""),
@@ -111,13 +111,13 @@ def group_of(group: Row, volumes: Sequence[Row]) -> VolumeGroup:
 
 
 def disks_of_group(context: ResourceContext, name: str, more_settings: str = "") -> Tuple[str, ...]:
-    """Return the disks of a group that are here, whether it is active or not; raises ActionError."""
+    """Return the disks of a group, active or not, that this node sees; raises ActionError."""
     rows = _report(context, "pvs", ["-o", "pv_name", "-S", f"vg_name={name}"], "pv", more_settings)
     return tuple(sorted({row.get("pv_name", "") for row in rows} - {"", MISSING_DISK}))
 
 
 def hidden_disks(context: ResourceContext, name: str) -> Tuple[str, ...]:
-    """Return the disks of a group that are here, and that LVM ignores because of lvmdevices(8)."""
+    """Return the disks of a group that LVM ignores because they are not in its devices file."""
     try:
         seen = disks_of_group(context, name)
         return tuple(disk for disk in disks_of_group(context, name, ALL_DEVICES) if disk not in seen)
@@ -130,7 +130,7 @@ def scanned_disks(context: ResourceContext) -> Tuple[str, ...]:
 
 
 def volume_of(mapped: str) -> str:
-    """Return `group/volume` of a device-mapper name, also of a part such as `data-web-real`."""
+    """Return `group/volume` for a device-mapper name, ignoring a suffix as in `data-web-real`."""
     parts = re.findall(r"(?:[^-]|--)+", mapped)
     return "/".join(part.replace("--", "-") for part in parts[:2])
 
@@ -156,10 +156,10 @@ def parse_settings(text: str) -> Dict[str, str]:
 
 
 def boot_activation(group: VolumeGroup, settings: Mapping[str, str], node: str, has_generator: bool) -> str:
-    """Report that the system would activate a group by itself, at boot or as its disks appear.
+    """Return a warning if the system would activate a group itself, at boot or when its disks appear.
 
-    A list of lvm.conf has `group`, `group/volume`, `@tag`, and `@*` for the tags of this host. That this
-    node's own tag lets a group in is right: a takeover replaces the tag.
+    Lists in lvm.conf hold `group`, `group/volume`, `@tag`, and `@*` for this host's tags. Activation by this
+    node's own tag is harmless, because a takeover replaces the tag.
     """
     by_events = settings.get("event_activation", "1") != "0"
     if not group.activates_itself or not (by_events or has_generator):
@@ -180,7 +180,7 @@ def boot_activation(group: VolumeGroup, settings: Mapping[str, str], node: str, 
 
 
 def refused_activation(group: VolumeGroup, settings: Mapping[str, str], node: str) -> str:
-    """Report that lvm.conf lets no volume of a group be activated here; `@*` is taken for this node's tag."""
+    """Return a warning if `volume_list` forbids activating the group here; `@*` means this node's tag."""
     words = listed(settings, "volume_list")
     if words is None or {f"@{node}", "@*"}.intersection(words):
         return ""
@@ -190,7 +190,7 @@ def refused_activation(group: VolumeGroup, settings: Mapping[str, str], node: st
 
 
 def listed(settings: Mapping[str, str], name: str) -> Optional[Tuple[str, ...]]:
-    """Return the words of a list among the settings; None if it is not set."""
+    """Return the items of a list setting; None if it is not set."""
     text = settings.get(name)
     return None if text is None else tuple(re.findall(r'"((?:[^"\\]|\\.)*)"', text))
 

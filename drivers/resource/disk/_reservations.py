@@ -35,7 +35,7 @@ _KEY_PREFIX = b"oh"
 
 
 def key_of_node(node: str) -> int:
-    """A node without a key in node.conf has one made of its name, so that its peers know it."""
+    """Derive the default reservation key from a node's name, so that its peers can compute it."""
     return int.from_bytes(_KEY_PREFIX + hashlib.sha256(node.lower().encode()).digest()[:6], "big")
 
 
@@ -57,7 +57,7 @@ class PathView:
 
 @dataclass(frozen=True)
 class DiskView:
-    """What all paths of a disk say; what it tells is taken from the first path that answers."""
+    """What all paths of a disk report; keys and holder are taken from the first path that answers."""
 
     disk: ScsiDisk
     paths: Tuple[PathView, ...]
@@ -104,19 +104,19 @@ class DiskView:
 
 
 def parse_keys(text: str) -> Tuple[int, ...]:
-    """Source: the output of `sg_persist --in --read-keys`."""
+    """Return the keys in the output of `sg_persist --in --read-keys`."""
     found = (re.fullmatch(r"\s*0x([0-9a-fA-F]{1,16})\s*", line) for line in text.splitlines())
     return tuple(int(match.group(1), 16) for match in found if match)
 
 
 def parse_generation(text: str) -> Optional[str]:
-    """Both answers have the generation, which changes with every registration."""
+    """Return the generation in sg_persist's output; it changes with every registration."""
     found = re.search(r"\bPR generation\s*=\s*(\w+)", text)
     return found.group(1) if found else None
 
 
 def parse_reservation(text: str) -> Tuple[Optional[int], bool]:
-    """Return the holder's key in sg_persist's answer, None without one, and whether it is of our type."""
+    """Return the holder's key in sg_persist's output, or None, and whether the reservation type is ours."""
     found = re.search(r"\bKey\s*=\s*0x([0-9a-fA-F]{1,16})\b", text)
     if found is None:
         return None, False
@@ -124,7 +124,7 @@ def parse_reservation(text: str) -> Tuple[Optional[int], bool]:
 
 
 def knows_our_type(text: str) -> bool:
-    """Tell whether a disk knows our kind of reservation, by sg_persist; a disk that lists none does."""
+    """Tell whether sg_persist's capabilities allow our reservation type; True if they list no types."""
     lines = [" ".join(line.lower().split()) for line in text.splitlines()]
     return f"{OUR_TYPE_TEXT}: 0" not in lines or "type mask valid(tmv): 0" in lines
 
@@ -145,7 +145,7 @@ class Reservations:
         return DiskView(disk, tuple(self._ask(path) for path in disk.paths))
 
     def objection(self, disk: ScsiDisk) -> str:
-        """Return why a disk cannot be reserved; a silent path is no reason."""
+        """Return why a disk cannot be reserved, or ""; one answering path is enough."""
         view = self.view(disk)
         if not view.answering:
             return "; ".join(path.problem for path in view.paths) or f"{disk.device} has no path"
@@ -156,10 +156,10 @@ class Reservations:
         return ""  # an older disk need not tell
 
     def take(self, disk: ScsiDisk, before: DiskView, register: bool) -> None:
-        """Register, then reserve, or preempt other nodes; prove that the disk is ours alone.
+        """Register, then reserve or preempt; raises ActionError unless only this node can then write.
 
-        Without `register` only an existing registration will do, which another node may have removed: a new
-        one would let through what is stale by then. Raises ActionError.
+        With `register` False an existing registration is required: if another node has removed ours, a new
+        one would let stale writes through.
         """
         if register:
             self._register(disk)
@@ -179,7 +179,7 @@ class Reservations:
             raise
 
     def give_back(self, disk: ScsiDisk, before: DiskView) -> None:
-        """Release the reservation, and remove what this node has registered by its present ports."""
+        """Release the reservation, and unregister this node's current ports."""
         if not before.has_registration:
             return
         key = key_text(self.key)
@@ -194,7 +194,7 @@ class Reservations:
             self.context.info(f"{disk.device}: another node removed the registration meanwhile")
 
     def clear_former_ports(self, disk: ScsiDisk) -> None:
-        """Remove registrations by ports that this node no longer has; nothing may be in use here."""
+        """Remove the registrations of this node's former ports; the disk must not be in use here."""
         self.context.info(f"{disk.device}: removing what a former connection of this node left")
         self._register(disk)
         try:
@@ -208,7 +208,7 @@ class Reservations:
         self._change(disk, "--register-ignore", f"--param-sark={key_text(self.key)}")
 
     def _take_from_former_ports(self, disk: ScsiDisk) -> None:
-        """Preempt our own key, which removes former ports, and other paths: these register again."""
+        """Preempt our own key to drop former ports; with multipath, register the other paths again."""
         self._preempt(disk, self.key, abort=False)
         if disk.is_multipath:
             self._register(disk)
@@ -242,7 +242,7 @@ class Reservations:
             self.context.error(str(error))
 
     def _change(self, disk: ScsiDisk, action: str, *parameters: str) -> None:
-        """Run a command that changes something; repeat it after a Unit Attention."""
+        """Run a PERSISTENT RESERVE OUT command; repeat it after a Unit Attention."""
         tool = ["mpathpersist"] if disk.is_multipath else ["sg_persist", "--no-inquiry"]
         argv = [*tool, "--out", action, *parameters, disk.device]
         for _ in range(ATTENTION_COUNT):
@@ -257,7 +257,7 @@ class Reservations:
         for _ in range(ATTENTION_COUNT):
             texts: List[str] = []
             for question in ("--read-keys", "--read-reservation"):
-                # read only: a device closed after writing makes udev look at it anew
+                # read only: a device closed after writing makes udev probe it again
                 argv = ["sg_persist", "--no-inquiry", "--readonly", "--in", question, path]
                 try:
                     result = self._asked(argv)

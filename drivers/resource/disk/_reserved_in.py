@@ -1,7 +1,6 @@
-"""What a disk says of its reservation, asked of the kernel itself: SCSI's PERSISTENT RESERVE IN by SG_IO.
+"""A disk's reservation, read directly through the kernel: SCSI's PERSISTENT RESERVE IN by SG_IO.
 
-For who asks every second and cannot begin a program each time.
-
+For callers that poll every second and cannot start a program each time.
 Source: SPC-4, 6.15 (PERSISTENT RESERVE IN); sg_io_hdr in the kernel's include/scsi/sg.h.
 """
 
@@ -29,7 +28,7 @@ Ask = Callable[[str, int], bytes]  # device and question, to the answer; raises 
 
 
 class SgIo(ctypes.Structure):
-    """sg_io_hdr_t."""
+    """The kernel's struct sg_io_hdr."""
 
     _fields_ = (
         ("interface_id", ctypes.c_int),
@@ -100,7 +99,7 @@ def _sense_key(sense: bytes) -> int:
 
 
 def shown_by(device: str, ask: Ask = ask) -> Shown:
-    """Return both answers of one moment by one of the disk's paths; raises OSError."""
+    """Read a disk's keys and holder, both of the same generation; raises OSError."""
     for _ in range(TRIES):
         listed, reserved = ask(device, READ_KEYS), ask(device, READ_RESERVATION)
         generation, keys_bytes = struct.unpack_from(">II", listed)

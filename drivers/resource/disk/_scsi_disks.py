@@ -62,7 +62,7 @@ def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
 
 
 def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> Tuple[str, ...]:
-    """Return what is on top of a disk and in use: mounted, or claimed by another layer."""
+    """Return the topmost devices above a disk that are in use, by a mount or an exclusive open."""
     waiting = [disk.name]
     seen: Set[str] = set()
     found: List[str] = []
@@ -80,7 +80,7 @@ def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bo
 
 
 def is_claimed(device: str) -> bool:
-    """Tell whether the kernel refuses a block device to an exclusive user; no I/O is done."""
+    """Tell whether a block device is in exclusive use, as by a mount; no I/O is done."""
     try:
         os.close(os.open(device, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
     except OSError as error:

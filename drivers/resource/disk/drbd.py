@@ -1,8 +1,8 @@
 """A disk that DRBD replicates to the other node: `[disk#N] type = drbd`, or `[drbd#N]`.
 
-The link between the two copies is up on both nodes all the time. A start makes this node the primary, which
-alone may write; a stop only gives that back. Which copy may be used is DRBD's own record and never
-overruled: `--force` loses what the other copy has, and is for a person who knows that.
+The replication link stays up on both nodes all the time. A start makes this node the primary, the only one
+that may write; a stop only demotes it. DRBD's own record of which copy is usable is never overruled:
+`--force` loses the other copy's changes, and is left to an operator who knows that.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class DiskDrbd(Resource):
         return f"drbd {self.name}"
 
     def look(self) -> Optional[Seen]:
-        """Ask the kernel; raises ActionError if DRBD is not installed, or does not answer."""
+        """Return the resource's state in the kernel; raises ActionError if DRBD is missing or hangs."""
         argv = ["drbdsetup", "events2", "--now", "--statistics", self.name]
         return parse(self.context.run(argv, LOOK_TIMEOUT_S).stdout)
 
@@ -114,7 +114,7 @@ class DiskDrbd(Resource):
         return (Holding(HoldingKind.REPLICATED_DISK, self.name),)
 
     def held(self) -> Tuple[str, ...]:
-        """Return the disk's name while it is primary; the kernel answers even if writes wait."""
+        """Return the disk's name while it is primary; this works even while writes are suspended."""
         found = primaries(f"{self.top}sys", f"{self.top}dev")
         return (f"replicated disk {self.name}",) if found is None or self.name in found else ()
 
@@ -144,7 +144,7 @@ class DiskDrbd(Resource):
             yield text, "res", prevents
 
     def _seen_by_lvm(self) -> Iterator[Tuple[str, bool]]:
-        """Tell whether LVM would find the service's volume group on the disk below, past DRBD."""
+        """Yield an error if LVM scans the backing disk, where it would bypass DRBD."""
         if not any(other.type_name == "disk.vg" for other in self.context.service_resources()):
             return
         below = self.context.run(["drbdadm", "sh-ll-dev", self.name], LOOK_TIMEOUT_S).stdout.split()
@@ -155,7 +155,7 @@ class DiskDrbd(Resource):
                 yield f'{what}: in lvm.conf, devices {{ global_filter = [ "r|^{disk}$|" ] }}', True
 
     def start(self) -> None:
-        """Connect, then become the primary, as soon as DRBD lets this node."""
+        """Connect to the peer, then become primary as soon as DRBD allows it."""
         attempt(self.context, ["drbdadm", "adjust", self.name], CHANGE_TIMEOUT_S)
         self._wait_until_whole()
         until = time.monotonic() + PROMOTE_S
@@ -180,11 +180,11 @@ class DiskDrbd(Resource):
             if not self.held():
                 return
             if left:
-                time.sleep(2 * self.retry_s)  # who has it open tells nobody when he closes it
+                time.sleep(2 * self.retry_s)  # there is no event when the last user closes the device
         raise ActionError(f"{self.name} stays primary: {' '.join(said.stderr.split())}")
 
     def take_up(self) -> None:
-        """Connect copies that were not connected at boot; leave those that a person disconnects later."""
+        """Bring the resource up if the boot did not; once it has been up, leave it to the operator."""
         mark = Path(self.context.runtime) / f"{self.name}.drbd"
         if mark.exists() or time.monotonic() < self._again_at:
             return

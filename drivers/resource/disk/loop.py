@@ -71,7 +71,7 @@ class DiskLoop(Resource):
         return (Holding(HoldingKind.LOOP_FILE, self.file),)
 
     def reservable_disks(self) -> Tuple[str, ...]:
-        """Return the file if it is a block device; else its file system protects it."""
+        """Return the file if it is a block device; a regular file is protected by its file system."""
         return (self.file,) if Path(self.file).is_block_device() else ()
 
     def start(self) -> None:
@@ -126,7 +126,7 @@ class DiskLoop(Resource):
             raise ActionError(f"{', '.join(left)} is still in use")
 
     def _left(self) -> Tuple[str, ...]:
-        """Return the loop devices that are bound after the time that the kernel may take to release one."""
+        """Return the loop devices that are still bound after a short wait for their release."""
         deadline = boottime() + RELEASE_S
         while True:
             left = devices_of(self.file, self.sys_path)

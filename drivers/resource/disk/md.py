@@ -1,9 +1,8 @@
 """A RAID array of the kernel's md on disks that both nodes see: `[disk#N] type = md`.
 
-A start assembles it, a stop ends it. Whoever has it assembled writes to its members though nothing is
-mounted: one node at a time may, and no boot by itself (`preflight`).
-
-/dev/md/UUID is a link of ours to udev's, which exists while the array is here: mdadm takes no name of more
+A start assembles it, a stop ends it. A node writes to the members of an assembled array even if nothing is
+mounted: so only one node at a time may assemble it, and no node at boot (`preflight`).
+/dev/md/UUID is our link to udev's link, which exists while the array is here: mdadm takes no name of more
 than 32 characters, and some releases no colon (https://github.com/md-raid-utilities/mdadm/pull/160).
 """
 
@@ -34,7 +33,7 @@ from .._reserved import must_be_reserved
 ASSEMBLE_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 60.0
 LOOK_TIMEOUT_S = 30.0
-STOP_COUNT = 5  # udev, or who has just closed it, may still look at the device
+STOP_COUNT = 5  # udev, or the last user, may still have the device open
 NAME_CHARS = 16  # of the UUID, in the name by which mdadm knows the array
 _UUID = re.compile(r"[0-9a-f]{8}(:[0-9a-f]{8}){3}")
 _GONE = ("", "clear")
@@ -43,7 +42,7 @@ _RUNS = frozenset({"clean", "active", "active-idle", "write-pending", "read-auto
 
 
 def array_uuid(text: str) -> str:
-    """Convert the UUID of an array, as `mdadm --detail` shows it."""
+    """Validate an array's UUID as `mdadm --detail` shows it, and return it in lower case."""
     if not _UUID.fullmatch(text.lower()):
         raise ValueError(f"'{text}' is not the UUID of an array: mdadm --detail DEVICE shows it")
     return text.lower()
@@ -86,7 +85,7 @@ class DiskMd(Resource):
         return f"md {self.uuid}"
 
     def status(self) -> Status:
-        """Return the array's status; one that lacks members is up."""
+        """Return the array's status; a degraded array is up."""
         name, state = self._found()
         if state in _GONE:
             return Status.DOWN
@@ -104,7 +103,7 @@ class DiskMd(Resource):
         return () if self._found()[1] in _GONE else (f"array {self.uuid}",)
 
     def concerns(self) -> Tuple[Concern, ...]:
-        """Whether mdadm is here and sees the array, and no boot assembles it on its own."""
+        """Report if mdadm or the array's disks are missing, or if a boot would assemble the array."""
         if not installed("mdadm"):
             return (Concern("mdadm is not installed: apt install mdadm", "type", prevents=True),)
         found = []
@@ -123,7 +122,7 @@ class DiskMd(Resource):
         return tuple(found)
 
     def reservable_disks(self) -> Tuple[str, ...]:
-        """Return the array once it is assembled, before that its disks."""
+        """Return the array's device if it is assembled, otherwise its member disks."""
         name, state = self._found()
         if state not in _GONE:
             return (f"/dev/{name}",)
@@ -161,14 +160,14 @@ class DiskMd(Resource):
             raise ActionError(f"{self.label} is still here, though mdadm has stopped it")
 
     def _link(self) -> None:
-        """Have the device at the path that the service's file uses."""
+        """Create the link /dev/md/UUID, which the service's file uses."""
         place = self.dev_path / "md" / self.uuid
         if not os.path.lexists(place):
             place.parent.mkdir(exist_ok=True)
             place.symlink_to(f"../disk/by-id/md-uuid-{self.uuid}")
 
     def _found(self) -> Tuple[str, str]:
-        """Return the kernel's name and state of the array; "" if it has none."""
+        """Return the array's kernel name and state; both are "" if it is not here."""
         link = self.dev_path / f"disk/by-id/md-uuid-{self.uuid}"
         if not os.path.lexists(link):
             return "", ""
@@ -179,7 +178,7 @@ class DiskMd(Resource):
         return text_of(self.sys_path / "block" / name / "md" / entry)
 
     def _settings(self) -> Tuple[Path, str]:
-        """Return the first of mdadm's files that exists, and its text."""
+        """Return the path and text of the first mdadm.conf that exists."""
         for path in self.configuration:
             if path.exists():
                 return path, path.read_text(errors="replace")

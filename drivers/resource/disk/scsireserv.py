@@ -1,8 +1,8 @@
 """The reservation of a resource's disks: RIDpr, made by the agent where `scsireserv = true`.
 
-It starts before the resource whose name it extends, and stops behind it. While it is up no other node can
-write to these disks. A node whose reservation was taken away does not take it back while anything above the
-disk is in use here: what that wrote late would destroy what the other node has written since.
+It starts before the resource that it protects, and stops after it. While it is up, no other node can write to
+these disks. If a node's reservation was preempted, the node does not take it back while anything above the
+disk is in use here: late writes would destroy what the other node has written since.
 """
 
 from __future__ import annotations
@@ -54,14 +54,14 @@ class DiskScsireserv(Resource):
 
     @property
     def label(self) -> str:
-        """Return the disks, if they are known."""
+        """The names of the disks if they are known, otherwise of the protected resource."""
         if self._found is None:
             return f"disks of {self._protected.rid}"
         return ", ".join(disk.device for disk in self._found.disks) or NO_DISK
 
     @property
     def key(self) -> int:
-        """`prkey` of node.conf, else made of the node's name."""
+        """This node's reservation key: `prkey` of node.conf, or else derived from the node's name."""
         own = self.context.reservation_key
         return key_of_node(self.context.node) if own is None else own
 
@@ -123,9 +123,9 @@ class DiskScsireserv(Resource):
         self.activated = bool(taken)
 
     def stop(self) -> None:
-        """Give back every disk but those that another node has taken, or that no path reaches.
+        """Release all disks, except those that another node has taken or that are unreachable.
 
-        The next node's start takes over the latter, and has what may be under way from here aborted.
+        The next node's start preempts the unreachable ones, and aborts this node's pending commands.
         """
         if not self._has_tool(TOOL):
             self.context.info(f"{self.label} is already down")
@@ -146,7 +146,7 @@ class DiskScsireserv(Resource):
             self._clear(reservations, view.disk)
 
     def held(self) -> Tuple[str, ...]:
-        """Return the disks on which this node is registered and may write, as far as they answer."""
+        """Return the reachable disks on which this node is still registered."""
         if not self._has_tool(TOOL):
             return ()
         reservations = self._reservations()
@@ -169,7 +169,7 @@ class DiskScsireserv(Resource):
     def _looking(
         self, ask: Callable[[Sequence[ScsiDisk]], Kept], forget: Callable[[], None]
     ) -> Callable[[], Kept]:
-        """Return a check that finds the disks once, and again if they have disappeared."""
+        """Return a function that polls the disks with `ask`, and finds them again if they change."""
         disks: List[ScsiDisk] = []
         places: Dict[str, Path] = {}
         looked_at = float("-inf")
@@ -195,7 +195,7 @@ class DiskScsireserv(Resource):
         return look
 
     def _place(self, device: str) -> Path:
-        """Return a device's physical place: its bus, its login, its number there."""
+        """Return a device's resolved path in sysfs, which names its bus, session and LUN."""
         return (self.sys_path / "class/block" / Path(device).name).resolve()
 
     def is_in_use(self, device: str) -> bool:
@@ -232,7 +232,7 @@ class DiskScsireserv(Resource):
         return Reservations(self.context, self.key, names, abort=not self.options["no_preempt_abort"])
 
     def _answered(self, reservations: Reservations, disk: ScsiDisk) -> DiskView:
-        """Raises ActionError if no path of the disk answers."""
+        """Query all paths of a disk; raises ActionError if none answers."""
         view = reservations.view(disk)
         if not view.answering:
             raise ActionError("; ".join(path.problem for path in view.paths))

@@ -36,7 +36,7 @@ _NAME_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0
 
 
 def group_name(text: str) -> str:
-    """Source: lvm(8), valid names."""
+    """Validate the name of a volume group by the rules in lvm(8)."""
     if not 0 < len(text) < 128 or text[0] == "-" or text in (".", "..") or not _NAME_LETTERS.issuperset(text):
         raise ValueError(f"'{text}' is not the name of a volume group")
     return text
@@ -104,7 +104,7 @@ class DiskVg(Resource):
         return status
 
     def concerns(self) -> Tuple[str, ...]:
-        """Whether LVM answers, the group is complete, and only the service activates it."""
+        """Report what prevents a start, and any activation of the group outside the service."""
         try:
             group = lvm.volume_group(self.context, self.name)
             settings = {} if group is None else lvm.lvm_settings(self.context)
@@ -131,7 +131,7 @@ class DiskVg(Resource):
         return (Holding(HoldingKind.VOLUME_GROUP, self.name),)
 
     def held(self) -> Tuple[str, ...]:
-        """The active volumes by the kernel: LVM need not answer for that."""
+        """Return the group's active volumes from sysfs, which works even if LVM hangs."""
         active = lvm.active_devices(self.name, self.sys_path)
         return tuple(f"logical volume {name}" for name in dict.fromkeys(map(lvm.volume_of, active)))
 
@@ -188,7 +188,7 @@ class DiskVg(Resource):
         return tuple(tag for tag in group.tags if tag != self.tag)
 
     def _unknown_tags(self, group: lvm.VolumeGroup) -> Tuple[str, ...]:
-        """Report tags that are no node's: a takeover replaces them, a start by hand does not."""
+        """Report tags that name no node: a takeover replaces them, but a manual start refuses."""
         known = {name.lower() for name in (self.tag, *self.context.nodes, *self.context.drpnodes)}
         return tuple(
             f"{self.name} has the tag {tag}, which is no node of the service, and hinders a start by hand: "
@@ -212,7 +212,7 @@ class DiskVg(Resource):
         return f"{disks} of {self.name} missing{self._hidden()}"
 
     def _hidden(self) -> str:
-        """Return what to do about disks that LVM's devices file leaves out."""
+        """Return the remedy if LVM's devices file omits disks of the group, otherwise ""."""
         commands = [f"lvmdevices --adddev {disk}" for disk in lvm.hidden_disks(self.context, self.name)]
         return f": its disks are not in LVM's devices file: run {'; '.join(commands)}" if commands else ""
 
@@ -220,7 +220,7 @@ class DiskVg(Resource):
         return any((path / lvm.GENERATOR).exists() for path in self.systemd_paths)
 
     def _check(self, group: lvm.VolumeGroup) -> None:
-        """Refuse a group that cannot be activated, or that has another node's tag without `--cluster`."""
+        """Refuse an incomplete or exported group; another node's tag needs `--cluster` or `--force`."""
         if group.missing_count:
             raise ActionError(
                 f"{self._lacks(group)}: bring the disk back, or see vgreduce --removemissing. Not activated"
@@ -235,7 +235,7 @@ class DiskVg(Resource):
             )
 
     def _take(self, group: lvm.VolumeGroup) -> None:
-        """Make our tag the only one by a single change of the group, and read it back."""
+        """Replace all tags of the group by ours in a single command, and verify the result."""
         foreign = self._foreign(group)
         if foreign:
             self.context.warning(f"{self.name} had the tag of {', '.join(foreign)}: replaced")
@@ -268,7 +268,7 @@ class DiskVg(Resource):
             self.context.warning(f"{self.name}: not active: {', '.join(inactive)}")
 
     def _give_up(self) -> None:
-        """Try to leave no active volume and no tag behind."""
+        """After a failed start, try to deactivate the group and remove our tag."""
         try:
             self._deactivate()
             if self.tag in self._existing().tags:
@@ -283,7 +283,7 @@ class DiskVg(Resource):
             raise ActionError(f"{self.name} cannot be deactivated: {' '.join(result.stderr.split())}")
 
     def _remove_orphans(self) -> None:
-        """Have the kernel remove volumes whose disks are lost, because LVM cannot."""
+        """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
         lost = f"{self.name} cannot be found on any disk, and is active"
         left = lvm.active_devices(self.name, self.sys_path)
         self.context.warning(f"{lost}: its volumes are removed from the kernel")
@@ -304,7 +304,7 @@ class DiskVg(Resource):
             self.context.warning(f"{self.name} keeps the tag of {self.tag}")
 
     def _remove_partitions(self, group: lvm.VolumeGroup) -> None:
-        """Remove the devices of partitions inside volumes, which keep these open."""
+        """Remove the partition devices inside the volumes, because they keep the volumes open."""
         if shutil.which("kpartx", path=self.tools_path) is None:
             return
         for volume in group.active:

@@ -37,7 +37,7 @@ _NAME = re.compile(r"(?!(?:mirror|raidz|draid|spare|log$))[A-Za-z][A-Za-z0-9_.:-
 
 
 def pool_name(text: str) -> str:
-    """Source: zpool-create(8)."""
+    """Validate the name of a pool by the rules in zpool-create(8)."""
     if not _NAME.fullmatch(text):
         raise ValueError(f"'{text}' is not the name of a pool")
     return text
@@ -90,7 +90,7 @@ class DiskZpool(Resource):
         return (f"pool {self.name}",) if self._state() else ()
 
     def concerns(self) -> Tuple[str, ...]:
-        """Report problems with ZFS, with the pool, and with the protection against a second host."""
+        """Report if ZFS or the pool is missing, or if multihost protection is off."""
         if not installed("zpool"):
             what = "zpool is not installed: install zfsutils-linux, and its kernel module"
             return (Concern(what, "type", prevents=True),)
@@ -109,7 +109,7 @@ class DiskZpool(Resource):
         return (Concern(what, "name"),)
 
     def reservable_disks(self) -> Tuple[str, ...]:
-        """Disks are found by their label, even if the pool is not imported here."""
+        """Return the pool's disks, found by their label even if the pool is not imported."""
         argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", f"LABEL={self.name}"]
         return tuple(self.context.run(argv, LOOK_TIMEOUT_S).stdout.split())
 
@@ -140,7 +140,7 @@ class DiskZpool(Resource):
             raise ActionError(f"{self.name} is still here, though zpool export succeeded")
 
     def _state(self) -> str:
-        """Return the kernel's word for the pool: ONLINE, DEGRADED, SUSPENDED; "" if it is not imported."""
+        """Return the pool's state in the kernel, such as ONLINE; "" if it is not imported."""
         folder = self.proc_path / "spl/kstat/zfs" / self.name
         try:
             return (folder / "state").read_text().strip() or "UNKNOWN"

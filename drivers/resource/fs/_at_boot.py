@@ -1,4 +1,4 @@
-"""What does the system itself mount, at boot or as soon as somebody looks there?
+"""What does the system mount by itself, at boot or on first access?
 
 By a line of /etc/fstab, or a unit of type mount or automount: each node that boots would mount a service's
 disk so, whichever of them has the service.
@@ -34,7 +34,7 @@ def system_mounts(top: Path) -> Iterator[SystemMount]:
 
 
 def _of_fstab(path: Path) -> Iterator[SystemMount]:
-    """Yield the lines that count; `noauto` is harmless, unless there is an automount as well."""
+    """Yield the fstab entries that the system mounts: those without `noauto`, and automounts."""
     for number, line in enumerate(_lines(path), 1):
         fields = line.split()
         if len(fields) < 3 or fields[0].startswith("#") or fields[2] == "swap":

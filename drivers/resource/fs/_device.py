@@ -1,7 +1,7 @@
-"""What the drivers of file systems on a block device do alike.
+"""The common part of the drivers for file systems on a block device.
 
-One node at a time may mount it. So it is told by the device's number and not by its name, everywhere on the
-node; and a stop asks the kernel, at last, whether anybody has the device.
+Only one node at a time may mount the device. So its mounts are found by device number, not by name, anywhere
+on the node; and a stop finally asks the kernel whether the device is still in use.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Requests:
 
 
 def requests_of(folder: Path) -> Optional[Requests]:
-    """Return what the kernel counts in a device's folder: what is done, and in flight (block/stat)."""
+    """Return the completed and in-flight requests of a device, from `stat` in its sysfs folder."""
     try:
         fields = [int(word) for word in (folder / "stat").read_text().split()]
     except (OSError, ValueError):
@@ -54,7 +54,7 @@ def requests_of(folder: Path) -> Optional[Requests]:
 
 
 def mapper_name(device: str) -> str:
-    """Return a volume's name below /dev/mapper, where each hyphen of /dev/my-vg/lv is doubled."""
+    """Convert /dev/GROUP/VOLUME to its path in /dev/mapper; return any other path unchanged."""
     words = device.split("/")
     if len(words) != 4 or words[:2] != ["", "dev"] or words[2] in ("mapper", "disk"):
         return device
@@ -94,7 +94,7 @@ class DeviceFileSystem(FileSystem):
         return is_own
 
     def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
-        """Every mount of the device; only those on our mount point if it is the node's own disk."""
+        """Return all mounts of the device; for the node's root disk only those on our mount point."""
         is_own = self.recognise(table)
         at_mnt = mounts_at(table, self.mnt)
         here = tuple(mount for mount in at_mnt if is_own(mount) or self._lost_its_name(mount))
@@ -113,9 +113,9 @@ class DeviceFileSystem(FileSystem):
         return found or self._users()
 
     def stop(self) -> None:
-        """Unmount it everywhere, and make sure that the kernel has released the device.
+        """Unmount the file system everywhere, and verify that the kernel has released the device.
 
-        A process with mounts of its own, or an open file, can keep it from the other node.
+        Another mount namespace or an open file can keep the device in use, and so block a takeover.
         """
         before = mounts_at(self.mounts(), self.mnt)
         super().stop()
@@ -131,7 +131,7 @@ class DeviceFileSystem(FileSystem):
             raise ActionError("; ".join(users))
 
     def health(self, mount: Mount) -> Tuple[Status, str]:
-        """The kernel may have shut the file system down; for xfs the mount table does not say so."""
+        """Also detect a hung device, and a shutdown that the mount table hides, as with xfs."""
         status, why = super().health(mount)
         if why:
             return status, why
@@ -148,7 +148,7 @@ class DeviceFileSystem(FileSystem):
         return Status.DOWN, f"{reason}: shut down by the kernel, see its log"
 
     def device_exists(self) -> bool:
-        """Tell whether the device exists, which udev may make some time after its volume group is active."""
+        """Tell whether the device exists; wait for udev if the service has just brought it up."""
         deadline = boottime() + self.appear_s
         while True:
             if number_of(self.device_path(anew=True)) is not None:
@@ -171,7 +171,7 @@ class DeviceFileSystem(FileSystem):
         return (*advice, Concern(what, "dev", prevents=True))
 
     def dangers(self) -> Tuple[str, ...]:
-        """Lines that have the system mount the disk, or another one in its place; ambiguous names."""
+        """Report system mounts of the disk or on our mount point, and a name that several disks have."""
         lines = (mount for mount in system_mounts(self.machine_path) if len(self.context.nodes) > 1)
         found = [
             f"{mount.place} has this node mount {mount.source} on {mount.mount_point} by itself, "
@@ -188,7 +188,7 @@ class DeviceFileSystem(FileSystem):
         return len(set(places)) == 1
 
     def _is_disk(self, source: str) -> bool:
-        """Tell whether somebody else's name for a device means this one."""
+        """Tell whether `source`, a path or a tag, names the same device as `dev`."""
         name, own = disk_name(source), self.device_path()
         if mapper_name(source) == mapper_name(self.dev) or (name is not None and name == disk_name(self.dev)):
             return True
@@ -199,7 +199,7 @@ class DeviceFileSystem(FileSystem):
         return bool(number) or Path(path).samefile(own)
 
     def ground(self) -> str:
-        """Return the mount point; None for an image file, which may be on a file system of the service."""
+        """Return the resolved mount point; "" for an image file, which may be on another mount."""
         is_disk = "=" in self.dev or self.dev.startswith("/dev/") or Path(self.dev).is_block_device()
         return real_path(self.mnt, mount_points_of(self.proc_path, os.getpid())) if is_disk else ""
 
@@ -210,7 +210,7 @@ class DeviceFileSystem(FileSystem):
             self.context.warning(hidden)
 
     def reservable_disks(self) -> Tuple[str, ...]:
-        """The disks below the block device are found by the reservation."""
+        """Return the block device; the reservation finds the disks below it."""
         if self._copies():
             return ()
         path = self.device_path()
@@ -227,11 +227,11 @@ class DeviceFileSystem(FileSystem):
         return tuple(words)
 
     def _is_brought_up(self) -> bool:
-        """Tell whether the device exists only once the service's disks are up."""
+        """Tell whether the service has disk resources, which may have to provide the device."""
         return any(other.group == "disk" for other in self.context.service_resources())
 
     def _lost_its_name(self, mount: Mount) -> bool:
-        """Tell whether a mount may be of `dev`, although the disk has disappeared with its label."""
+        """Tell whether a mount may belong to `dev` after the disk has vanished with its label."""
         is_alias = "=" in self.dev or self.dev.startswith("/dev/disk/")
         return (
             is_alias
@@ -241,7 +241,7 @@ class DeviceFileSystem(FileSystem):
         )
 
     def _claimed(self) -> Dict[str, str]:
-        """Return the devices of this file system that the kernel refuses to an exclusive user, by number."""
+        """Return this file system's devices that are still in exclusive use, by device number."""
         path = self.device_path()
         number = number_of(path)
         if path is None or number is None:
@@ -265,7 +265,7 @@ class DeviceFileSystem(FileSystem):
         return {} if is_others else refused
 
     def _claimed_at_last(self) -> Dict[str, str]:
-        """Return what is still claimed after the time that the kernel may take to end a file system."""
+        """Return the devices that are still in use after a short wait for their release."""
         deadline = boottime() + RELEASE_S
         while True:
             claimed = self._claimed()
@@ -274,7 +274,7 @@ class DeviceFileSystem(FileSystem):
             time.sleep(RELEASE_STEP_S)  # the kernel has no event for the end of a file system
 
     def _users(self) -> Tuple[str, ...]:
-        """Tell who uses the device though it is not mounted where we see it.
+        """Return a message for each device of the file system that is still in use, naming its users.
 
         Nodes that share a kernel see each other's loop devices.
         """
@@ -293,7 +293,7 @@ class DeviceFileSystem(FileSystem):
         return tuple(found)
 
     def _silence(self, mount: Mount) -> str:
-        """Report requests to the device that wait while none is completed."""
+        """Return a message if the device has pending requests and completes none for `silence_s`."""
         folder = self.sys_path / "dev/block" / mount.device
         first = requests_of(folder)
         deadline = boottime() + self.silence_s
@@ -328,7 +328,7 @@ class DeviceFileSystem(FileSystem):
         return self._looked_up[1]
 
     def _copies(self) -> str:
-        """Report several disks with the name in `dev`, if none is mounted here."""
+        """Return a message if several disks have the name in `dev` and nothing is mounted here."""
         disks = self._disks() if self.is_one_disk else ()
         if len(disks) < 2 or mounts_at(self.mounts(), self.mnt):
             return ""

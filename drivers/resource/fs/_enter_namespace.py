@@ -19,7 +19,7 @@ FAILED = 32
 
 
 def enter(libc: ctypes.CDLL, pid: str, number: str) -> bool:
-    """Tell whether the process still had its mount namespace."""
+    """Enter a process's mount namespace; False if that fails or its number is no longer `number`."""
     try:
         theirs = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
     except OSError:
@@ -28,7 +28,7 @@ def enter(libc: ctypes.CDLL, pid: str, number: str) -> bool:
 
 
 def show(libc: ctypes.CDLL, pid: str, number: str) -> None:
-    """Write the mount table of a namespace, in a child that ends there."""
+    """Print the mount table of a namespace from a child process, which cannot leave it again."""
     proc = os.open("/proc", os.O_PATH | os.O_DIRECTORY)
     child = os.fork()
     if child:

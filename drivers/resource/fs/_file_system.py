@@ -1,8 +1,7 @@
-"""What all file system drivers do alike: mounted or not, mount, unmount, and who is in the way.
+"""The common part of all file system drivers: status, mount, unmount, and what blocks an unmount.
 
-A status reads the mount table. What that does not tell is asked by a program that can be killed: a status
-answers while the storage hangs, and says so. A driver says how a mount is recognised as its own, and what is
-checked before.
+A status reads the mount table. Anything else is asked by a program that can be killed, so a status can report
+that the storage hangs. Each driver says how it recognises its own mounts, and what it checks before mounting.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ _SHORT_UUID = re.compile(r"[0-9a-f]{4}-[0-9a-f]{4}", re.IGNORECASE)
 
 
 def mount_point(text: str) -> str:
-    """The agents strip a trailing slash, too."""
+    """Validate and normalise a mount point; a trailing slash is stripped, as the agents do."""
     path = re.sub("/(\\./|/)+", "/", text).rstrip("/") or "/"
     if not path.startswith("/"):
         raise ValueError(f"'{text}' is not an absolute path")
@@ -62,14 +61,14 @@ def mount_point(text: str) -> str:
 
 
 def _as_on_disk(uuid: str) -> str:
-    """Return a UUID in the letters by which its disk is found: lower case, but for the short ones of FAT."""
+    """Return a UUID in the case that udev uses: lower case, but upper case for short FAT ids."""
     if _SHORT_UUID.fullmatch(uuid):
         return uuid.upper()
     return uuid.lower() if _LONG_UUID.fullmatch(uuid) else uuid
 
 
 def block_device(text: str) -> str:
-    """Convert a path, or a tag such as LABEL=web."""
+    """Validate and normalise `dev`: an absolute path, or a tag such as LABEL=web."""
     tag, _, value = text.partition("=")
     if tag.upper() in _TAGS and value:
         return f"{tag.upper()}={_as_on_disk(value) if tag.upper() in _WITH_DIGITS else value}"
@@ -83,8 +82,8 @@ def block_device(text: str) -> str:
 
 
 def mount_options(text: str) -> str:
-    """Options may be separated in any way; one with commas in it keeps its quotes."""
-    given = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as they stand behind mount, or in fstab
+    """Normalise mount options to a comma-separated list; a quoted value keeps its commas."""
+    given = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
     words = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", given)
     return ",".join(word.strip("\"'") if word[0] in "\"'" else word for word in words)
 
@@ -148,7 +147,7 @@ class FileSystem(Resource):
 
     @property
     def sort_key(self) -> Tuple[str, ...]:
-        """An outer file system is mounted before an inner one."""
+        """The mount point, so that an outer file system is mounted before an inner one."""
         return (self.mnt, self.rid)
 
     @property
@@ -187,7 +186,7 @@ class FileSystem(Resource):
         return status
 
     def holds(self) -> Tuple[Holding, ...]:
-        """The mount point as written, and as the kernel names it, by links on the root file system only."""
+        """Return the mount point as written and resolved; only links on the root file system count."""
         mount_points = mount_points_of(self.proc_path, os.getpid())
         names = dict.fromkeys([self.mnt, real_path(self.mnt, mount_points, on_root_only=True)])
         return tuple(Holding(HoldingKind.MOUNT_POINT, name) for name in names)
@@ -223,7 +222,7 @@ class FileSystem(Resource):
         begun()
 
     def _begin(self) -> Callable[[], None]:
-        """Return a function that completes the start, or the reason of a failure."""
+        """Begin the mount; return a function that waits for it, or raises the error of this step."""
         try:
             if self._is_here():
                 return lambda: None
@@ -239,7 +238,7 @@ class FileSystem(Resource):
         return end_of_mount
 
     def _is_here(self) -> bool:
-        """Tell whether it is mounted; otherwise prepare that."""
+        """Tell whether the file system is already mounted; if not, prepare the mount."""
         table = self.mounts()
         here = mounts_at(table, self.mnt)
         if here and self.recognise(table)(here[-1]):
@@ -267,7 +266,7 @@ class FileSystem(Resource):
         return lambda: must_end(self.context, end) and None
 
     def stop(self) -> None:
-        """Unmount it wherever it is mounted; processes that hold it are ended if nothing else helps."""
+        """Unmount the file system everywhere; as a last resort, end the processes that use it."""
         table = self.mounts()
         own = self.own_mounts(table)
         if not own:
@@ -299,7 +298,7 @@ class FileSystem(Resource):
     def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
         """Return the mounts that a stop removes, the mount on our own mount point last.
 
-        Others may rightly mount a directory or a server's file system elsewhere.
+        A directory or a network file system may legitimately be mounted elsewhere by others.
         """
         is_own = self.recognise(table)
         return tuple(mount for mount in mounts_at(table, self.mnt) if is_own(mount))
@@ -311,7 +310,7 @@ class FileSystem(Resource):
         return ()
 
     def health(self, mount: Mount) -> Tuple[Status, str]:
-        """Return down if the kernel has disabled it, a warning if its storage does not answer, and why."""
+        """Return a mount's status and the reason: down if the kernel has disabled it, warn if it hangs."""
         if mount.is_given_up and "ro" not in self.mount_options:
             return Status.DOWN, "fs is not writable: the kernel has given it up after an error, see its log"
         return Status.UP, ""
@@ -327,7 +326,7 @@ class FileSystem(Resource):
         return self.mount_options
 
     def run_umount(self, place: str) -> CommandResult:
-        """Raises ActionError if the unmount does not end in time."""
+        """Run umount; raises ActionError on timeout."""
         return attempt(self.context, ["umount", place], MOUNT_TIMEOUT_S)
 
     def mounts(self) -> Tuple[Mount, ...]:

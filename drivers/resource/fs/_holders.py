@@ -1,4 +1,4 @@
-"""Who keeps a mount busy, and how to end them: the ladder of an unmount.
+"""Which processes keep a mount busy, and how are they ended before an unmount?
 
 A process holds a mount by its working directory, its root, its program, an open or a mapped file. Whether
 that is on *this* mount is told by the kernel's mount id: a bind mount of `/` has the device number of
@@ -48,7 +48,7 @@ class Holder:
 
 
 def on_mounts(mount_ids: FrozenSet[int], device: str) -> Holds:
-    """Return a function that finds the processes that use one of these mounts."""
+    """Return a function that tells whether a process uses one of these mounts."""
 
     def holds(folder: Path) -> bool:
         if any(_mount_of_link(folder / name) in mount_ids for name in LINKS):
@@ -63,7 +63,7 @@ def on_mounts(mount_ids: FrozenSet[int], device: str) -> Holds:
 
 
 def on_device(device: str) -> Holds:
-    """Return a function that finds the processes with an open file of this file system."""
+    """Return a function that tells whether a process uses a file on this device."""
 
     def holds(folder: Path) -> bool:
         if any(_device_of_link(folder / name) == device for name in LINKS):

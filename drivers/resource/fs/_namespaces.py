@@ -29,7 +29,7 @@ class Namespace:
 
 
 def other_namespaces(proc: Path) -> Tuple[Namespace, ...]:
-    """Return the mount namespaces of processes that can be seen from here, but for what a chroot hides."""
+    """Return the other mount namespaces in use; their tables lack mounts that a chroot hides."""
     own = _number(proc / "self")
     first: Dict[int, int] = {}
     for pid in sorted(int(folder.name) for folder in proc.iterdir() if folder.name.isdigit()):
@@ -47,7 +47,7 @@ def other_namespaces(proc: Path) -> Tuple[Namespace, ...]:
 
 
 def look_inside(context: ResourceContext, spaces: Sequence[Namespace]) -> Tuple[Namespace, ...]:
-    """Return the namespaces with whole mount tables, read from inside; raises ActionError after a while."""
+    """Return the namespaces with complete mount tables, read from inside; ActionError on timeout."""
     if not spaces:
         return ()
     words = [str(word) for space in spaces for word in (space.pid, space.number)]

@@ -1,7 +1,7 @@
-"""What the drivers of file systems that several nodes mount at once do alike: a server's, a cluster's.
+"""The common part of the drivers for network and cluster file systems, which several nodes mount at once.
 
-The server may be gone: whether it answers is asked by a program that can be killed, and an unmount
-that hangs is made again by force. Others may have the same mounted elsewhere, by their own right.
+The server may be gone: so it is probed by a program that can be killed, and an unmount that hangs is repeated
+by force. Others may legitimately mount the same source elsewhere.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ class NetworkFileSystem(FileSystem):
     is_shared = True
 
     def is_own(self, mount: Mount) -> bool:
-        """Compare the type; for a file system that a program serves, the kernel reports fuse.TYPE."""
+        """Tell whether a mount has our source and type; the kernel reports FUSE types as fuse.TYPE."""
         same_type = mount.fs_type.rpartition(".")[2] in self.types
         return same_type and mount.source.rstrip("/").lower() == self.dev.rstrip("/").lower()
 
     def check_file_system(self) -> None:
-        """Do nothing: the server checks it."""
+        """Do nothing: the server checks the file system."""
 
     def health(self, mount: Mount) -> Tuple[Status, str]:
-        """Ask for the file system's size, which needs the server."""
+        """Probe the server with `stat -f`; return a warning if that fails or hangs."""
         try:
             result = self.context.run(["stat", "-f", "-c", "%T", mount.mount_point], ANSWER_TIMEOUT_S)
         except ActionError:
@@ -41,7 +41,7 @@ class NetworkFileSystem(FileSystem):
         return Status.WARN, f"{mount.source}: {' '.join(result.stderr.split())}"
 
     def run_umount(self, place: str) -> CommandResult:
-        """Unmount it; if the server does not answer, by force, which loses unwritten data."""
+        """Run umount; if the server does not answer, force it, which loses unwritten data."""
         try:
             return attempt(self.context, ["umount", place], UNMOUNT_TIMEOUT_S)
         except ActionError as error:

@@ -18,7 +18,7 @@ from ..share._exports import read_etab, take_away
 
 
 class NfsServer:
-    """Takes a file system out of the server's hands."""
+    """Makes the kernel's NFS server release a file system."""
 
     def __init__(self, context: ResourceContext, proc_path: Path, etab: Path) -> None:
         self._context = context
@@ -39,7 +39,7 @@ class NfsServer:
         return True
 
     def forget_clients(self, mount: Mount) -> bool:
-        """Forget the NFSv4 clients that have a file of this file system open; False if there is none."""
+        """Expire the NFSv4 clients that have a file open on this mount; False if there are none."""
         major, _, minor = mount.device.partition(":")
         sign = f'superblock: "{int(major):02x}:{int(minor):02x}:'
         found = False
@@ -65,5 +65,5 @@ class NfsServer:
 
 
 def _quoted(path: str) -> str:
-    """The server reads white space and backslashes as octal numbers."""
+    """Escape white space and backslashes in octal, as the NFS server expects."""
     return "".join(rf"\{ord(c):03o}" if c in " \t\n\\" else c for c in path)

@@ -1,4 +1,4 @@
-"""What does an ext file system say of itself: is its journal enough, or has it to be checked?
+"""What does an ext superblock say: is a journal replay enough, or is a full check needed?
 
 Read from the disk's own bytes: each of the tools that tell it takes longer than a mount.
 
@@ -22,7 +22,7 @@ _HAS_JOURNAL = 4
 
 
 class Superblock(NamedTuple):
-    """What e2fsck -p goes by."""
+    """The fields by which `e2fsck -p` decides whether to run a full check."""
 
     # mounts, mounts_max: since the last check; 0 or less for any number
     mounts: int
@@ -30,12 +30,12 @@ class Superblock(NamedTuple):
     # checked_s, period_s: wall clock of that check, and how long it is good for; 0 for ever
     checked_s: int
     period_s: int
-    is_clean: bool  # it was unmounted in order, or its journal knows the rest
+    is_clean: bool  # it was unmounted cleanly, or its journal can be replayed
     has_errors: bool  # the kernel has found some
     has_journal: bool
 
     def reason_to_check(self, now_s: float) -> str:
-        """Return why e2fsck -p would check more than the journal, by tune2fs(8), -c and -i."""
+        """Return why `e2fsck -p` would run a full check (see tune2fs -c and -i); "" if it would not."""
         if self.has_errors:
             return "the kernel has found errors in it"
         if self.mounts >= self.mounts_max > 0:
@@ -47,7 +47,7 @@ class Superblock(NamedTuple):
 
 
 def read_superblock(path: str) -> Optional[Superblock]:
-    """Return None if the device or image file does not answer in time, or has no ext file system."""
+    """Read an ext superblock; None if there is none, or the device does not answer in time."""
     found: List[Superblock] = []
     reader = threading.Thread(target=_read, args=(path, found), daemon=True)
     reader.start()

@@ -1,8 +1,8 @@
-"""How is a mount taken away that somebody still uses?
+"""How is a mount removed that is still in use?
 
-First what is mounted on it, then the mount itself, by a ladder: try; write back; take it out of the hands of
-the kernel's NFS server; end the processes that hold it, TERM before KILL. Whoever was in the way is named. A
-mount of another process's namespace goes the same way, and what lives on in open files alone.
+Mounts on top of it go first. Then the force grows: try; sync; make the kernel's NFS server release it; end
+the processes that use it, TERM before KILL. Each obstacle is logged. The same applies to mounts in other
+namespaces, and to file systems that only open files keep alive.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Umount = Callable[[str], CommandResult]
 
 
 class Unmounting:
-    """Takes mounts away; who is in the way has `grace_s` to end after each signal."""
+    """Removes mounts; a process that blocks an unmount has `grace_s` to end after each signal."""
 
     def __init__(
         self,
@@ -50,9 +50,9 @@ class Unmounting:
         return parse_mountinfo((self._proc / "self/mountinfo").read_text(errors="surrogateescape"))
 
     def unmount(self, table: Sequence[Mount], roots: Sequence[Mount], kept: Mapping[str, str]) -> None:
-        """Remove the mounts `roots`, and before them what is mounted on them, but nothing in `kept`.
+        """Unmount `roots` and everything mounted on top of them; raise ActionError at a mount in `kept`.
 
-        The values of `kept` say who must release them first.
+        `kept` maps mount points to the resources that must be stopped first.
         """
         own = {mount.mount_id for mount in roots}
         going = on_top_first(table, roots)
@@ -81,18 +81,18 @@ class Unmounting:
                 self._take_away(mount, space)
 
     def end_users(self, device: str, name: str) -> None:
-        """End the processes that have a file system open which is mounted nowhere."""
+        """End the processes that still use a file system that is no longer mounted anywhere."""
         holds = on_device(device)
         for number in LADDER:
             if not self._ended(holds, number, f"{name}, mounted nowhere,"):
                 return
 
     def users_of(self, device: str) -> str:
-        """Return who has a file system open, by its device's number, as text."""
+        """Return, as text, the processes that use files on the device with this number."""
         return named(find_holders(on_device(device), self._proc))
 
     def _take_away(self, mount: Mount, space: Optional[Namespace]) -> None:
-        """Unmount once, with more force at each attempt."""
+        """Remove one mount, with more force at each attempt."""
         if self._gone(mount, space):
             return
         # by its path: what has another one in other namespaces has none for these
@@ -127,14 +127,14 @@ class Unmounting:
         return bool(mine)
 
     def _copies(self, mount: Mount) -> FrozenSet[int]:
-        """Return a mount and its copies in other namespaces, which are unmounted with it, or not at all."""
+        """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
         same = (mount.device, mount.root, mount.mount_point)
         tables = (space.mounts for space in other_namespaces(self._proc))
         copies = {m.mount_id for t in tables for m in t if (m.device, m.root, m.mount_point) == same}
         return frozenset(copies | {mount.mount_id})
 
     def _gone(self, mount: Mount, space: Optional[Namespace]) -> bool:
-        """Return False if the mount is busy; raises ActionError if ending processes would not help."""
+        """Try to unmount; return False if the mount is busy, raise ActionError for other failures."""
         if space is None:
             result = self._umount(mount.mount_point)
         else:

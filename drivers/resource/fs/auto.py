@@ -22,7 +22,7 @@ class FsAuto(FsExt):
     )
 
     def check_file_system(self) -> None:
-        """Find out the type, and check the file system as that type does."""
+        """Detect the type; check ext file systems, and refuse types that need their own driver."""
         argv = ["blkid", "-p", "-o", "value", "-s", "TYPE", str(self.device_path())]
         found = self.context.run(argv, ANSWER_TIMEOUT_S).stdout.strip()
         if found in _OF_ITS_OWN:

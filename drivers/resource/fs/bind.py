@@ -23,7 +23,7 @@ class FsBind(FileSystem):
     keywords = fs_keywords(types, absolute_path)
 
     def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
-        """Compare the place inside the file system that is mounted, by the mount table only."""
+        """Return a function that recognises bind mounts of our directory by device and inner path."""
         mount_points = frozenset(mount.mount_point for mount in table)
         written = location(table, self._directory)
         followed = location(table, real_path(self._directory, mount_points))
@@ -39,7 +39,7 @@ class FsBind(FileSystem):
         return (Concern(what, "dev", prevents=True),)
 
     def check_file_system(self) -> None:
-        """The file system is in use already."""
+        """Do nothing: the source file system is already mounted."""
 
     def type_to_mount(self) -> str:
         return "none"

@@ -27,7 +27,7 @@ class FsBtrfs(DeviceFileSystem):
     )
 
     def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
-        """The mount table may name any disk of the file system."""
+        """Return a function that recognises our mounts, whichever member disk the table names."""
         del table
         path = self.device_path()
         if path is None or not os.path.exists(path):  # noqa: PTH110 - a device node
@@ -45,7 +45,7 @@ class FsBtrfs(DeviceFileSystem):
         return is_own
 
     def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
-        """Every mount of our subvolume but those that are other resources' of the service."""
+        """Return all mounts of our subvolume, except those of the service's other resources."""
         siblings = siblings_of(self.context, self.rid, table)
         return tuple(mount for mount in super().own_mounts(table) if mount.mount_point not in siblings)
 

@@ -25,7 +25,7 @@ _SECRETS: Mapping[str, Tuple[str, Mapping[str, str]]] = {
 
 
 def source(text: str) -> str:
-    """Return the share with slashes; Windows writes it with backslashes."""
+    """Convert a share in Windows notation, with backslashes, to slashes."""
     return text.replace("\\", "/") if text.startswith("\\\\") else text
 
 
@@ -36,13 +36,13 @@ class FsCifs(NetworkFileSystem):
     keywords = fs_keywords(types, source)
 
     def options_to_mount(self) -> Tuple[str, ...]:
-        """The words of `mnt_opt`, with a file in place of passwords."""
+        """Return the mount options, with passwords replaced by the path of a credentials file."""
         option, secrets = self._secrets()
         plain = tuple(word for word in self.mount_options if word.partition("=")[0] not in secrets)
         return (*plain, f"{option}={self._file}") if len(plain) < len(self.mount_options) else plain
 
     def mount(self) -> Callable[[], None]:
-        """The file with passwords exists until the mount has ended."""
+        """Start the mount; passwords go into a file that is removed when the command has ended."""
         _, secrets = self._secrets()
         words = [word.partition("=") for word in self.mount_options]
         lines = [f"{secrets[key]}{value}\n" for key, _, value in words if key in secrets]

@@ -26,14 +26,14 @@ _MODE = re.compile(r"0?[0-7]{3,4}")
 
 
 def owner(text: str) -> str:
-    """Convert a user or a group: a name, or a number."""
+    """Validate a user or group, given by name or number."""
     if not _NAME.fullmatch(text):
         raise ValueError(f"'{text}' is neither a name nor a number")
     return text
 
 
 def mode(text: str) -> int:
-    """Convert permissions as chmod takes them, such as 755 or 1777."""
+    """Parse an octal mode, such as 755 or 1777."""
     if not _MODE.fullmatch(text):
         raise ValueError(f"'{text}' is no octal mode, such as 755 or 1777")
     return int(text, 8)
@@ -81,11 +81,11 @@ class FsDirectory(Resource):
 
     @property
     def sort_key(self) -> Tuple[str, ...]:
-        """Place it among the mount points, after the file system that contains it."""
+        """The path, so that the directory comes after the file system that contains it."""
         return (self.path, self.rid)
 
     def status(self) -> Status:
-        """Return n/a if the directory is correct, otherwise a warning with the difference."""
+        """Return n/a if the directory is as configured, down if missing, otherwise a warning."""
         try:
             seen = self._look()
         except ActionError as error:
@@ -98,7 +98,7 @@ class FsDirectory(Resource):
         return Status.WARN if self.messages else Status.NA
 
     def held(self) -> Tuple[str, ...]:
-        """Nothing: a directory may exist on both nodes."""
+        """Return nothing: a directory may exist on both nodes."""
         return ()
 
     def stop(self) -> None:

@@ -26,7 +26,7 @@ class FsExt(DeviceFileSystem):
     keywords = fs_keywords(types, block_device)
 
     def concerns(self) -> Tuple[str, ...]:
-        """Report that the next start would check the whole file system."""
+        """Also report if the next start would check the whole file system."""
         found, block = super().concerns(), self._superblock()
         why = block.reason_to_check(time.time()) if block is not None else ""
         if not why:
@@ -38,7 +38,7 @@ class FsExt(DeviceFileSystem):
         )
 
     def check_file_system(self) -> None:
-        """Repair what is safe to repair; an error is left to a person, the journal to the kernel."""
+        """Run `e2fsck -p` unless the journal is enough; serious errors are left to an operator."""
         block = self._superblock()
         is_enough = block is not None and block.has_journal and block.is_clean
         if block is None or not is_enough or block.reason_to_check(time.time()):
@@ -46,7 +46,7 @@ class FsExt(DeviceFileSystem):
             must(self.context, command, CHECK_TIMEOUT_S, REPAIRED_OR_CLEAN, lasting=ERRORS_LEFT)
 
     def mount(self) -> Callable[[], None]:
-        """If the journal has brought an error to light, check the file system and mount it again."""
+        """Start the mount; if the journal replay reveals errors, unmount, check and mount again."""
         end = super().mount()
 
         def end_without_errors() -> None:

@@ -11,7 +11,7 @@ from ._network import NetworkFileSystem
 
 
 def export(text: str) -> str:
-    """Convert HOST:/PATH."""
+    """Validate a source of the form HOST:/PATH."""
     if ":" not in text:
         raise ValueError(f"'{text}' is no directory of a server: write HOST:/PATH")
     return text
@@ -25,7 +25,7 @@ class FsNfs(NetworkFileSystem):
     needs = (("mount.nfs", "the NFS client (nfs-common or nfs-utils)"),)
 
     def is_own(self, mount: Mount) -> bool:
-        """A server is known by its name or by the address that the kernel uses."""
+        """Tell whether a mount has our path and our server, by name or by address."""
         if mount.fs_type not in self.types:
             return False
         server, path = _parts(self.dev)

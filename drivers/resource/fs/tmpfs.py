@@ -16,7 +16,7 @@ class FsTmpfs(FileSystem):
     keywords = fs_keywords(types)
 
     def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
-        """Return all mounts with the same memory as the one on our mount point."""
+        """Return all mounts of the tmpfs instance that is on our mount point."""
         here = super().own_mounts(table)
         devices = {mount.device for mount in here}
         return (*(mount for mount in table if mount.device in devices and mount not in here), *here)

@@ -26,7 +26,7 @@ class FsXfs(DeviceFileSystem):
         return (*super().concerns(), *([Concern(copy, "dev", prevents=True)] if copy else []))
 
     def start(self) -> None:
-        """Mount it; if a copy is mounted already, name that, because the kernel only says "wrong fs type"."""
+        """Mount; if that fails, name any mounted clone: the kernel only says "wrong fs type"."""
         try:
             super().start()
         except ActionError as error:
@@ -34,7 +34,7 @@ class FsXfs(DeviceFileSystem):
             raise ActionError(copy) if copy else error from None
 
     def _mounted_copy(self) -> str:
-        """Report another disk with the same UUID that is mounted here."""
+        """Return a message if another disk with the same UUID is mounted here, otherwise ""."""
         own = number_of(self.device_path())
         others = {
             mount.device: mount

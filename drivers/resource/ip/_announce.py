@@ -1,12 +1,11 @@
-"""Tells the neighbours where an address is: at once, and again when the network has come to rest.
+"""Tells the neighbours where an address is: at once, and again when the network has settled.
 
-An announcement is not acknowledged. A switch port that still learns, or one full queue, loses all that are
-sent in one moment. So it is said again after 2 s (RFC 5227, 2.3) and at growing intervals, for as long as
-spanning tree blocks a port, by one small process for all addresses of a node: no start waits for that. Later
-whoever looks at the service for the daemon says it with each look (`remind`).
-
-A node that hangs may answer for an address that was taken over from it, and neighbours believe whom they
-hear last. So an address is announced for as long as anybody else answers for it.
+An announcement is not acknowledged. A switch port that still learns, or one full queue, loses a whole burst.
+So the announcement is repeated after 2 s (RFC 5227, 2.3) and at growing intervals, for as long as spanning
+tree may block a port. One small process does that for all addresses of a node, so no start waits. Later, each
+status check for the daemon repeats it (`remind`).
+A hung node may still answer for an address that was taken over, and neighbours believe the last answer. So an
+address is announced for as long as another host answers for it.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from ._frames import ETHERTYPE_ARP, ON_LINK_HOPS, arp_announcements, neighbour_a
 from ._probe import PROBE_INTERVAL_S, Probe
 
 ANNOUNCE_COUNT = 3  # one packet may be lost
-ANSWERED_WITHIN_S = 0.05  # who has an address answers sooner
+ANSWERED_WITHIN_S = 0.05  # the owner of an address answers sooner
 AGAIN_AFTER_S = (2.0, 7.0, 15.0, 30.0, 50.0)
 _NAPS_S = 2.0  # an address that is taken meanwhile is told of no later than this after its time
 _LOCK = "announcer.lock"
@@ -36,7 +35,7 @@ _BEGIN = "import sys; sys.path += sys.argv[1:3]; from ip._announce import main; 
 
 
 def packet_socket() -> socket.socket:
-    """Return the `speaker` of `announce`, one for many addresses: the kernel takes 10 ms to close it."""
+    """Open the raw socket for `announce`; share it among addresses, because closing takes 10 ms."""
     return socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
 
 
@@ -59,7 +58,7 @@ def announce(
 
 
 def announce_later(runtime: str) -> None:
-    """Have one process repeat the announcement of all addresses with a note."""
+    """Start the process that repeats the announcements of all recorded addresses, unless it runs."""
     lock = _locked(runtime)
     if lock is None:
         return  # it will find the new note
@@ -74,7 +73,7 @@ def announce_later(runtime: str) -> None:
 def due(
     notes: Iterable[TakenAddress], since: float, now: float
 ) -> Tuple[List[TakenAddress], Optional[float]]:
-    """Return the notes to announce now, if they were not `since`, and when to check again."""
+    """Return the addresses whose announcement fell due between `since` and `now`, and the next due time."""
     here = [taken for taken in notes if taken.is_here]
     moments = [(taken.at + after_s, taken) for taken in here for after_s in AGAIN_AFTER_S]
     later = [at for at, _ in moments if at > now]
@@ -102,12 +101,12 @@ def main(runtime: str, given: str) -> None:
                 next_at = boottime() + AGAIN_AFTER_S[0]
         os.close(lock)
         lock = None
-        # Who took an address a moment ago saw the lock, and relies on us.
+        # A process that has just added an address saw the lock, and relies on us.
         _, next_at = due(all_notes(runtime), since, boottime())
 
 
 def _announce_those_here(several: Sequence[TakenAddress]) -> Tuple[TakenAddress, ...]:
-    """Announce addresses that this node has; return those for which somebody else answers, too."""
+    """Announce the addresses that this node has; return those that another host also answers for."""
     contested: List[TakenAddress] = []
     with contextlib.suppress(OSError):
         network = read_network() if several else Snapshot((), ())
@@ -128,7 +127,7 @@ def _announce_and_listen(network: Snapshot, several: Sequence[TakenAddress]) -> 
 
 
 def remind(network: Snapshot, several: Sequence[TakenAddress]) -> None:
-    """Announce addresses once more, unless somebody has taken them over while this node was paused."""
+    """Announce addresses again, except those that another host took over while this node was stalled."""
     here = [taken for taken in several if network.place(taken.address, taken.interface) is not None]
     with contextlib.ExitStack() as stack:
         probes = _asked(network, here, stack)
@@ -144,7 +143,7 @@ def remind(network: Snapshot, several: Sequence[TakenAddress]) -> None:
 def _asked(
     network: Snapshot, several: Sequence[TakenAddress], stack: contextlib.ExitStack
 ) -> Dict[TakenAddress, Tuple[Interface, Probe]]:
-    """Ask the network once who else has these addresses, if possible."""
+    """Send one probe for each address where that is possible; return the probes."""
     own = frozenset(interface.mac for interface in network.interfaces if any(interface.mac))
     all_ears: Dict[Tuple[int, int], Ears] = {}
     probes: Dict[TakenAddress, Tuple[Interface, Probe]] = {}
@@ -163,7 +162,7 @@ def _asked(
 
 
 def _locked(runtime: str) -> Optional[int]:
-    """Return the lock of the announcing process, None while another one has it; raises OSError."""
+    """Take the announcer's lock; None if another process holds it. Raises OSError."""
     descriptor = open_lock(Path(runtime, _LOCK))
     if lock_now(descriptor):
         return descriptor

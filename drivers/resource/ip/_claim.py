@@ -1,7 +1,7 @@
-"""Which address is a resource's, where on this node is it, and is it the service's at all?
+"""Which address does a resource have, where on this node is it, and does it belong to the service?
 
-A note is written before an address is taken. So a name is looked up then, and not when the address is given
-back: name servers may fail by then, and the service's file may name another address or interface.
+A note is written before an address is added. So a name is resolved at the start and not at the stop, when
+name servers may fail and the service's file may name another address or interface.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ class Claim:
 
     @property
     def is_remembered(self) -> bool:
-        """Tell whether `find` returned the address of an earlier start: the name does not resolve."""
+        """Whether the name did not resolve, so that `find` used the address of an earlier start."""
         return self._asked_at is not None and self._resolved is None
 
     def find(self, network: Snapshot) -> Optional[Address]:
-        """Return the address; for a name the one that is up, what it resolves to, or the last start's."""
+        """Return the address; for a name try the active one, then the resolver, then the last start's."""
         if self.literal is not None:
             return self.literal
         note = self.note()
@@ -64,7 +64,7 @@ class Claim:
         return self._resolve() or (known.address if known is not None else None)
 
     def _resolve(self) -> Optional[Address]:
-        """Resolve the name within a bounded time, once for an action."""
+        """Resolve the name with a time limit; a success is cached, and a failure for a while."""
         is_asked = self._asked_at is not None and boottime() - self._asked_at < UNRESOLVED_FOR_S
         if self._resolved is None and not is_asked:
             self._resolved = self._ask_resolver()
@@ -91,14 +91,14 @@ class Claim:
         return read_note(self._note_path)
 
     def take(self, address: Address, is_new: bool = True) -> None:
-        """Record that this resource has the address; an existing record is kept."""
+        """Record that this resource has the address; unless `is_new`, a matching record is kept."""
         note = self.note()
         if not is_new and note is not None and note.is_here and str(note) == f"{address} on {self.interface}":
             return
         self._write(TakenAddress(self.name, address, self.interface, at=boottime()))
 
     def give_back(self, gone: Sequence[InterfaceAddress]) -> None:
-        """Record that the address is gone; a name's address is remembered for a day."""
+        """Record that the address was removed; the address of a name is remembered."""
         note = self.note()
         if self.literal is not None:
             remove_note(self._note_path)
@@ -120,9 +120,10 @@ class Claim:
         return [] if place is None else [place]
 
     def places(self, network: Snapshot) -> List[InterfaceAddress]:
-        """Return where this resource's address is: what was taken, and what its section names.
+        """Return where the recorded address and the configured address are on this node.
 
-        Raises ActionError if a release that wrote no notes may have taken one that no name leads to.
+        Raises ActionError if the name does not resolve and a release that kept no records started the
+        service.
         """
         found = self.noted_places(network)
         address = self.literal
@@ -142,7 +143,7 @@ class Claim:
     # -- whose it is --------------------------------------------------------------------------------
 
     def refusal(self, network: Snapshot, place: InterfaceAddress) -> str:
-        """Return why an address that is here is not the service's."""
+        """Return a message if an address is the node's own and not the service's, otherwise ""."""
         if place in self.noted_places(network):
             return ""
         why = why_the_nodes(place, network, self._context.node, self._hosts, self._was_started)
@@ -151,12 +152,12 @@ class Claim:
         )
 
     def refusal_anywhere(self, network: Snapshot, address: Address) -> str:
-        """Return why an address is not the service's, on whatever interface it is."""
+        """Return a message if an address is the node's own on any interface, otherwise ""."""
         refusals = (self.refusal(network, place) for place in network.holding(address))
         return next((refusal for refusal in refusals if refusal), "")
 
     @property
     def _was_started(self) -> bool:
-        """Tell whether a release that wrote no notes started the service in this life of the node."""
+        """Whether a release that kept no address records has started the service since the boot."""
         mark = Path(self._context.runtime, f"{self._context.svcname}.started")
         return mark.exists() and not self._note_path.parent.exists()

@@ -30,7 +30,7 @@ def interface_concerns(network: Snapshot, name: str) -> Tuple[str, ...]:
 
 
 def reaches_out(interface: Interface) -> bool:
-    """Tell whether an interface is up and has a link; a bridge's link to guests alone says nothing."""
+    """Tell whether an interface is up and has a link; for a bridge, ports to guests do not count."""
     if not interface.is_up:
         return False
     ports = [SYS_NET / name for name in names_in(SYS_NET / interface.name / "brif")]
@@ -62,7 +62,7 @@ def netmask_concerns(
 def networkd_concerns(
     interface: Interface, address: Address, links: Path, folders: Sequence[str] = _NETWORKD_FOLDERS
 ) -> Tuple[str, ...]:
-    """Return whether systemd-networkd, by systemd.network(5), removes the address when it is restarted."""
+    """Warn if a restart of systemd-networkd would remove the address; see systemd.network(5)."""
     told = dict(
         line.split("=", 1) for line in text_of(links / str(interface.index)).splitlines() if "=" in line
     )

@@ -1,4 +1,4 @@
-"""What is said about addresses on an interface, heard by one pair of sockets for all addresses of a service.
+"""Listens for ARP and ICMP messages on an interface, with one pair of sockets for all addresses of a service.
 
 The kernel takes 10 ms and more to open and to close one: 300 pairs would hold up a start for half a minute.
 """
@@ -27,15 +27,15 @@ LATE_READS_MAX = 256  # a network full of others' frames does not postpone the e
 
 
 class Heard(NamedTuple):
-    """One thing that somebody has said about an address."""
+    """One message from another host about an address."""
 
-    mac: bytes  # the hardware address of who said it, b"" where only that is not known
+    mac: bytes  # the sender's hardware address, b"" if it is unknown
     has_it: bool  # it has the address; else it wants it
     is_ping: bool = False  # it has answered a ping
 
 
 class Ears:
-    """The ears on one interface, for addresses of one family; raises OSError."""
+    """The listening sockets on one interface, for one address family; raises OSError."""
 
     def __init__(self, interface: Interface, version: int) -> None:
         self.interface = interface
@@ -88,7 +88,7 @@ class Ears:
             )
 
     def hear(self, within_s: float) -> bool:
-        """Read what arrives within this time; tell whether anything has."""
+        """Wait up to `within_s` for packets and read them; tell whether any arrived."""
         arrived = self._poll.poll(within_s * 1000)
         for descriptor, _ in arrived:
             if self._raw is not None and descriptor == self._raw.fileno():
@@ -159,7 +159,7 @@ def _send(sender: socket.socket, data: bytes, destination: Tuple[object, ...]) -
 
 
 def _received(receiver: socket.socket) -> Tuple[bytes, str, int]:
-    """Return a packet, its sender, and the hops that it had left (IPv6; else 0)."""
+    """Receive a packet; return it with its sender and its IPv6 hop limit (0 for IPv4)."""
     try:
         packet, ancillary, _, source = receiver.recvmsg(2048, socket.CMSG_SPACE(_INT.size))
     except OSError:

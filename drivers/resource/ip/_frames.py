@@ -55,7 +55,7 @@ def arp_announcements(mac: bytes, address: ipaddress.IPv4Address) -> Tuple[bytes
 
 
 def parse_arp(frame: bytes) -> Optional[Arp]:
-    """Return None if the frame is not ARP for IPv4."""
+    """Parse an Ethernet frame; None if it is not ARP for IPv4."""
     if len(frame) < _ETHERNET_BYTES + _ARP.size or frame[12:14] != ETHERTYPE_ARP.to_bytes(2, "big"):
         return None
     fields = _ARP.unpack_from(frame, _ETHERNET_BYTES)
@@ -65,7 +65,7 @@ def parse_arp(frame: bytes) -> Optional[Arp]:
 
 
 def echo_request(version: int, token: bytes) -> bytes:
-    """The kernel adds ICMPv6's checksum itself."""
+    """Return an ICMP echo request; for IPv6 the kernel adds the checksum."""
     if version == 6:
         return struct.pack("!BBHHH", 128, 0, 0, 0, 1) + token
     without_sum = struct.pack("!BBHHH", 8, 0, 0, 0, 1) + token
@@ -73,7 +73,7 @@ def echo_request(version: int, token: bytes) -> bytes:
 
 
 def is_echo_reply(version: int, packet: bytes, token: bytes) -> bool:
-    """A raw IPv4 socket gives the IP header, too, an IPv6 one does not."""
+    """Tell whether a packet is the reply to our ping; only an IPv4 packet includes its IP header."""
     if version == 6:
         return packet[:2] == b"\x81\x00" and packet[8:] == token
     header_bytes = (packet[0] & 0x0F) * 4 if packet else 0
@@ -87,7 +87,7 @@ def neighbour_solicitation(mac: bytes, address: ipaddress.IPv6Address) -> bytes:
 
 
 def duplicate_question(mac: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bytes:
-    """Return the frame "does anybody have or want ADDRESS?"; by the `nonce` we know our own."""
+    """Return a frame for duplicate address detection; `nonce` lets us recognise our own."""
     group = ipaddress.IPv6Address(solicited_group(address)).packed
     message = _NEIGHBOUR.pack(_SOLICITATION, 0, 0, 0, address.packed) + _mac_option(_OPTION_NONCE, nonce)
     ends = bytes(16) + group
@@ -98,7 +98,7 @@ def duplicate_question(mac: bytes, address: ipaddress.IPv6Address, nonce: bytes)
 
 
 def wants(packet: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bool:
-    """Tell whether an ICMPv6 message is another host's question of this kind."""
+    """Tell whether an ICMPv6 message is another host's duplicate detection for this address."""
     if len(packet) < _NEIGHBOUR.size:
         return False
     kind, code, _, _, packed = _NEIGHBOUR.unpack_from(packet)

@@ -1,10 +1,9 @@
-"""Who has an address, or wants it, and does that stand against taking it?
+"""Which other host has or wants an address, and does that prevent taking it?
 
-A node that hangs answers on: its kernel does. Once it is proven to run no service any more, its answer is no
-objection. The nodes tell each other the hardware addresses of their interfaces.
-
-Anybody else's is one, and is named: also a router that answers for every address (proxy ARP), and a switch
-that asks for one again and again and never takes it.
+The kernel of a hung node still answers. Once that node is proven to run no service, its answer is ignored.
+For this the nodes exchange the hardware addresses of their interfaces.
+An answer from any other host prevents the start, and the host is named. That includes a router that answers
+for every address (proxy ARP), and a switch that keeps probing for an address without taking it.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ UNLIKELY_HOSTS = (5, 23)
 
 
 class Node(NamedTuple):
-    """Whose a hardware address is: a node that is gone for sure, leaves now, or may run services."""
+    """The node that has a hardware address: proven to be gone, leaving, or possibly running services."""
 
     name: str
     is_gone: bool
@@ -41,7 +40,7 @@ def objection(
     address: Address,
     beside: Sequence[Probe] = (),
 ) -> str:
-    """Ask the network for an address; return why it cannot be taken, and go on listening."""
+    """Probe for an address; return why it cannot be taken, or "" while the probe keeps listening."""
     other = network.other_host(here, interface, address, beside=beside)
     if other is None:
         return ""
@@ -85,7 +84,7 @@ def _nodes_by_card(context: ResourceContext) -> Dict[str, Node]:
 def _answers_for_all(
     network: KernelNetwork, here: Snapshot, interface: Interface, address: Address, other: OtherHost
 ) -> bool:
-    """Tell whether a machine also answers for addresses that are most likely nobody's."""
+    """Tell whether a host also answers for probably unused addresses, as with proxy ARP."""
     beside = (subnet_of(held) for held in here.addresses if held.interface == interface.name)
     around = next((subnet for subnet in beside if address in subnet), None)
     if around is None or around.num_addresses <= 2 * max(UNLIKELY_HOSTS):

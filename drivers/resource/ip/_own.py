@@ -1,11 +1,10 @@
-"""Is this the node's own address, which somebody named as a service's by mistake?
+"""Is this the node's own address, which somebody configured for a service by mistake?
 
-A stop would take the node off the network. What a service took is known by its note, and by its label
-(DEV:N,
-as the OpenSVC agents give one, too). An address with neither
-- is the node's when it was given for a time, or when the hosts file has it for the node's name;
-- is not when another one of its subnet was there before it;
-- else is the node's, unless a release that wrote no notes started the service in this life of the node.
+A stop would take the node off the network. An address that a service took is known by its note, and by its
+label (DEV:N, which the OpenSVC agents also give). An address with neither
+- is the node's if it has a limited lifetime, or if the hosts file has it for the node's name;
+- is not the node's if another address of its subnet was there before it;
+- otherwise is the node's, unless a release that wrote no notes has started the service since the boot.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from opensvc_hb.linux.kernel_files import text_of
 def why_the_nodes(
     place: InterfaceAddress, network: Snapshot, node: str, hosts: Path, was_started: bool
 ) -> str:
-    """Return why an address without a note is the node's own, and not of a service that `was_started`."""
+    """Return why an unrecorded address is the node's own; "" if it may be the service's."""
     interface = network.interface(place.interface)
     if interface is not None and interface.is_loopback:
         return "every host has it" if place.address.is_loopback else ""
@@ -63,7 +62,7 @@ def _rows(hosts: Path) -> List[Tuple[Address, FrozenSet[str]]]:
 
 
 def parsed(text: str) -> Optional[Address]:
-    """Return None for anything but an address, and for an IPv4 one in IPv6 notation."""
+    """Parse an IP address; None for any other text, and for an IPv4-mapped IPv6 address."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:

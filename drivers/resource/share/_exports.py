@@ -77,7 +77,7 @@ class Export(NamedTuple):
 
 
 def target(client: str, path: str) -> str:
-    """An IPv6 address is in brackets for exportfs."""
+    """Return `client:path` for exportfs, with an IPv6 address in brackets."""
     return f"[{client}]:{path}" if ":" in client and not client.startswith("[") else f"{client}:{path}"
 
 
@@ -113,12 +113,12 @@ def is_same_client(one: str, other: str) -> bool:
 
 
 def escaped(path: str) -> str:
-    """Write a path as the list and /etc/exports have it."""
+    """Escape a path as in etab and /etc/exports."""
     return "".join(rf"\{ord(c):03o}" if ord(c) <= 32 or c in '"\\#\x7f' else c for c in path)
 
 
 def exportfs(context: ResourceContext, *words: str) -> None:
-    """Run exportfs with its line in the log, as the agents did; raises ActionError, NotInstalledError."""
+    """Log and run an exportfs command; raises ActionError or NotInstalledError."""
     line = " ".join(("exportfs", *words))
     context.info(line)
     result = context.run([*QUICK_NAMES, "exportfs", *words], EXPORTFS_TIMEOUT_S)
@@ -132,7 +132,7 @@ def exportfs(context: ResourceContext, *words: str) -> None:
 
 
 def take_away(context: ResourceContext, etab: Path, exports: Sequence[Export]) -> None:
-    """Remove exports, even while exportfs hangs on the names of others; raises ActionError if one stays."""
+    """Remove exports, by editing etab if exportfs fails or hangs; raises ActionError if one stays."""
     for export in exports:
         try:
             exportfs(context, "-u", export.target)
@@ -151,7 +151,7 @@ def take_away(context: ResourceContext, etab: Path, exports: Sequence[Export]) -
 
 
 def _strike_out(etab: Path, ours: FrozenSet[Export]) -> None:
-    """Remove exports from the list, which the kernel reads after `exportfs -f`; raises OSError."""
+    """Delete exports from etab, which takes effect after `exportfs -f`; raises OSError."""
     with _locked(etab):
         lines = etab.read_text(errors="surrogateescape").splitlines()
         kept = [line for line in lines if not ours.intersection(parse_etab(line))]

@@ -36,7 +36,7 @@ Clients = Tuple[Tuple[str, Tuple[str, ...]], ...]
 
 
 def clients(text: str) -> Clients:
-    """Convert `client(opt,opt) client(opt)` to clients with their options, in their order."""
+    """Parse `client(opt,opt) client(opt)` into clients with their options, in order."""
     words = text.replace("),", ") ").split()
     found = [_CLIENT.fullmatch(word) for word in words]
     names = [match.group(1) for match in found if match]
@@ -50,7 +50,7 @@ def clients(text: str) -> Clients:
 
 
 def shared_path(text: str) -> str:
-    """The path is absolute, without white space and trailing slash."""
+    """Validate an absolute path without white space, and strip a trailing slash."""
     if not text.startswith("/") or text.split() != [text]:
         raise ValueError(f"'{text}' is not an absolute path without white space")
     return text.rstrip("/") or "/"
@@ -121,13 +121,13 @@ class ShareNfs(Resource):
         return status
 
     def held(self) -> Tuple[str, ...]:
-        """Every export that a stop removes; none if neither server nor file system is here."""
+        """Return the exports that a stop removes; none if the server is down and the path unmounted."""
         if self._place().missing and not self._is_served():
             return ()
         return tuple(f"export of {each.path} to {each.client}" for each in self._ours())
 
     def concerns(self) -> Tuple[str, ...]:
-        """The NFS server, installed and running; each client's name; a directory that is always here."""
+        """Report a missing or stopped NFS server, a missing directory, and unresolvable clients."""
         if not installed("exportfs", self.tools_path):
             return (Concern(str(exports.NotInstalledError()), "type", prevents=True),)
         found: List[str] = []
@@ -170,7 +170,7 @@ class ShareNfs(Resource):
             self.context.warning("no client can mount it: the NFS server does not run on this node")
 
     def stop(self) -> None:
-        """A directory on a file system of the service is removed from all clients, others from ours."""
+        """Remove the exports file, then the exports that `_ours` returns."""
         ours = self._ours()
         if not ours:
             self.context.info(f"{self.path} is already down")
@@ -182,7 +182,7 @@ class ShareNfs(Resource):
         exports.take_away(self.context, self.etab, ours)
 
     def _export(self, place: Place, client: str, wanted: Sequence[str]) -> exports.Export:
-        """Return how the tools list the export."""
+        """Export the directory to one client; return the resulting entry of etab."""
         before = self._exports_of(place)
         options = ["-o", ",".join(wanted)] if wanted else []
         exports.exportfs(self.context, "-i", *options, exports.target(client, place.path))
@@ -196,9 +196,9 @@ class ShareNfs(Resource):
         return found
 
     def _ours(self) -> Tuple[exports.Export, ...]:
-        """Return the exports that a stop removes: all of a directory on a file system of the service.
+        """Return the exports that a stop removes.
 
-        Of another one these are our clients'.
+        On a file system of the service: all exports of the directory. Elsewhere: only those to our clients.
         """
         place = self._place()
         here = self._exports_of(place)
@@ -222,11 +222,11 @@ class ShareNfs(Resource):
         return place_of(self.context, self.path, self.proc_path)
 
     def _exports_of(self, place: Place) -> Tuple[exports.Export, ...]:
-        """Return the exports of the directory, whatever it is called."""
+        """Return the exports of the directory, under its configured or its resolved path."""
         return tuple(each for each in exports.read_etab(self.etab) if each.path in (self.path, place.path))
 
     def _of_clients(self, here: Sequence[exports.Export]) -> Dict[str, exports.Export]:
-        """Return the export of each client in our file; the tools list clients by canonical name."""
+        """Map each configured client to its export; etab lists clients by canonical name."""
         left = {export.client: export for export in here}
         kept = {client: listed for listed, client in self._kept()}
         found = {}
@@ -246,7 +246,7 @@ class ShareNfs(Resource):
         return found
 
     def _canonical(self, client: str) -> str:
-        """Return a host's canonical name, "" if nobody knows the host in time."""
+        """Return a host's canonical name; "" if it does not resolve in time."""
         try:
             answer = self.context.run(["getent", "ahosts", client], NAME_TIMEOUT_S)
         except ActionError:
@@ -255,7 +255,7 @@ class ShareNfs(Resource):
         return words[2] if answer.status == 0 and len(words) > 2 else ""
 
     def _kept(self) -> Tuple[Tuple[str, str], ...]:
-        """Return the clients of our file: as the tools list them, and as the section names them."""
+        """Return the clients in our exports file, each as (name in etab, configured name)."""
         try:
             lines = self.file.read_text().splitlines()
         except OSError:
@@ -264,7 +264,7 @@ class ShareNfs(Resource):
         return tuple((match.group(1), match.group(2)) for match in matches if match)
 
     def _keep(self, place: Place, here: Dict[str, exports.Export]) -> None:
-        """Write the exports file; without it they end when the NFS server is restarted."""
+        """Write our exports file, so that the exports survive a restart of the NFS server."""
         lines = [f"# Made by opensvc_hb while {self.context.svcname} runs on this node. Removed by its stop."]
         for client, wanted in self.clients:
             words = list(wanted)

@@ -32,7 +32,7 @@ class RsyncCopy(SyncResource):
 
     @staticmethod
     def wall_clock() -> float:
-        """Return the time of day, because the stamps of copies are dates."""
+        """Return the wall clock time, because the time stamps of copies are compared between nodes."""
         return time.time()
 
     @property
@@ -91,7 +91,7 @@ class RsyncCopy(SyncResource):
 
     @property
     def schedule(self) -> synchronize.Schedule:
-        """The later agents' form, if it is given, else the three keywords of the tutorial's agent."""
+        """`sync_schedule` if it is set, else `sync_period`, `sync_days` and `sync_interval`."""
         options = self.options
         if options["sync_schedule"] is not None:
             later: synchronize.Schedule = options["sync_schedule"]

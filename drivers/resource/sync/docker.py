@@ -41,7 +41,7 @@ class DockerImages(Rsync):
         return f"{' '.join(self._containers()) or 'no image'} => docker"
 
     def status(self) -> Status:
-        """Not applicable if the images move with the service."""
+        """Return the status of the copies; n/a if no container uses the node's own docker engine."""
         if self._containers():
             return super().status()
         self.say("no container here has an image of the node's own docker engine")
@@ -65,7 +65,7 @@ class DockerImages(Rsync):
         return f"{' '.join(sent)} sent to {peer.node}" if sent else ""
 
     def _containers(self) -> Dict[str, DockerContainer]:
-        """Return one container for each image whose engine is the node's own."""
+        """Map each image to a container that uses it in the node's own docker engine."""
         from ..container.docker import DockerContainer  # every service has a sync driver, few have containers
 
         return {
@@ -75,14 +75,14 @@ class DockerImages(Rsync):
         }
 
     def _id(self, argv: Sequence[str]) -> str:
-        """Return the id that a node's docker reports."""
+        """Run a local or remote `docker image inspect`; return the image's id, "" if there is none."""
         result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
         if result.status == remote.SSH_FAILED:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
         return _last_line(result)
 
     def _pipe(self, save: Sequence[str], load: Sequence[str]) -> str:
-        """Let the second command read the first one's output; return its complaints."""
+        """Pipe `save` into `load`; return the error output of `load`."""
         self.context.info(f"{' '.join(save)} | {' '.join(load)}")
         nothing = subprocess.DEVNULL
         try:

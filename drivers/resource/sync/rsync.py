@@ -30,7 +30,7 @@ LABEL_SOURCES_MAX = 300  # characters of the sources that the label shows
 
 
 def target_kinds(text: str) -> Tuple[str, ...]:
-    """Convert `target`: `nodes`, `drpnodes`, or both."""
+    """Parse `target`: `nodes`, `drpnodes`, or both."""
     given = text.lower().split()
     wrong = [word for word in given if word not in KINDS]
     if wrong:
@@ -39,12 +39,12 @@ def target_kinds(text: str) -> Tuple[str, ...]:
 
 
 def sources(text: str) -> Tuple[str, ...]:
-    """Convert absolute paths, or patterns of them."""
+    """Parse `src`: absolute paths, which may contain wildcards."""
     return tuple(absolute_path(path) for path in text.split())
 
 
 def patterns(text: str) -> Tuple[str, ...]:
-    """Convert patterns, with blanks or commas between them, and options of rsync."""
+    """Parse `exclude`: patterns separated by blanks or commas, and options of rsync."""
     words = arguments(text)
     return tuple(part for word in words for part in ([word] if word[:1] == "-" else word.split(",")) if part)
 
@@ -57,7 +57,7 @@ def no_snapshot(text: str) -> bool:
 
 
 def kibibytes(text: str) -> int:
-    """Convert a positive number of KiB a second."""
+    """Parse a positive number of KiB per second."""
     value = integer(text)
     if value <= 0:
         raise ValueError(f"'{text}' is not a positive number of KiB a second")
@@ -148,7 +148,7 @@ class Rsync(RsyncCopy):
         return float(self.options["timeout"])
 
     def send(self, peer: Peer) -> str:
-        """Return the transfer's numbers."""
+        """Copy the sources to a peer; return a summary with the numbers of files and bytes."""
         options = self.options
         more: List[str] = [
             word if word.startswith("-") else f"--exclude={word}" for word in options["exclude"]

@@ -66,7 +66,7 @@ class InternalSync(RsyncCopy):
 
     @property
     def label(self) -> str:
-        """sync#i0 names its two targets always in this order."""
+        """A description of the copy; for sync#i0 the order of the two targets is fixed."""
         if self.rid == "sync#i0":
             return "rsync svc config to drpnodes, nodes"
         return "rsync system files to drpnodes"
@@ -77,7 +77,7 @@ class InternalSync(RsyncCopy):
 
     @property
     def target_kinds(self) -> Tuple[str, ...]:
-        """Only the disaster recovery nodes get the system's files."""
+        """All nodes for the service's files; only disaster recovery nodes for the system's files."""
         return ("nodes", "drpnodes") if self.rid == "sync#i0" else ("drpnodes",)
 
     @property
@@ -85,14 +85,14 @@ class InternalSync(RsyncCopy):
         return str(Path(self.context.etc).parents[1]).rstrip("/")
 
     def _is_late(self, node: str) -> bool:
-        """Tell whether the node's copy is late; a file with the same content never is."""
+        """Tell whether the node's copy is overdue; a copy with identical content never is."""
         if not super()._is_late(node):
             return False
         copies = self._copies()
         return not any(word == "same" for name, word in copies.items() if node in (name, self.context.node))
 
     def held_back(self) -> str:
-        """A node without the file gets it now; a file that was changed there is not overwritten."""
+        """Return why not to send now: a peer has a newer file, or it is not due and no peer lacks it."""
         newer = self._told().get("newer_copies")
         if newer:
             there = ", ".join(map(str, newer if isinstance(newer, list) else ()))
@@ -100,12 +100,12 @@ class InternalSync(RsyncCopy):
         return "" if "none" in self._copies().values() else super().held_back()
 
     def _copies(self) -> Mapping[str, object]:
-        """Return the heartbeat's knowledge of the service's file on each node."""
+        """Return the state of the service's file on each node, as the daemon knows it."""
         copies = self._told().get("copies")
         return copies if isinstance(copies, dict) else {}
 
     def _told(self) -> Mapping[str, object]:
-        """Return the states of the service's file on other nodes, or None if the heartbeat lacks one."""
+        """Return the daemon's record of the service; {} if its file is not all that this copy sends."""
         name = self.context.svcname
         is_all = not any(os.path.lexists(f"{self.context.etc}/{name}{suffix}") for suffix in FOLDERS)
         has_heartbeat = any(resource.group == "hb" for resource in self.context.service_resources())
@@ -114,7 +114,7 @@ class InternalSync(RsyncCopy):
         return self.context.ask_daemon({"request": "instance", "service": name})
 
     def send(self, peer: Peer) -> str:
-        """Return which files of the node were replaced."""
+        """Copy the files to a peer; return a message on those that were replaced there."""
         more = (*RELATIVE, *self.options["options"])
         if self.rid != "sync#i0":
             system = [f"/.{path}" for path in SYSTEM_FILES if os.path.lexists(path)]
@@ -141,7 +141,7 @@ class InternalSync(RsyncCopy):
         return _replaced(peer.node, place, suffix, result)
 
     def _own_files(self) -> List[str]:
-        """The part after `/./` is the path on the other node."""
+        """Return the service's files as rsync sources; the part after `/./` is the peer's path."""
         folder = Path(self.context.etc)
         names = [f"{self.context.svcname}{suffix}" for suffix in SUFFIXES]
         found = [name for name in names if os.path.lexists(folder / name)]
@@ -166,6 +166,6 @@ _REPLACED = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # a file that was there,
 
 
 def _replaced(node: str, kept: str, suffix: str, result: CommandResult) -> str:
-    """Return what a transfer has replaced on a node, and where it is kept."""
+    """Return a message on the files that a transfer has replaced, and their backup; "" for none."""
     names = _REPLACED.findall(result.stdout)
     return f"{node} had another {', '.join(names)}: kept there as {kept}/{names[0]}{suffix}" if names else ""
