@@ -55,6 +55,15 @@ def test_what_is_otherwise_is_said_and_set_right(made, tmp_path):
     assert resource.status() is Status.NA
 
 
+def test_a_start_clears_an_inherited_setgid_bit(made, tmp_path):
+    """With a mode of three or four digits, chmod keeps that bit of a directory."""
+    path = tmp_path / "a"
+    path.mkdir()
+    path.chmod(0o2755)
+    made(path=str(path), perm="755")[0].start()
+    assert stat.S_IMODE(path.stat().st_mode) == 0o755
+
+
 def test_what_cannot_be_is_refused(made, tmp_path):
     """A file in its place, an owner that this node does not know, words that are no mode."""
     (tmp_path / "a").write_text("")

@@ -44,6 +44,7 @@ from ._unmounting import MOUNT_TIMEOUT_S, Unmounting
 ANSWER_TIMEOUT_S = 5.0
 ROUNDS_MAX = 3  # a stop looks again for what was mounted meanwhile, so many times
 
+_OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""")  # a quoted value may contain commas
 _TAGS = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
 _WITH_DIGITS = ("UUID", "PARTUUID")
 _LONG_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8}-[0-9a-f]{2}", re.IGNORECASE)
@@ -84,8 +85,7 @@ def block_device(text: str) -> str:
 def mount_options(text: str) -> str:
     """Normalise mount options to a comma-separated list; a quoted value keeps its commas."""
     given = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
-    words = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", given)
-    return ",".join(word.strip("\"'") if word[0] in "\"'" else word for word in words)
+    return ",".join(word.strip("\"'") if word[0] in "\"'" else word for word in _OPTION.findall(given))
 
 
 def fs_keywords(types: Sequence[str], device: Callable[[str], str] = str) -> Tuple[Keyword, ...]:
@@ -160,7 +160,7 @@ class FileSystem(Resource):
 
     @property
     def mount_options(self) -> Tuple[str, ...]:
-        return tuple(word for word in str(self.options.get("mnt_opt") or "").split(",") if word)
+        return tuple(_OPTION.findall(str(self.options.get("mnt_opt") or "")))
 
     def status(self) -> Status:
         """Read the mount table: up, down, or a warning if the file system takes no writes."""

@@ -29,6 +29,11 @@ def source(text: str) -> str:
     return text.replace("\\", "/") if text.startswith("\\\\") else text
 
 
+def _unquoted(value: str) -> str:
+    # in a credentials file, quotes would be part of the password
+    return value[1:-1] if value[:1] in "\"'" and value.endswith(value[:1]) else value
+
+
 class FsCifs(NetworkFileSystem):
     """A mount that other nodes may have at the same time."""
 
@@ -45,7 +50,7 @@ class FsCifs(NetworkFileSystem):
         """Start the mount; passwords go into a file that is removed when the command has ended."""
         _, secrets = self._secrets()
         words = [word.partition("=") for word in self.mount_options]
-        lines = [f"{secrets[key]}{value}\n" for key, _, value in words if key in secrets]
+        lines = [f"{secrets[key]}{_unquoted(value)}\n" for key, _, value in words if key in secrets]
         if not lines:
             return super().mount()
         with contextlib.ExitStack() as kept:

@@ -123,7 +123,7 @@ class FsDirectory(Resource):
         for program, wanted, is_right in (
             ("chown", self.options.get("user"), self._has_user(seen)),
             ("chgrp", self.options.get("group"), self._has_group(seen)),
-            ("chmod", self._mode_text(), self._has_mode(seen)),
+            ("chmod", self._mode_text().zfill(5), self._has_mode(seen)),  # with fewer digits, setgid stays
         ):
             if not is_right:
                 must(self.context, [program, str(wanted), self.path], CHANGE_TIMEOUT_S)

@@ -32,7 +32,8 @@ def add(options: argparse.Namespace, place: Root) -> ExitCode:
     code = adding.do()
     if code is ExitCode.DONE and adding.starts:
         code = order(options, place, {"request": "command", "verb": "on", "services": [options.service]})
-        _send_copies(options.service)
+        if code is ExitCode.DONE:
+            _send_copies(options.service)
     if options.format == "json" and not adding.starts:
         print_json({"ok": code is ExitCode.DONE, "file": adding.text, "said": adding.said})
     return code
@@ -41,7 +42,9 @@ def add(options: argparse.Namespace, place: Root) -> ExitCode:
 def _send_copies(service: str) -> None:
     """Run `syncnodes` for the service now, without waiting for the timer."""
     argv = (sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", service, "syncnodes", "--force")
-    subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode:
+        again = f"svcmgr -s {service} syncnodes --force"
+        tell(f"{service}: its files were not copied to the other nodes; to see why: {again}", sys.stderr)
 
 
 def remove(options: argparse.Namespace, place: Root) -> ExitCode:
