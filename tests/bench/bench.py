@@ -196,7 +196,7 @@ def _add_beside_keepalived(
         return
     for kind in plan.ours():
         times = [cut.from_beat_s / statistics.median(mark) for cut in cuts[kind]]
-        plan.add("takeover", case, "first start / keepalived's", "", kind.name, times, Target(1.5))
+        plan.add("takeover", case, "first start / keepalived's", "", kind.name, times)
 
 
 def _add_cuts(plan: Plan, case: str, count: int, kind: Type[Cluster], cuts: Sequence[PowerCut]) -> None:
@@ -210,9 +210,9 @@ def _add_cuts(plan: Plan, case: str, count: int, kind: Type[Cluster], cuts: Sequ
     if count > 1:
         spread = Target(350.0) if count == 100 else None
         add("first to last start", [cut.spread_s for cut in cuts], spread)
-        launched = Target(3000.0) if count == 1000 else None
-        decisions = [cut.decision_s for cut in cuts if cut.decision_s is not None]
-        add("decision to last start", decisions, launched)
+        last = Target(2800.0) if count == 1000 else None
+        add("last start, last beat + timeout", [cut.from_beat_s + cut.spread_s for cut in cuts], last)
+        add("decision to last start", [cut.decision_s for cut in cuts if cut.decision_s is not None])
 
 
 def _repeated(
@@ -252,8 +252,8 @@ def _repeated(
 
 
 OUTAGES = (
-    (outage.SMALL, (outage.OpensvcForUsers, outage.PacemakerForUsers), 120.0, Target(350.0)),
-    (outage.LARGE, (outage.LargeOpensvc, outage.LargePacemaker), 200.0, None),
+    (outage.SMALL, (outage.OpensvcForUsers, outage.PacemakerForUsers), 130.0, Target(250.0)),
+    (outage.LARGE, (outage.LargeOpensvc, outage.LargePacemaker), 180.0, Target(300.0)),
     (outage.DOCKER, (outage.DockerForUsers,), 1000.0, None),
 )
 """A service, who runs it, how long its users may be without it behind a timeout, ms, and when it is moved."""

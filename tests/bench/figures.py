@@ -292,7 +292,7 @@ def markdown_table(results: Results) -> str:
         for name in software
         if not name.startswith(OURS) and name in results.machine
     ]
-    lines = [f"Beside {'; '.join(versions)}.", ""] if versions else []
+    lines = [f"Compared with {'; '.join(versions)}.", ""] if versions else []
     headings = ["benchmark", "what", "wanted", *software]
     lines += ["| " + " | ".join(headings) + " |", "|" + "---|" * len(headings)]
     for aimed, common, group in merged(results.figures):
@@ -308,7 +308,7 @@ def markdown_table(results: Results) -> str:
 
 BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
 RESULTS = "results"
-APART = ("outage", "guards")
+APART = ("outage", "database", "guards")
 """The tables of the documentation: one for all benchmarks but these, which compare other clusters."""
 
 

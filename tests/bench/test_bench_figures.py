@@ -99,7 +99,7 @@ def test_the_documents_table_has_one_row_for_what_has_one_target():
         Results({"kernel": "6", "keepalived": "2.2"}, (*mine, THEIRS, crowd, longest))
     )
     assert table.splitlines() == [
-        "Beside keepalived 2.2.",
+        "Compared with keepalived 2.2.",
         "",
         "| benchmark | what | wanted | opensvc_hb | keepalived |",
         "|---|---|---|---|---|",

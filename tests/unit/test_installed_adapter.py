@@ -289,7 +289,7 @@ def test_a_container_that_a_launcher_has_others_run_ends_with_the_service(tmp_pa
         return ScriptEnd(0)
 
     site.adapter._run = act
-    monkeypatch.setattr(delegated, "groups", lambda: frozenset([str(group)] if begun else []))
+    monkeypatch.setattr(delegated, "groups", lambda _parents: frozenset([str(group)] if begun else []))
     monkeypatch.setattr(delegated, "_others_begin", lambda *_: False)
     assert site.adapter.start("web") == 0
     assert "container aaaaaaaaaaaa" in site.adapter.held("web").because
