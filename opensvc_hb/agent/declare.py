@@ -24,7 +24,7 @@ from opensvc_hb.agent.resource_monitor import monitoring_of
 from opensvc_hb.agent.service_file.clashes import Claimant, Clash, claimant, clashes
 from opensvc_hb.agent.service_file.names import list_services, second_files, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.service import Service, replicated_by
+from opensvc_hb.agent.service_file.service import Service, asks_ahead, replicated_by
 from opensvc_hb.agent.start_records import holds_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.started_mark import is_marked
@@ -90,6 +90,7 @@ def _with_resources(declaration: Declaration, service: Optional[Service], wrong:
         fences=service.fences if service is not None else (),
         reserves=service is not None and bool(service.reservations),
         replicates=replicated_by(service),
+        asks_ahead=asks_ahead(service),
     )
 
 
@@ -193,6 +194,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: Tuple[str, ...]) 
         file_at=written_at(reading),
         reserves=service is not None and bool(service.reservations),
         replicates=replicated_by(service),
+        asks_ahead=asks_ahead(service),
     )
 
 

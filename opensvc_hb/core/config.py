@@ -171,6 +171,7 @@ class Service:
     # its file disables it, or its heartbeat, while it runs here: the agent does not act on it for the
     # heartbeat
     is_disabled: bool = False
+    asks_ahead: bool = False  # one of its drivers has slow checks to run before a start; see `ahead`
 
     def role(self, node: str) -> Role:
         return Role.PRIMARY if self.nodes[0] == node else Role.SECONDARY

@@ -399,6 +399,13 @@ def test_services_declare_themselves_to_the_daemon(site):
     assert [bool(d.obstacle) for d in declared.services] == [True, False, True]
 
 
+def test_only_a_service_with_slow_checks_is_asked_ahead(site):
+    """An address must be probed; a start script has nothing to check in advance."""
+    site.service("a", BASE + HEARTBEAT + "[ip#1]\nipname = 192.0.2.10\nipdev = lo\n")
+    site.service("b", BASE + HEARTBEAT + "[app#1]\nscript = /bin/true\nstart = 1\n")
+    assert [each.asks_ahead for each in adapter(site).declare().services] == [True, False]
+
+
 def test_a_mistake_in_node_conf_undeclares_no_service_and_is_said_once(site):
     """A daemon that starts then still knows what may run here, and what else is wrong is said too."""
     site.service("a", BASE + HEARTBEAT + FS)

@@ -111,6 +111,12 @@ def replicated_by(service: Optional[Service]) -> Tuple[str, ...]:
     return tuple(str(member.resource.options["res"]) for member in replicas)
 
 
+def asks_ahead(service: Optional[Service]) -> bool:
+    """Tell whether a driver of the service has checks to run in advance of a start."""
+    members = () if service is None else service.members
+    return any(type(member.resource).ask_ahead is not Resource.ask_ahead for member in members)
+
+
 def with_former(now: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
     there = [member for member in now.members if not member.disable]
