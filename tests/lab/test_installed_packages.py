@@ -166,10 +166,13 @@ def test_debian_packages_from_their_installation_to_their_purge(workdir, system,
     assert system.run("allupservices syncall --cron") == ""
     used = take_over(workdir, system, request)
     used.run("mkdir -p /etc/opensvc/hb/conf.d && echo '[fence#1]' >/etc/opensvc/hb/conf.d/password.conf")
+    copies = "/var/lib/opensvc/replaced"
+    used.run(f"install -D /etc/opensvc/web.env {copies}/etc/opensvc/web.env.20260101-120000")
     said = used.run("apt-get purge --yes 'opensvc-hb*'")
+    used.run(f"rm -r {copies} && rmdir /var/lib/opensvc")
     names = ("hb/conf.d/password.conf", "hb/key", "hb/monitor", "hb/nodes", "web.env")
     yours = [f"/etc/opensvc/{name}" for name in names]
-    assert f"left, since they are yours: {' '.join(yours)} \n" in said
+    assert f"left, since they are yours: {' '.join(yours)} {copies} \n" in said
     assert "/etc/opensvc/hb/key still opens what the other node sends" in said
     folders = ["/etc/opensvc", "/etc/opensvc/hb", "/etc/opensvc/hb/conf.d"]
     assert sorted(used.run(FIND_OURS).split()) == sorted([*folders, *yours])
