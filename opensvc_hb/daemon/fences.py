@@ -26,7 +26,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import PowerTold
 from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.daemon.alarms.sight import FenceLook
+from opensvc_hb.daemon.alarms.alarm_input import FenceLook
 from opensvc_hb.fencing.device import Device, device_of_service
 from opensvc_hb.fencing.power import PowerState, fitted
 from opensvc_hb.fencing.run_agent import CALLED_OFF, Leash, end, run

@@ -12,7 +12,7 @@ from typing import Tuple
 
 from opensvc_hb.core.node_state import NodeState, Phase
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.sd_notify import Notifier
 from opensvc_hb.linux.processes import boottime
 

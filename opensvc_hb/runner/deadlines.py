@@ -3,7 +3,7 @@
 A worker that has done everything, and says that a thread of it hangs in the kernel, is reaped when it can
 be.
 
-Runs in: the runner process. Called by the desk.
+Runs in: the runner process. Called by the dispatcher.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ _HANGING_EXIT_S = 1.0  # how long a worker that says that a thread of it hangs i
 _NEVER = float("inf")
 
 
-class Desk:
+class Dispatcher:
     """All pending requests, and the workers that handle them."""
 
     def __init__(

@@ -22,7 +22,7 @@ from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.history import Cause, History, Outage, Start, When
 from opensvc_hb.core.node_state import Lease, Liveness
 from opensvc_hb.core.states import ActionVerb, Verb
-from opensvc_hb.daemon.alarms.sight import Notices
+from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.control.report import instance_document, status_document
 from opensvc_hb.daemon.failure_forecast import grade
 from opensvc_hb.daemon.journal import JournalRecord

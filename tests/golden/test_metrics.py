@@ -7,7 +7,7 @@ from pathlib import Path
 from test_story import Cluster
 
 from opensvc_hb import __version__
-from opensvc_hb.daemon.alarms.sight import Notices
+from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.control.report import status_document
 from opensvc_hb.daemon.notifications.metrics import down_text, metrics_text
 from opensvc_hb.links.base import LinkCounters

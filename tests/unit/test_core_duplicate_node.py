@@ -41,7 +41,7 @@ from opensvc_hb.core.node_state import Lease, Liveness, Phase, Written, new_node
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 
 BEFORE = 5
 """The incarnation in the store."""

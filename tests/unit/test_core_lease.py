@@ -52,7 +52,7 @@ from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
 
 LINKS = ("net", "dio")

@@ -34,7 +34,7 @@ from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.summarise import needs_lease
-from opensvc_hb.daemon.alarms.sight import Notices
+from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.control.report import status_document
 from opensvc_hb.errors import ExitCode
 

@@ -38,7 +38,7 @@ from opensvc_hb.core.messages import repeated
 from opensvc_hb.core.node_state import AcquiredLease, Lease, Liveness, Written, new_node
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.step import step, steps
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.unnoticed import SHOWN_S, takeovers
 from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
 from opensvc_hb.links.beat_bytes import decode_head, encode_head

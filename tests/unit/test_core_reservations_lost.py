@@ -37,7 +37,7 @@ from opensvc_hb.core.reservations_lost import STRANGER_WITHIN_S, WATCH
 from opensvc_hb.core.states import HAS_DISKS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
 
 TAKEN = DisksTaken("svc1", 3, "/dev/sdb is reserved by deb2 (key 0x2)")

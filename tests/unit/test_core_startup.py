@@ -41,7 +41,7 @@ from opensvc_hb.core.startup import VERIFY_LIMIT_S, adopted_state
 from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
 
 ALIVE_BEFORE = (State.STARTED, State.STARTING, State.STOPPING)

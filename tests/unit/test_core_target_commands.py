@@ -32,7 +32,7 @@ from opensvc_hb.core.step import step
 from opensvc_hb.core.target import TargetOrder, TargetState
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
 
 OFF = TargetOrder(TargetState.OFF, 3, "deb2", "root", "the disk is moved", "today")

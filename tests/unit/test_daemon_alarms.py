@@ -22,9 +22,9 @@ from opensvc_hb.core.reservations_lost import WATCH
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED, RULES
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
 from opensvc_hb.daemon.alarms.commands import advised
 from opensvc_hb.daemon.alarms.service_files import newer_copies
-from opensvc_hb.daemon.alarms.sight import AlarmInput, Notices
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.link_thread import LinkCounters
 

@@ -16,7 +16,7 @@ from opensvc_hb.core.snapshot import make_beat
 from opensvc_hb.core.states import State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput, Notices
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
 from opensvc_hb.daemon.control.report import instance_document
 from opensvc_hb.daemon.node_health import NodeHealth
 from opensvc_hb.links.carrier import LinkRole

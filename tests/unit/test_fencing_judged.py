@@ -10,8 +10,8 @@ from core_builders import make_config
 
 from opensvc_hb.cli.hbmgr.check.command import not_fenced, unproven
 from opensvc_hb.daemon import fences as fences_module
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, FenceLook, Notices
 from opensvc_hb.daemon.alarms.guards import without_power_device
-from opensvc_hb.daemon.alarms.sight import AlarmInput, FenceLook, Notices
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.fencing import agent_metadata, power
 from opensvc_hb.fencing.agent_metadata import parsed, problems, refusals

@@ -13,7 +13,7 @@ from opensvc_hb.core.instance import Freeze
 from opensvc_hb.core.monitoring import MONITOR
 from opensvc_hb.core.states import Avail, ProbeStatus, State
 from opensvc_hb.core.step import step
-from opensvc_hb.daemon.alarms.sight import Notices
+from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.control.report import status_document
 
 

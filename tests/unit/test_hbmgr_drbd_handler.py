@@ -15,7 +15,7 @@ from opensvc_hb.core.messages import COPY_IS_OLD
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.control.answers import Answers, Sources
 from opensvc_hb.daemon.control.connection import PeerCredentials
 

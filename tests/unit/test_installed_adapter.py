@@ -25,8 +25,8 @@ from opensvc_hb.agent.installed.commands import NoStatus, read_status
 from opensvc_hb.agent.installed.sections import refused_by_its_editor
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.core.states import Avail
+from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.alarms.node import ailing
-from opensvc_hb.daemon.alarms.sight import Notices
 from opensvc_hb.daemon.node_agent import NodeAgent
 from opensvc_hb.installed_agent import find_agent
 from opensvc_hb.linux import delegated

@@ -14,8 +14,8 @@ import pytest
 from waiting import wait_for
 
 from opensvc_hb.core.journal_entry import JournalRecord
-from opensvc_hb.daemon.alarms.sight import AlarmInput, Notices
-from opensvc_hb.daemon.alarms.telling import NOTIFY_FAILS, untold
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
+from opensvc_hb.daemon.alarms.notifications import NOTIFY_FAILS, untold
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.notifications.happenings import (
     ALARM,

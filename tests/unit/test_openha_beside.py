@@ -8,7 +8,7 @@ from core_builders import make_config
 from opensvc_hb.cli.hbmgr.importing.switch import switch_off, switch_on
 from opensvc_hb.core.node_state import new_node
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, Notices
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, Notices
 from opensvc_hb.daemon.openha.beside import PLACES, Lookout, openha_beside, program_places, running_programs
 from opensvc_hb.paths import Root
 

@@ -11,7 +11,7 @@ from opensvc_hb.core.events import LegacyBeat
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import State
 from opensvc_hb.core.step import step
-from opensvc_hb.daemon.alarms.sight import Notices
+from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.control.report import shown_state, status_document
 
 

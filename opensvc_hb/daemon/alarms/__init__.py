@@ -14,22 +14,22 @@ from opensvc_hb.daemon.alarms import (
     actions,
     daemon_itself,
     disks,
+    duplicate_node,
     guards,
-    namesake,
     node,
+    notifications,
     peers,
     replicas,
     service_files,
     services,
-    telling,
     unnoticed,
 )
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 # The most urgent first.
 SUBJECTS: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     peers.not_understood,
-    namesake.duplicate_names,
+    duplicate_node.duplicate_names,
     node.openha_runs_here,
     unnoticed.takeovers,
     services.by_rule,
@@ -53,7 +53,7 @@ SUBJECTS: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     services.without_a_file,
     service_files.on_other_nodes,
     daemon_itself.files,
-    telling.untold,
+    notifications.untold,
 )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 from opensvc_hb.daemon.slow_actions import is_long
 
 

@@ -13,7 +13,7 @@ from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.remedy import retry_word, typed_there
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.situation import Rule
-from opensvc_hb.daemon.alarms.sight import TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import TextWithCommand
 from opensvc_hb.links.slot import SlotProblem
 
 _WHY = ("why:", "hbmgr events {name}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 
 STALL_SHOWN_S = 600.0  # a stall stays among the alarms for so long
 

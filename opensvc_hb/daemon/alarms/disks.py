@@ -6,8 +6,8 @@ from typing import Iterator
 
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.reservations_lost import STRANGER, WATCH, is_dead
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 from opensvc_hb.daemon.alarms.commands import only_if_dead
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
 
 
 def stopped_for_disks(sight: AlarmInput) -> Iterator[Alarm]:

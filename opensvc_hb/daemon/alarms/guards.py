@@ -6,7 +6,7 @@ from typing import Iterator
 
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 from opensvc_hb.links.slot import SlotProblem
 
 

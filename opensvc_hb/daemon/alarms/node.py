@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Dict, Iterator, List
 
 from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 
 HEARD = (Liveness.ALIVE, Liveness.ONE_WAY)
 

@@ -11,8 +11,8 @@ from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink
 from opensvc_hb.core.silence_times import refused_until
 from opensvc_hb.core.situation import ProofState
 from opensvc_hb.core.states import State
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 from opensvc_hb.daemon.alarms.service_files import absent, is_different
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.keyring import opened_by
 

@@ -12,8 +12,8 @@ from opensvc_hb.core.instance import Replica
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.replica import Proof, holders, proof
 from opensvc_hb.core.states import RUNNING
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.commands import only_if_dead
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput
 
 SETTLES_S = 5.0  # a connection that is lost for less is no matter of a person's
 _SPLIT = (

@@ -17,7 +17,7 @@ from opensvc_hb.core.owners import unnamed
 from opensvc_hb.core.remedy import retry_word, typed_there
 from opensvc_hb.core.states import State
 from opensvc_hb.core.takeover_candidates import may_tell_soon, reason_of
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 
 _TELLING = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 _RUNS = frozenset({State.STARTED, State.FROZEN_START})

@@ -15,9 +15,9 @@ from opensvc_hb.core.situation import Rule
 from opensvc_hb.core.split_brain import HEALED
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.takeover_candidates import candidates
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand, followed_by
 from opensvc_hb.daemon.alarms.causes import cause_of
 from opensvc_hb.daemon.alarms.commands import advised
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand, followed_by
 
 SETTLES_S = 10.0  # who is asked again has so long for an answer
 _STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})

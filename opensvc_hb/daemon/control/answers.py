@@ -19,9 +19,9 @@ from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.replica import EXIT_STATUS, proof
 from opensvc_hb.core.states import Avail, ProbeStatus, Verb
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
 from opensvc_hb.daemon.alarms.peers import not_understood
 from opensvc_hb.daemon.alarms.replicas import ways_out
-from opensvc_hb.daemon.alarms.sight import AlarmInput, Notices
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.connection import PeerCredentials, refusal
 from opensvc_hb.daemon.control.report import (

@@ -26,9 +26,9 @@ from opensvc_hb.core.takeover_candidates import cannot_start
 from opensvc_hb.core.target import TargetOrder
 from opensvc_hb.daemon.advice import UNGUARDED, guards, lasting_notes
 from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
 from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import copy_words, newer_copies
-from opensvc_hb.daemon.alarms.sight import AlarmInput, Notices
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.keyring import opened_by
 from opensvc_hb.linux.addresses import CARD_BYTES

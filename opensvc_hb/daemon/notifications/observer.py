@@ -14,7 +14,7 @@ import threading
 from pathlib import Path
 from typing import Any, Callable, List, Mapping, Optional
 
-from opensvc_hb.daemon.alarms.telling import NOTIFY_FAILS
+from opensvc_hb.daemon.alarms.notifications import NOTIFY_FAILS
 from opensvc_hb.daemon.journal import wall_s, wall_text
 from opensvc_hb.daemon.notifications.happenings import AlarmChanges
 from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Callable, List, Sequence, Tuple
 
-from opensvc_hb.daemon.alarms.sight import TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import TextWithCommand
 from opensvc_hb.paths import Root
 
 log = logging.getLogger("daemon")

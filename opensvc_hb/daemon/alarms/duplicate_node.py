@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.daemon.alarms.sight import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 
 # Another machine of a node's name stays among the alarms for so long after its last trace.
 TWIN_SHOWN_S = 60.0
