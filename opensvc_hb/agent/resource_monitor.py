@@ -1,7 +1,7 @@
 """Monitored resources: which are they, how is one restarted, and what does `resource monitor` do?
 
 The heartbeat daemon decides when a resource is restarted and when its service moves; it learns here what to
-watch, and has the restart done here. The command is the agents', for whoever still calls it from cron: the
+watch, and has the restart done here. The command is the agents', for sites that still call it from cron: the
 daemon is told of what stays down. Called by the daemon's adapter and by svcmgr.
 """
 

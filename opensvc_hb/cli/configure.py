@@ -170,7 +170,7 @@ class _Configure:
             disable = declared(self.loader.finder, reading, DEFAULT, "disable")
             return boolean(reading.value(DEFAULT, disable) or "no")
         except (ValueError, ConfigurationErrors):
-            return False  # the file was judged a moment ago; whoever broke it is told elsewhere
+            return False  # the file was valid a moment ago; the new error is reported elsewhere
 
     def delete(self, svcname: str) -> int:
         if not self.line.has("rid"):

@@ -137,7 +137,7 @@ class Monitoring:
     action: MonitorAction = MonitorAction.FREEZE_STOP
     restart_window_s: float = 600.0  # a restart counts for so long
     # how often the service may change its node within `move_window_s` before the monitor moves it no more;
-    # whoever moved it counts
+    # moves by any node count
     moves_max: int = 2
     move_window_s: float = 3600.0
     prepares: bool = False  # the service has a command to be run before the monitor action

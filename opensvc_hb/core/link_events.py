@@ -148,7 +148,7 @@ class OwnLineHeard:
 class NamesakeHeard:
     """A second machine uses the name of the node that owns this link.
 
-    On a line of our own it is anybody but this daemon, with our key; in our own slot, whoever wrote it. On
+    On a line of our own it is anybody but this daemon, with our key; in our own slot, any other writer. On
     a peer's line it is a call (`Beat.calls`).
     """
 

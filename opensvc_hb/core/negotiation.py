@@ -182,7 +182,7 @@ def _alone(state: NodeState, instance: Instance, now: float) -> Situation:
         leased=not bound or lease.holds(state, now) or not is_shared(state, instance.service),
         again=instance.again,
         booted=instance.booted,
-        # whoever took its disks is no node of the service any more, and nobody will tell of them
+        # the node that took the disks no longer has the service, so no heartbeat will report them
         lost=ReservationState.GIVEN_BACK if reservations_lost.is_lost(instance) else ReservationState.NO,
         namesake=duplicate_node.answer(state),
         refused=bool(refusal(state, instance.service)),
@@ -226,7 +226,7 @@ def holding_rule(state: NodeState, instance: Instance, now: float) -> Rule:
 
 def _naming(rule: Rule, node: str) -> Rule:
     """Return a rule whose sentence names the other node instead of "the peer"."""
-    who = node if rule.when.lapse is None else "another node"  # whoever may have our lease
+    who = node if rule.when.lapse is None else "another node"  # any node may have our lease
     return replace(rule, sentence=rule.sentence.replace("the peer", who).replace("the other node", who))
 
 

@@ -183,7 +183,7 @@ def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 def _freeze_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     failed = instance.state in (State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP)
     if failed and not event.force and instance.action is None:
-        # FROZEN_STOP lets the peer start: the resources must be down, whoever says so.
+        # FROZEN_STOP lets the peer start: the resources must be down, even if an operator insists.
         instance = _wait(turn, replace(instance, freeze_next=_freeze(event)), event)
         turn.run(instance, ActionVerb.VERIFY, Purpose.FORCE_STOP, State.FROZEN_STOP, VERIFY_LIMIT_S)
         return

@@ -240,7 +240,7 @@ def _stop_ended(turn: Turn, instance: Instance, action: RunningAction, event: Ac
     """Process the end of a stop: it has failed if resources are still active, whatever its exit status."""
     if event.avail is Avail.UNKNOWN and action.verb is ActionVerb.STOP:
         # Nobody could look: it was ended at its limit, or by the guardian, which stops the instance itself.
-        # A verify waits for the service's lock, thus for whoever acts on it, and tells what has come of it.
+        # A verify waits for the service's lock, thus for any running action, and reports its result.
         turn.run(instance, ActionVerb.VERIFY, action.purpose, action.then, VERIFY_LIMIT_S)
         return
     problem = _stop_problem(event)

@@ -33,7 +33,7 @@ def claimable_at(state: NodeState, peer: Peer) -> float:
 def slot_problem(peer: Peer) -> str:
     """Return why a silent peer's slot proves nothing about its lease; "" if the slot is usable."""
     # Two nodes may reach different disks by one name, or different etcds. Then the slot that is read here
-    # never changed, whoever lives. So a slot proves a death only if it changed in the life in which its
+    # never changed, dead or alive. So a slot proves a death only if it changed in the life in which its
     # node was heard last. In that life the node writes to no other disk (`links.slot_sender`).
     slot = peer.slot
     if slot is None:

@@ -105,8 +105,8 @@ class NetCarrier(DatagramCarrier):
 
 def _set_while_others_run(made: socket.socket, level: int, option: int, value: bytes) -> None:
     """Set a socket option like `setsockopt`, but release the GIL during the call."""
-    # For a group the kernel takes the lock under which all interfaces of the machine are changed. Whoever
-    # holds it may have lost its processor on a busy machine, and `socket.setsockopt` would keep every
+    # For a group the kernel takes the lock under which all interfaces of the machine are changed. Its
+    # holder may have lost its processor on a busy machine, and `socket.setsockopt` would keep every
     # thread of this daemon waiting with it, those that beat too.
     import ctypes
 

@@ -46,7 +46,7 @@ def end_all(running: List[int], grace_s: float) -> None:
 def end_those(
     processes: Iterable[Process], leave_s: float, grace_s: float, say: Callable[[str], None]
 ) -> None:
-    """Wait `leave_s` for processes to end; report the rest by `say`, and end them with `grace_s`."""
+    """Wait `leave_s` for processes to exit; then name those that remain, and terminate them."""
     with contextlib.ExitStack() as opened:
         running: Dict[int, Process] = {}
         for process in processes:

@@ -1,7 +1,7 @@
 """Records as JSON, and back, checked by the types of their fields: what two processes of ours say.
 
-A dataclass is an object, a named tuple or a pair a list, an enum its member's name. Whoever reads may be of
-another release: a field that it does not know is nothing, one that is missing has its default, and any other
+A dataclass is an object, a named tuple or a pair a list, an enum its member's name. The reader may be of
+another release: it ignores an unknown field, a missing field has its default, and any other
 mistake is refused with its place.
 """
 

@@ -5,7 +5,7 @@ for, and never systemd, which may be gone.
 
 A service that has a unit started leaves a note, by which the guardian knows whose processes these are. Only
 while it is in force the unit may start (`linux/unit_drop_ins`). A stop first withdraws the note, and removes
-it when nothing runs any more. Runs in: the guardian process, whoever drives a unit.
+it when nothing runs any more. Runs in: the guardian process, and any process that drives a unit.
 """
 
 from __future__ import annotations

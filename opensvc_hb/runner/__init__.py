@@ -9,6 +9,6 @@
 | a worker, forked from it | `worker`, `action`, `baseline`, `leftovers` |
 
 What they say to each other: `wire` (daemon and runner), `orders` (runner and worker), `monitoring_wire`.
-Who has begun what, for whoever outlives the others: `begun_log`. May a start still begin: `start_permit`.
+Which actions have begun, if the runner dies: `begun_log`. May a start still begin: `start_permit`.
 How what an action left is ended, also by the daemon: `sessions`.
 """

@@ -1,6 +1,6 @@
 """What does a status document say of a service, and how does it cross the runner's wire?
 
-A warning is neither up nor down: whoever wants a service moved because of it must have its check say down.
+A warning is neither up nor down: to move a service because of it, its check must report down.
 Nor is anything down that was looked at while an action, or an operator, had it in hand. Pure. Called by the
 runner's worker, the runner thread and the statuses thread.
 """

@@ -1,6 +1,6 @@
 """The reserved disks of the services in a simulated cluster, and who watches them on each node.
 
-A start takes the disks of its service from whoever had them, and a stop, or a start that fails and leaves
+A start takes the disks of its service from their holder, and a stop, or a start that fails and leaves
 nothing, gives them back; the death of a machine does not. A node from which they were taken hears of that by
 its next look, as long as its daemon believes that it has them, and of their being nobody's while the service
 stays away from there; a machine that stands still does not look.

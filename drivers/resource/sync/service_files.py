@@ -3,7 +3,7 @@
 The agent adds these resources to every service of two nodes or more; a section [sync#i0] may carry options.
 The service's files get the same path on the other node, the system's are kept apart, for people to look up.
 
-What is replaced there is kept: `--force` sends files over newer ones, and whoever wrote those has them
+What is replaced there is kept: `--force` sends files over newer ones, and their author has them
 still. Directories above what is sent keep their permissions.
 """
 

@@ -30,7 +30,7 @@ class Merged(enum.IntEnum):
 
     @property
     def shown(self) -> Status:
-        """The displayed status; a mixed value is shown as up or stdby up."""
+        """The status to display: a combined status is shown as `up` or `stdby up`."""
         return _SHOWN[self]
 
 

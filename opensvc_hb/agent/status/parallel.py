@@ -59,7 +59,7 @@ class _Child:
 def answer_all(
     tasks: Sequence[Task],
     # seconds for each task. Without a limit each has a child of its own, which stays in our process group, so
-    # that whoever kills us kills it.
+    # that a kill of our group also ends it.
     limit_s: Optional[float],
     parallel_max: int = 32,
     # called with (index, pid) for each task that begins
