@@ -80,7 +80,7 @@ def services_view(
     found: List[ServiceView] = []
     for line in lines:
         told = known.get(line.name)
-        foreign = agent_service(line.script) is None and not is_agents(line.name)
+        foreign = agent_service(line.script) is None and not is_agents(told["service"] if told else line.name)
         found.append(
             _from_line(line, foreign) if told is None else _told(line.name, told, document, line, foreign)
         )

@@ -131,7 +131,8 @@ class _Check:
         can_ask = can_be_asked(devices_of(self._node, files.settings.fences, config.services.values()))
         self._grade = grade(config, resets_in_time(*watchdog), can_ask)
         self._notes += exposures(self._place, files.settings, files.service_lines)
-        self._obstacles += missing_scripts(self._place, files.service_lines)
+        svcnames = {name: service.svcname for name, service in config.services.items()}
+        self._obstacles += missing_scripts(self._place, files.service_lines, svcnames)
         self._obstacles += obstacles_to_telling(files.settings)
         self._ask_etcd(files)
         self._obstacles += disk_obstacles(self._place, files, self._node)
@@ -234,15 +235,15 @@ def fed_watchdog(settings: Settings) -> str:
     return settings.watchdog if feeds else ""
 
 
-def missing_scripts(place: Root, lines: Sequence[ServiceLine]) -> List[str]:
-    """Return which scripts of the services file cannot be run here: a start would fail."""
+def missing_scripts(place: Root, lines: Sequence[ServiceLine], svcnames: Mapping[str, str]) -> List[str]:
+    """Report scripts of the services file that cannot be run; `svcnames` maps hb names to the agent's."""
     from opensvc_hb.agent.preflight import problem_with
     from opensvc_hb.agent.script_services import foreign_line
 
     found = []
     for line in lines:
         scripts = {"script": line.script, "check_script": line.check_script}
-        if foreign_line(place, line.name) is None:
+        if foreign_line(place, svcnames.get(line.name, line.name)) is None:
             del scripts["script"]  # the agent starts it
         for column, script in scripts.items():
             problem = problem_with(script)
