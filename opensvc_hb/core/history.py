@@ -24,6 +24,7 @@ _SIGN_MAX_S = SIGN_S + 5.0  # so late such an entry is written on a busy node
 # Two moments so close are one, for people; so late an entry may have been written behind the last beat.
 _NEAR_S = 1.0
 _HEARD_AGAIN = frozenset({"alive", "one-way"})
+_BY_LEASE = "U12"  # the rule of a takeover from a node whose lease has expired
 
 
 class When(NamedTuple):
@@ -168,6 +169,8 @@ class _Service:
         self.breaks: Deque[Outage] = deque(maxlen=kept)  # of a resource, while the service stayed
         self.broken: Dict[str, Dict[str, Outage]] = {}  # by resource, too: those that are not over
         self.order = ""  # the last one, in the words of who gave it
+        self.lives: Dict[str, int] = {}  # the incarnation of the daemon that last reported its state
+        self.is_off = False  # whether its target is off
 
     def begins(self, node: str, begin: When) -> None:
         """Record that the service is up on a node; a new run begins unless one is open there."""
@@ -197,6 +200,21 @@ class _Service:
         run = self.doubt.pop(node, None)
         if run is not None and run.end is not None:
             self.over.append(run._replace(end=run.end._replace(before_s=before_s)))
+
+    def comes_back(self, node: str, is_new_life: bool) -> None:
+        """Decide whether a silent node that is heard again can still have its old run.
+
+        If the service was taken over and has ended since, the node may have started it again. The old run is
+        over if the node's lease had expired, or if another daemon reports.
+        """
+        run = self.doubt.get(node)
+        if run is None or self.up:
+            return
+        for start in (later.start for later in self.over):
+            is_takeover = start.taken_from == node and start.at_s > run.begin.at_s
+            if is_takeover and (is_new_life or start.rule == _BY_LEASE):
+                self.stays_over(node, start.at_s)
+                return
 
 
 class Historian:
@@ -293,19 +311,13 @@ class Historian:
     def _of_service(self, service: _Service, at_s: float, record: JournalRecord) -> None:
         facts, node = record.facts, record.node
         if record.kind == "peer state":
-            if self._is_told(facts.node, at_s):
-                return
-            known, cause = self._node(facts.node, at_s), Cause()
-            unheard_s = max(known.word_s, self._nodes[node].unheard_s)
-            if facts.before != "UNKNOWN":
-                known.word_s = at_s
-            else:  # so it was not heard before, and may have been off
-                cause = Cause(f"{facts.node} came back without it", is_lost=True)
-            self._changes(service, facts.node, at_s, facts, cause, unheard_s)
+            if not self._is_told(facts.node, at_s):
+                self._is_heard(service, node, at_s, facts)
         elif record.kind == "adopt":
             self._is_found(service, node, at_s, facts)
         elif facts.who:
             service.order = record.reason if record.kind == "wish" else record.text
+            service.is_off = facts.part == "off" if record.kind == "wish" else service.is_off
         elif facts.after.isupper():
             is_asked = record.kind != "alarm"
             is_ordered = is_asked and record.rule == "D1" and service.order
@@ -317,6 +329,20 @@ class Historian:
             self._changes(service, node, at_s, facts, Cause(why, record.rule, is_asked), at_s)
         elif facts.part and facts.after:
             self._of_part(service, at_s, record, facts)
+
+    def _is_heard(self, service: _Service, hearer: str, at_s: float, facts: Facts) -> None:
+        """Record a state change on a node that only another node's journal reports."""
+        known = self._node(facts.node, at_s)
+        unheard_s = max(known.word_s, self._nodes[hearer].unheard_s)
+        if facts.before != "UNKNOWN":
+            known.word_s = at_s
+            cause = Cause(service.order, is_asked=True) if service.is_off else Cause()
+        else:  # so it was not heard before, and may have been off
+            service.comes_back(facts.node, facts.life not in (0, service.lives.get(facts.node, facts.life)))
+            cause = Cause(f"{facts.node} came back without it", is_lost=True)
+        if facts.life:
+            service.lives[facts.node] = facts.life
+        self._changes(service, facts.node, at_s, facts, cause, unheard_s)
 
     def _changes(
         self, service: _Service, node: str, at_s: float, facts: Facts, cause: Cause, unheard_s: float

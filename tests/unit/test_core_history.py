@@ -5,10 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timezone
 
+import pytest
+
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.core.clocks import in_one_order, wall_s
 from opensvc_hb.core.history import histories
-from opensvc_hb.core.journal_entry import BOOTED, HEARD, Facts, JournalRecord
+from opensvc_hb.core.journal_entry import BOOTED, HEARD, SILENT, Facts, JournalRecord
 
 BEGAN = wall_s("2014-06-12T03:00:00Z")
 
@@ -53,6 +55,38 @@ def test_a_power_cut_ended_what_ran_between_the_last_word_and_the_boot():
     assert [moment - BEGAN for moment in run.end] == [50, 50, 115]
 
 
+def heard(at_s, before, after, life=1):
+    return entry("n1", at_s, "peer state", Facts("n2", before=before, after=after, life=life), "web")
+
+
+@pytest.mark.parametrize(
+    ("rule", "life", "nodes", "doubles"),
+    [("U12", 1, "n2 n1 n2", 0), ("U8", 2, "n2 n1 n2", 0), ("U8", 1, "n2 n1", 1)],
+)
+def test_nodes_that_fail_in_turn_did_not_run_it_together(rule, life, nodes, doubles):
+    """n1 takes over, loses power, and finds it on n2: a split brain only if n2's run can have lasted."""
+    records = [
+        heard(10, "STARTING", "STARTED"),
+        entry("n1", 30, "peer", Facts("n2", before="alive", after=SILENT, seconds=10.0)),
+        entry("n1", 30, "state", Facts("n2", "", "STOPPED", "STARTING", 10.0), "web", rule=rule),
+        change("n1", 35, "STARTING", "STARTED"),
+        entry("n1", 50, "alive", Facts()),
+        entry("n1", 300, "node", Facts(after=BOOTED, life=2)),
+        entry("n1", 301, "peer", Facts("n2", after=HEARD, life=life)),
+        heard(301, "UNKNOWN", "STARTED", life),
+    ]
+    web = histories([records])["web"]
+    assert (" ".join(run.node for run in web.runs), len(web.doubles)) == (nodes, doubles)
+
+
+def test_a_stop_on_another_node_was_asked_for_if_the_target_is_off():
+    """That node's journal has the reason, but the order is in this one as well."""
+    order = entry("n1", 20, "wish", Facts(part="off", who="root"), "web", reason="off by root on n1")
+    records = [heard(10, "STARTING", "STARTED"), order, heard(21, "STARTED", "STOPPING")]
+    [outage] = histories([records])["web"].outages
+    assert (outage.cause.why, outage.cause.is_asked) == ("off by root on n1", True)
+
+
 def test_clocks_that_differ_are_told_by_the_beats():
     """The wall clock of n2 is 40 s ahead; a beat of n1 says what the clock of n1 showed as it was sent."""
     first = [
@@ -60,10 +94,10 @@ def test_clocks_that_differ_are_told_by_the_beats():
         change("n1", 20, "STARTED", "STOPPING"),
         entry("n1", 21, "peer state", Facts("n2", after="STARTED", life=1, sent_at_s=1021.0), "web"),
     ]
-    heard = Facts("n1", before="STARTED", after="STOPPING", life=1, sent_at_s=1020.0)
+    stops = Facts("n1", before="STARTED", after="STOPPING", life=1, sent_at_s=1020.0)
     second = [
         entry("n2", 0, "node", Facts(after=BOOTED, life=1), wall_off_s=40),
-        entry("n2", 20, "peer state", heard, "web", wall_off_s=40),
+        entry("n2", 20, "peer state", stops, "web", wall_off_s=40),
         change("n2", 21, "STARTING", "STARTED", wall_off_s=40),
         entry("n2", 22, "peer", Facts("n1", after=HEARD, life=1), wall_off_s=40),
     ]

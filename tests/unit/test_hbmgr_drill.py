@@ -59,6 +59,17 @@ def test_both_ways_of_a_drill_are_found(place):
     ]
 
 
+def test_an_earlier_move_the_other_way_is_no_drill(place):
+    """It came from n2 an hour before the drill sent it there."""
+    journal = place.log / "hb.journal"
+    journal.write_text(
+        entry("09:00:00", "peer state", "n2: STARTING -> STARTED")
+        + entry("09:59:00", "peer state", "n2: STARTED -> STOPPING")
+        + journal.read_text()
+    )
+    assert [one.source for one in drills(place, "web")] == ["n1", "n2"]
+
+
 def test_check_tells_what_never_moved(place):
     """A cluster that was never tried is not known to work; what has one node cannot move."""
     moved, never = last_moves(place, SERVICES)

@@ -23,6 +23,7 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.paths import Root, node_name
 
 REASON = "hbmgr drill"
+BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up
 LAST = 3
 NAMES_MAX = 5
 
@@ -62,15 +63,14 @@ def drills(place: Root, name: str) -> Sequence[Outage]:
     """
     known = known_here(place.log / "hb.journal").get(name)
     outages = known.outages if known is not None else ()
-    ways = [(one.source, one.target) for one in outages]
     found = {at for at, one in enumerate(outages) if REASON in one.cause.why}
-    back = {
-        near
-        for at in found
-        for near in (at - 1, at + 1)
-        if 0 <= near < len(outages) and ways[near] == ways[at][::-1]
-    }
-    return [outages[at] for at in sorted(found | back)]
+    for at, (there, back) in enumerate(zip(outages, outages[1:])):
+        causes = (there.cause.why, back.cause.why)
+        is_reverse = (there.source, there.target) == (back.target, back.source)
+        is_next = there.end is not None and back.begin.at_s - there.end.at_s <= BACK_WITHIN_S
+        if is_reverse and is_next and "" in causes and REASON in "".join(causes):
+            found |= {at, at + 1}
+    return [outages[at] for at in sorted(found)]
 
 
 def last_moves(place: Root, services: Mapping[str, Service]) -> List[str]:

@@ -151,8 +151,10 @@ def _moved(moves: Sequence[Tuple[str, Outage]]) -> Line:
     names = ", ".join(service for service, _ in moves[:NAMES])
     more = f" and {len(moves) - NAMES} more" if len(moves) > NAMES else ""
     away = away_text(outage, time.time())
-    told = f"{clock_text(outage.begin)}  {cause_text(outage)}".strip()
-    return Line(f"{ways}: {names}{more}", away and f"away {away}", not outage.cause.is_asked, told)
+    cause = cause_text(outage)
+    told = f"{clock_text(outage.begin)}  {cause or f'the journal of {outage.source} has the reason'}"
+    is_failure = bool(cause) and not outage.cause.is_asked
+    return Line(f"{ways}: {names}{more}", away and f"away {away}", is_failure, told)
 
 
 def _report(place: Root) -> str:
