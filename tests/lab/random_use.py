@@ -360,7 +360,8 @@ class User:
             self._signal(node.daemon, signal.SIGCONT)
         elif node.machine.is_on:
             self.tell("", f"the daemon of {node.name} is started")
-            node.launch_daemon()
+            with contextlib.suppress(LabError):  # its guardian has just reset it; the next boot starts one
+                node.launch_daemon()
 
     # Mending.
 
