@@ -30,6 +30,7 @@ from opensvc_hb.daemon.alarms.node import ailing
 from opensvc_hb.daemon.node_agent import NodeAgent
 from opensvc_hb.installed_agent import find_agent
 from opensvc_hb.linux import delegated
+from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.locks import lock_now
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
@@ -295,6 +296,29 @@ def test_a_container_that_a_launcher_has_others_run_ends_with_the_service(tmp_pa
     assert "container aaaaaaaaaaaa" in site.adapter.held("web").because
     assert site.adapter.stop("web") == 0
     assert begun[0].wait(LIMIT_S) == -signal.SIGTERM
+    assert site.adapter.held("web").avail is Avail.DOWN
+
+
+@pytest.mark.parametrize(
+    ("before", "more", "is_left"),
+    [((), "", True), (("/srv/web",), "", False), ((), "always_on = n1", False)],
+    ids=["mounted by the start", "mounted before", "standby"],
+)
+def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(
+    tmp_path, monkeypatch, before, more, is_left
+):
+    """Agents 1.5 and 1.6 do not recognise a device by its link: they neither report nor end its mount."""
+    site = Site(tmp_path, "1.5")
+    site.write(more)
+    mounted = set(before)
+    monkeypatch.setattr(NodeHoldings, "_mount_points", lambda _self: frozenset(mounted))
+    assert site.adapter.start("web") == 0
+    mounted.add("/srv/web")
+    assert site.adapter.stop("web") == 0
+    expected = (Avail.MIXED, True) if is_left else (Avail.DOWN, False)
+    for look in (site.adapter.examine("web", was_started=False), site.adapter.held("web")):
+        assert (look.avail, look.because == "its start has left mount point /srv/web") == expected
+    mounted.clear()
     assert site.adapter.held("web").avail is Avail.DOWN
 
 

@@ -37,13 +37,15 @@ from opensvc_hb.core.states import Avail
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, Configuration, read
 from opensvc_hb.installed_agent import SLOW, Family, InstalledAgent, find_agent
-from opensvc_hb.linux import started_mark
-from opensvc_hb.linux.delegated import Delegated, here, text_of_script
+from opensvc_hb.linux import start_footprint, started_mark
+from opensvc_hb.linux.delegated import Delegated, text_of_script
 from opensvc_hb.linux.external_manager import MOMENTS_S, NotDoneError
+from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.lasting_mark import started_by
 from opensvc_hb.linux.locks import is_held_by_ours, lock_now
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.unit_groups import Owner, adopt, units_of
+from opensvc_hb.ownership import HoldingKind
 from opensvc_hb.paths import Root
 
 PING_S = 4.0  # agents look for so long, 3.1 s as measured, whether anybody has an address before they take it
@@ -212,11 +214,28 @@ class InstalledAdapter:
         started_mark.remove_mark(self._root, svcname)
         others, log = self._others(svcname), ServiceLog(svcname)
         others.look()
+        self._record_footprint(svcname)
         status = self._act(svcname, "start")
         others.note(lambda: started_by(str(self._root.run), svcname), log.info)
         if status == 0:
             started_mark.set_mark(self._root, svcname)
         return status
+
+    def _record_footprint(self, svcname: str) -> None:
+        """Record the mounts, addresses and volume groups that the start is about to create.
+
+        The agent's "down" is no proof: 1.5 and 1.6 say so of a mounted file system whose `dev` is a link.
+        """
+        runtime = str(self._root.run)
+        with contextlib.suppress(HbError):  # the agent reports an invalid file
+            in_file = holdings_of(self._reading(svcname), only_stopped=True)
+            own = [thing for thing in in_file if thing.kind is not HoldingKind.UNIT]
+            there = NodeHoldings(runtime=runtime).still_held(own)
+            new = (
+                *start_footprint.read(runtime, svcname).appeared,
+                *(one for one in own if one not in there),
+            )
+            start_footprint.write(runtime, svcname, start_footprint.Brought((), tuple(dict.fromkeys(new))))
 
     def _others(self, svcname: str) -> Delegated:
         owner = Owner(svcname, "")
@@ -323,9 +342,8 @@ class InstalledAdapter:
         if look.avail is not Avail.DOWN:
             with contextlib.suppress(HbError):  # an invalid file is reported elsewhere
                 adopt(str(self._root.run), svcname, units_of(holdings_of(self._reading(svcname))))
-        others = here(str(self._root.run), svcname) if look.avail is Avail.DOWN else ()
-        if others:
-            return ProbeResult(Avail.MIXED, f"its start has left {', '.join(map(str, others))}")
+        else:
+            start_footprint.forget(str(self._root.run), svcname)
         if look.avail is not Avail.DOWN or not is_marked:
             return look
         try:
@@ -371,6 +389,9 @@ class InstalledAdapter:
             return ProbeResult(Avail.UNKNOWN, str(error))
         health = health_of(parts_of(document), is_marked)
         late = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
+        left = start_footprint.things_here(str(self._root.run), svcname) if health.avail is Avail.DOWN else ()
+        if left:
+            return ProbeResult(Avail.MIXED, f"its start has left {', '.join(map(str, left))}", late, document)
         return ProbeResult(health.avail, named(health.ailing), late, document)
 
     def gather(self, svcnames: Sequence[str]) -> None:

@@ -12,7 +12,7 @@ from opensvc_hb.agent.service_file.keywords import scoped
 from opensvc_hb.agent.service_file.names import list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.ini import read
+from opensvc_hb.ini import DEFAULT, read
 from opensvc_hb.installed_agent import InstalledAgent
 from opensvc_hb.linux.systemd_unit import names_of
 from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
@@ -20,6 +20,8 @@ from opensvc_hb.paths import Root
 from opensvc_hb.values import Kind
 
 _VOLUME_GROUPS = {"vg": "vgname", "disk": "name"}
+_STAYS_UP = ("always_on", "standby", "disable", "disable_on")
+_NO = ("", "false", "no", "off", "0")
 HEARTBEAT = "openha"
 
 
@@ -45,8 +47,11 @@ def value_of(reading: ResolvedConfig, section: str, keyword: str) -> str:
         return ""
 
 
-def holdings_of(reading: ResolvedConfig) -> Iterator[Holding]:
-    """Yield the mounts, addresses, units and volume groups that the file names literally."""
+def holdings_of(reading: ResolvedConfig, only_stopped: bool = False) -> Iterator[Holding]:
+    """Yield the mounts, addresses, units and volume groups that the file names literally.
+
+    `only_stopped` leaves out the sections that a stop may leave up.
+    """
 
     def value(section: str, keyword: str) -> str:
         return value_of(reading, section, keyword)
@@ -54,6 +59,8 @@ def holdings_of(reading: ResolvedConfig) -> Iterator[Holding]:
     folder = Path(reading.file.path).with_suffix(".d")
     for section in reading.file.sections:
         family = section.partition("#")[0]
+        if only_stopped and _may_stay_up(reading, section):
+            continue
         if family == "fs" and value(section, "mnt").startswith("/"):
             yield Holding(HoldingKind.MOUNT_POINT, value(section, "mnt").rstrip("/") or "/")
         elif family == "ip" and _is_address(value(section, "ipname")):
@@ -65,6 +72,11 @@ def holdings_of(reading: ResolvedConfig) -> Iterator[Holding]:
             name = value(section, "vgname") or value(section, _VOLUME_GROUPS[family])
             if name:
                 yield Holding(HoldingKind.VOLUME_GROUP, name)
+
+
+def _may_stay_up(reading: ResolvedConfig, section: str) -> bool:
+    words = (value_of(reading, place, keyword) for place in (section, DEFAULT) for keyword in _STAYS_UP)
+    return any(word.lower() not in _NO for word in words) or "noaction" in value_of(reading, section, "tags")
 
 
 def _units_of(place: str) -> Tuple[str, ...]:
