@@ -97,6 +97,21 @@ def test_a_machine_that_may_have_been_moved_away_is_not_started_again(machine, t
     machine(moved, *start).start()
 
 
+def test_a_machine_that_was_killed_here_starts_after_libvirt_has_forgotten_why(machine, tmp_path):
+    """The guardian ends it without a stop, and an upgrade restarts libvirt: a takeover must still work."""
+    (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
+    unknown, crashed, running = (
+        (f"{VIRSH} domstate svc1 --reason", (0, f"{state}\n", ""))
+        for state in ("shut off (unknown)", "shut off (crashed)", "running (booted)")
+    )
+    start = (f"{VIRSH} start svc1 --force-boot", (0, "", ""))
+    machine(unknown, start, running).start()
+    machine(crashed).thing.ask()
+    again = machine(unknown, start, running)
+    again.start()
+    assert again.activated
+
+
 NVRAM = "/var/lib/libvirt/qemu/nvram/svc1_VARS.fd"
 
 

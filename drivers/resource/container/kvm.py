@@ -104,6 +104,10 @@ class Machine(ExternallyManaged):
         found = _TOLD.fullmatch(told.stdout.strip())
         state, self.reason = found.groups("") if found is not None else (told.stdout.strip(), "")
         self.is_off = state == "shut off"
+        if self.is_off and self.reason not in _MAY_RUN_ELSEWHERE and not self.processes():
+            # It has ended here, perhaps without a stop. Libvirt forgets that when it is restarted.
+            with contextlib.suppress(OSError):
+                self.note(is_here=False)
         if told.status == 0:
             why = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
             why = "it may have been moved to another node" if self.may_have_moved else why
