@@ -155,6 +155,7 @@ class _Node:
     silent_s: Optional[float] = None  # since when it is silent, as another one says; None where nobody does
     has_left: bool = False  # cleanly: services that it did not stop keep running
     is_new: bool = False  # a new daemon of it was heard, which has not said yet what runs there
+    earlier_s: float = 0.0  # when something was last known of it before that daemon was heard
 
 
 class _Service:
@@ -276,7 +277,7 @@ class Historian:
     def _of_peer(self, at_s: float, facts: Facts) -> None:
         known = self._node(facts.node, at_s)
         if facts.after == HEARD:
-            known.is_new, known.has_left = True, False
+            known.is_new, known.has_left, known.earlier_s = True, False, known.word_s
             return
         if facts.after == "left":
             known.has_left = True
@@ -333,12 +334,14 @@ class Historian:
     def _is_heard(self, service: _Service, hearer: str, at_s: float, facts: Facts) -> None:
         """Record a state change on a node that only another node's journal reports."""
         known = self._node(facts.node, at_s)
-        unheard_s = max(known.word_s, self._nodes[hearer].unheard_s)
+        is_new_life = facts.life not in (0, service.lives.get(facts.node, facts.life))
+        # A new daemon is heard some seconds before it knows its services.
+        unheard_s = max(known.earlier_s if is_new_life else known.word_s, self._nodes[hearer].unheard_s)
         if facts.before != "UNKNOWN":
             known.word_s = at_s
             cause = Cause(service.order, is_asked=True) if service.is_off else Cause()
         else:  # so it was not heard before, and may have been off
-            service.comes_back(facts.node, facts.life not in (0, service.lives.get(facts.node, facts.life)))
+            service.comes_back(facts.node, is_new_life)
             cause = Cause(f"{facts.node} came back without it", is_lost=True)
         if facts.life:
             service.lives[facts.node] = facts.life

@@ -79,6 +79,21 @@ def test_nodes_that_fail_in_turn_did_not_run_it_together(rule, life, nodes, doub
     assert (" ".join(run.node for run in web.runs), len(web.doubles)) == (nodes, doubles)
 
 
+def test_after_a_reboot_of_both_nodes_the_end_on_the_other_one_is_uncertain():
+    """That n2 is heard again does not prove that the service ran there until then."""
+    records = [
+        heard(10, "STARTING", "STARTED"),
+        entry("n1", 50, "alive", Facts()),
+        entry("n1", 90, "node", Facts(after=BOOTED, life=2)),
+        entry("n1", 91, "peer", Facts("n2", after=HEARD, life=2)),
+        entry("n1", 91, "peer", Facts("n2", before="unproven", after="alive")),
+        heard(92, "UNKNOWN", "STOPPED", life=2),
+        change("n1", 95, "STARTING", "STARTED"),
+    ]
+    [outage] = histories([records])["web"].outages
+    assert outage.away_between(0.0) == (3, 45)
+
+
 def test_a_stop_on_another_node_was_asked_for_if_the_target_is_off():
     """That node's journal has the reason, but the order is in this one as well."""
     order = entry("n1", 20, "wish", Facts(part="off", who="root"), "web", reason="off by root on n1")
