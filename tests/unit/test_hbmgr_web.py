@@ -11,10 +11,10 @@ import pytest
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.web import server as web_server
-from opensvc_hb.cli.hbmgr.web.command import address_of, together
+from opensvc_hb.cli.hbmgr.web.command import _moved, address_of, together
 from opensvc_hb.cli.hbmgr.web.page import Line, failure_page, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
-from opensvc_hb.core.history import Outage, When
+from opensvc_hb.core.history import Cause, Outage, When
 from opensvc_hb.errors import HbError
 
 LOOPBACK = ("127.0.0.1", 0)
@@ -215,3 +215,17 @@ def test_it_refuses_to_begin_with_one_line(tmp_path, monkeypatch, words, said):
     with pytest.raises(HbError, match=re.escape(said)) as refused:
         run(["web", *(word.format(folder=tmp_path) for word in words)])
     assert "\n" not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("cause", "is_bad", "end"),
+    [
+        (Cause(), False, "the journal of n2 has the reason"),
+        (Cause("switch by root", is_asked=True), False, "switch by root"),
+        (Cause("n2 was silent", is_lost=True), True, "n2 was silent"),
+    ],
+)
+def test_a_move_is_red_only_if_a_failure_is_known(cause, is_bad, end):
+    """The way back of a drill has its reason on the other node."""
+    line = _moved([("web", Outage(When(1.0, 1.0, 1.0), When(2.0, 2.0, 2.0), "n2", "n1", cause))])
+    assert (line.is_bad, line.more.endswith(end)) == (is_bad, True)
