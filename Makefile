@@ -56,7 +56,7 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 # the lab goes first: it waits most of the time, and the others take what it leaves of the processors
 test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
 	@packaging/run-stages 'setup venv'
-	@packaging/run-stages test-lab test-suite 'lint test-oldest test-packaging'
+	@packaging/run-stages test-lab 'lint test-suite test-oldest test-packaging'
 
 test-all: export SUITE_PART =
 test-all: export OLDEST_PART = tests/unit
