@@ -54,7 +54,7 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 	$(BIN)/codespell $(PROSE)
 
 # the lab goes first: it waits most of the time, and the others take what it leaves of the processors
-test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
+test: ## what each change must pass, as CI runs it (root for the lab; 15 minutes)
 	@packaging/run-stages 'setup venv'
 	@packaging/run-stages test-lab 'lint test-suite test-oldest test-packaging'
 
