@@ -952,6 +952,7 @@ def test_a_service_of_thousands_is_gone_through_once(machine):
     [
         ("cifs", "username=web,password=s3=cret", "username=web,credentials=", "password=s3=cret\n"),
         ("cifs", 'password="s3,c; ret",username=web', "username=web,credentials=", "password=s3,c; ret\n"),
+        ("cifs", 'username=web,"password=s3 cret"', "username=web,credentials=", "password=s3 cret\n"),
         ("ceph", "name=web,secret=AQ==", "name=web,secretfile=", "AQ==\n"),
     ],
 )

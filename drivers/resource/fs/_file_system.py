@@ -44,7 +44,7 @@ from ._unmounting import MOUNT_TIMEOUT_S, Unmounting
 ANSWER_TIMEOUT_S = 5.0
 ROUNDS_MAX = 3  # a stop looks again for what was mounted meanwhile, so many times
 
-_OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""")  # a quoted value may contain commas
+_OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,])+""")  # a quoted value may contain commas
 _TAGS = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
 _WITH_DIGITS = ("UUID", "PARTUUID")
 _LONG_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8}-[0-9a-f]{2}", re.IGNORECASE)
@@ -85,7 +85,8 @@ def block_device(text: str) -> str:
 def mount_options(text: str) -> str:
     """Normalise mount options to a comma-separated list; a quoted value keeps its commas."""
     given = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
-    return ",".join(word.strip("\"'") if word[0] in "\"'" else word for word in _OPTION.findall(given))
+    words = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", given)
+    return ",".join(word.strip("\"'") if word[0] in "\"'" else word for word in words)
 
 
 def fs_keywords(types: Sequence[str], device: Callable[[str], str] = str) -> Tuple[Keyword, ...]:
