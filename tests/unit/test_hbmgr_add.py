@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.add.command import _Adding
+from opensvc_hb.cli.hbmgr.add.command import _Adding, _send_copies
 from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, Wanted, file_text, interfaces_of, keywords_of, networks_of
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
@@ -275,3 +275,12 @@ def test_the_networks_that_all_nodes_are_in_are_proposed():
     bridge = ("docker0", "172.17.0.1", 16, False)
     looked = {node: {"addresses": [*held, bridge]} for node, held in NODES.items()}
     assert networks_of(looked) == "10.0.0.0/24"
+
+
+def test_a_first_copy_that_fails_is_reported(tmp_path, monkeypatch, capsys):
+    """The service runs all the same; the line names the command that shows why."""
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    _send_copies("web")
+    assert capsys.readouterr().err == (
+        "web: its files were not copied to the other nodes; to see why: svcmgr -s web syncnodes --force\n"
+    )
