@@ -42,6 +42,7 @@ class Interface:
     has_arp: bool  # an Ethernet interface that resolves addresses
     mac: bytes
     has_carrier: bool = True  # its cable, or what it stands on, is there
+    is_port: bool = False  # of a bridge or a bond, which answers in its place
 
 
 @dataclass(frozen=True)
@@ -91,15 +92,19 @@ CARD_BYTES = 6
 
 
 def cards_of(network: Snapshot) -> bytes:
-    """Return the concatenated MAC addresses of this node's interfaces that have an IP address."""
+    """Return the concatenated MAC addresses that may answer for this node, the likely ones first."""
     speaking = {
         held.interface
         for held in network.addresses
         if not (held.address.is_link_local or held.address.is_loopback)
     }
-    cards = dict.fromkeys(
-        interface.mac for interface in network.interfaces if interface.has_arp and interface.name in speaking
-    )
+    # Linux answers for its addresses on each interface that is up, even on one without an address.
+    answering = [
+        each
+        for each in network.interfaces
+        if each.has_arp and (each.name in speaking or (each.is_up and not each.is_port))
+    ]
+    cards = dict.fromkeys(each.mac for each in sorted(answering, key=lambda each: each.name not in speaking))
     return b"".join([card for card in cards if len(card) == CARD_BYTES][:CARDS_MAX])
 
 
@@ -113,6 +118,7 @@ def read_network(within_s: float = netlink.ANSWER_WITHIN_S) -> Snapshot:
             has_arp=kind == ARPHRD_ETHER and not flags & IFF_NOARP,
             mac=known.get(netlink.IFLA_ADDRESS, b""),
             has_carrier=bool(flags & IFF_LOWER_UP),
+            is_port=netlink.IFLA_MASTER in known,
         )
         for index, flags, kind, known in netlink.links(within_s)
     )
