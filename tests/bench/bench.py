@@ -16,6 +16,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import functools
+import io
 import os
 import random
 import statistics
@@ -302,7 +303,8 @@ def bench_database(plan: Plan) -> None:
 
 
 def _database(plan: Plan, kind: Type[database.Database], timeout_s: float) -> None:
-    with kind(timeout_s) as cluster:
+    # the nodes print each command; an error repeats what matters of that
+    with contextlib.redirect_stdout(io.StringIO()), kind(timeout_s) as cluster:
         cluster.begin()
         turns = range(plan.times(4, 2))
         samples = [(cluster.restart(), cluster.cut(), cluster.move()) for _ in turns]

@@ -19,7 +19,6 @@ from typing import Callable, Dict, List, Set, Tuple
 from xml.etree import ElementTree
 
 from installed_lab import CleanSystem
-from lab import TREE
 from machine import LabError
 from outage import DataDisk
 from pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
@@ -27,6 +26,7 @@ from shared_disk import SharedDisk
 from systemd_node import SystemdNode
 from takeover import now_s
 
+BUILD_DEB = Path(__file__).resolve().parents[2] / "packaging/build-deb"
 ADDRESS = "10.9.0.50"
 UNIT = "postgresql@15-main"
 DATA = "/var/lib/postgresql"
@@ -34,6 +34,7 @@ READY_LIMIT_S = 120.0
 NEEDS = "systemd-sysv dbus iproute2 e2fsprogs postgresql python3-psycopg2"
 OPEN_TO_ALL = """
 pg_conftool 15 main set listen_addresses '*'
+pg_conftool 15 main set port 5432
 echo 'host all all 10.9.0.0/24 trust' >>/etc/postgresql/15/main/pg_hba.conf
 systemctl disable postgresql
 pg_ctlcluster 15 main start && su postgres -c "psql -c 'create table rows (number int)'"
@@ -104,7 +105,8 @@ class Database:
         devices = [os.path.basename(disk) for disk in (self._data.plug(name), self._slots.device_of(name))]
         node = SystemdNode(CleanSystem(self._folder / name), name, devices)
         self._open.enter_context(node)
-        node.run(f"ln -s {devices[0]} /dev/data; ln -s {devices[1]} /dev/slots")
+        # no links: Pacemaker's Filesystem would unmount the device that the node has borrowed
+        node.run(f"cp --archive /dev/{devices[0]} /dev/data; cp --archive /dev/{devices[1]} /dev/slots")
         node.run(_NETWORK.format(number=name[1:]))
         if name == "n1":
             node.connect(self.n2, "cable")
@@ -186,7 +188,7 @@ class OpensvcDatabase(Database):
 
     def configure(self, system: CleanSystem) -> None:
         """One service of four sections."""
-        subprocess.run([TREE / "packaging/build-deb", system.root / "today"], check=True)
+        subprocess.run([BUILD_DEB, system.root / "today"], check=True, stdout=subprocess.DEVNULL)
         system.run("dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb && hbmgr keygen")
         system.run("systemctl disable opensvc-hb")
         monitor = [
