@@ -31,6 +31,7 @@ from opensvc_hb.printable import printable
 DEFAULT = "DEFAULT"  # the section whose keys every other section inherits
 
 # A section's header that no value can be: `["monday"]` is one.
+_SIGN = re.compile("[=:]")
 _HEADER = re.compile(r"\[\s*[A-Za-z_]+(#[^\]\s\"',]+)?\s*\]\s*([#;].*)?\Z")
 _ASSIGNMENT = re.compile(
     r"(?P<name>[A-Za-z_][A-Za-z0-9_]*)(@[^\s=:]+)?(?P<before>\s*)(?P<sign>[=:])(?P<after>\s*)"
@@ -290,7 +291,8 @@ def _is_new(content: str, indent: int, key_indent: int, key: str, last: str, wor
 
 def _assignment(content: str) -> Tuple[str, str]:
     """Return the key and the value of a line; the key is "" if the line has none."""
-    place = min((at for at in (content.find("="), content.find(":")) if at >= 0), default=0)
+    sign = _SIGN.search(content)
+    place = 0 if sign is None else sign.start()
     return content[:place].strip().lower(), content[place + 1 :].strip()
 
 

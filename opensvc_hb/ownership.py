@@ -32,6 +32,8 @@ AT_ONCE_MARK = "OPENSVC_HB_AT_ONCE"
 
 MARKS = (SERVICE_MARK, ROOT_MARK, ACTION_MARK, RESOURCE_MARK, START_MARK)
 
+CONTAINER_NOTES = ".containers"  # after a service's name, in the runtime directory
+
 
 class HoldingKind(enum.Enum):
     """The kinds of object, other than processes, that a resource can hold; the value is used in messages."""
@@ -81,7 +83,7 @@ def container_notes(runtime: str, svcname: str) -> Path:
     # What runs in a container has an environment of its own and, once the process that watches over it was
     # killed, no parent of ours. Its control group still has the container's id in its path.
     # `runtime`: the directory for what does not outlive the node's life (`Root.run`), as text.
-    return Path(runtime) / f"{svcname}.containers"
+    return Path(f"{runtime}/{svcname}{CONTAINER_NOTES}")
 
 
 def scope_part(svcname: str) -> str:

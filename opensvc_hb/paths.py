@@ -18,6 +18,12 @@ OWN = "opensvc-hb"  # name of the directories that are ours alone
 SHARED = "opensvc"
 
 
+@functools.lru_cache(maxsize=64)
+def below(folder: Path, *names: str) -> Path:
+    """Join a path that each action needs; cached, because pathlib would take a fifth of a short start."""
+    return folder.joinpath(*names)
+
+
 class Root:
     """The tree of one node; every path of ours derives from `top`.
 
@@ -47,17 +53,17 @@ class Root:
     @property
     def hb(self) -> Path:
         """The directory of the cluster's files: nodes, monitor, services, hb.conf, key."""
-        return self.etc / "hb" if self._name == SHARED else self.top / "etc" / OWN
+        return below(self.etc, "hb") if self._name == SHARED else below(self.top, "etc", OWN)
 
     @property
     def var(self) -> Path:
         """Files that survive a reboot: the store, flags, stamps."""
-        return self.top / "var/lib" / self._name
+        return below(self.top, "var/lib", self._name)
 
     @property
     def log(self) -> Path:
         """Service logs and the event journal."""
-        return self.top / "var/log" / self._name
+        return below(self.top, "var/log", self._name)
 
     @functools.cached_property
     def run(self) -> Path:
@@ -92,7 +98,7 @@ class Root:
     @property
     def earlier_locks(self) -> Path:
         """The locks of release 0.1.0, whose processes may live until the next boot."""
-        return self.var / "lock"
+        return below(self.var, "lock")
 
     @property
     def guardian_socket(self) -> Path:

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Callable, Dict, FrozenSet, List, NamedTuple, Optional, Set, Tuple
 
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.paths import Root
+from opensvc_hb.paths import Root, below
 from opensvc_hb.text_file import cannot_be, columns_of, read
 
 COLUMNS = ("service", "script", "primary", "secondary", "check_script")
@@ -61,7 +61,7 @@ class ServiceLine:
 
 def services_path(root: Root) -> Path:
     """Return the path of the `services` file, which need not exist."""
-    return root.hb / "services"
+    return below(root.hb, "services")
 
 
 class Services(NamedTuple):

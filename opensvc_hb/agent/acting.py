@@ -9,6 +9,7 @@ Called by `actions`, under the service's lock.
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import Any, Callable, Dict, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent import as_started
@@ -70,7 +71,7 @@ class Acting:
 
     def nobody_objects(self, action: str) -> bool:
         """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
-        members = [member for step in self._start_steps() for member in step]
+        members = [member for step in self._start_steps for member in step]
         for member in members if action in VETOED_ACTIONS else ():
             reason = self._hand.veto(member)
             if reason is not None:
@@ -86,13 +87,13 @@ class Acting:
         """
         if action != START or self.options.dry_run:
             return
-        first = next(iter(self._start_steps()), ())
+        first = next(iter(self._start_steps), ())
         triggers = ("pre_start", "blocking_pre_start")
         if len(first) == 1 and not any(name in first[0].triggers for name in triggers):
             with self.progress.working(f"{first[0].rid} start"):
                 self._hand.look_ahead(first[0])
         if not started_mark.is_marked(self.loader.root, self.service.name):
-            self._idle = [member for step in self._start_steps() for member in step]
+            self._idle = [member for step in self._start_steps for member in step]
             self._strays = find_strays(self._idle)
 
     def complete(self, action: str) -> int:
@@ -208,6 +209,7 @@ class Acting:
         if failed:
             self.log.error(APP_STOP_ERRORS)
 
+    @functools.cached_property
     def _start_steps(self) -> List[Sequence[ServiceResource]]:
         return [step for group in self._present(START_ORDER) for step in self._steps("start", START, group)]
 

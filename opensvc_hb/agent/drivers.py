@@ -161,15 +161,15 @@ class DriverFinder:
         """
         group = group_of(family)
         type_name = type_text.strip().lower()
+        stems = self._stems(group)
         if not type_name:
-            named = (self.choose(family, stem) for stem in self._stems(group) if stem in written)
+            named = (self.choose(family, stem) for stem in stems if stem in written)
             found = next((driver for driver in named if chooser_of(driver)), None)
             if found is not None:
                 return found
         broken: List[Missing] = []
         meant: Optional[Missing] = None
         allowed: List[str] = []
-        stems = self._stems(group)
         ours = self._stems_of(self._groups[group][-1])  # a site's own may hang at its import
         for stem in sorted(stems, key=lambda name: (name != type_name, name not in ours, name)):
             for package, _ in self._folders:

@@ -15,6 +15,7 @@ from opensvc_hb.ownership import ACTION_MARK, MARKS, RESOURCE_MARK, SERVICE_MARK
 from opensvc_hb.paths import Root
 
 _runtime = ""  # of the root whose service is acted on, "" while nothing is started
+_rid = ""  # the resource that this action has marked last
 
 
 class marked:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
@@ -30,11 +31,11 @@ class marked:  # noqa: N801  # stands behind `with`, and is part of every start:
         self._outer: Dict[str, str] = {}
 
     def __enter__(self) -> None:
-        global _runtime  # noqa: PLW0603  # as the environment is: of the whole process
+        global _runtime, _rid  # noqa: PLW0603  # as the environment is: of the whole process
         if os.getenv(SERVICE_MARK) is not None:
             self._outer = {name: os.environ[name] for name in MARKS if name in os.environ}
         os.environ.update(self._marks)
-        _runtime = self._runtime
+        _runtime, _rid = self._runtime, ""
         if not self._at_each:
             _mark_lastingly()
 
@@ -53,8 +54,10 @@ def now_by(verb: str) -> None:
 
 def now_at(rid: str) -> None:
     """Mark programs with this resource from now on."""
-    os.environ[RESOURCE_MARK] = rid
-    _mark_lastingly()
+    global _rid  # noqa: PLW0603  # as the environment is: of the whole process
+    if rid != _rid:
+        os.environ[RESOURCE_MARK] = _rid = rid
+        _mark_lastingly()
 
 
 def _mark_lastingly() -> None:

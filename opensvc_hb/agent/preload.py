@@ -56,7 +56,8 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
     with contextlib.suppress(OSError):
         this_life()
     foreign_line(root, "")  # what the services file says is kept
-    return NodeAdapter(root, node, loader)
+    _ = loader.node_configuration, loader.cluster_nodes  # a new worker knows that they have not just changed
+    return NodeAdapter(root, node, loader.renewed())
 
 
 def _groups_in_use(root: Root) -> Set[str]:

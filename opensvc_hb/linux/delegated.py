@@ -42,7 +42,7 @@ from opensvc_hb.linux.kernel_files import bytes_of, command_line, names_in
 from opensvc_hb.linux.processes import Process, boottime, list_processes, look_at, ticks_now
 from opensvc_hb.linux.systemd_unit import Run, Unit, asking, text_of, units_in
 from opensvc_hb.linux.unit_groups import Owner
-from opensvc_hb.ownership import Holding, HoldingKind, container_notes
+from opensvc_hb.ownership import CONTAINER_NOTES, Holding, HoldingKind
 
 ASK_LIMIT_S = 10.0
 # So long a start waits for the container of a client that it has begun: its image may have to be read.
@@ -112,8 +112,8 @@ def machine_processes(note: str) -> Tuple[Process, ...]:
 
 def here(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[Holding, ...]:
     """Return the recorded containers, machines and units of a service or resource that still run."""
-    folder = container_notes(runtime, svcname)
-    notes = [name for name in names_in(str(folder)) if rid is None or _is_of(folder / name, rid)]
+    folder = f"{runtime}/{svcname}{CONTAINER_NOTES}"
+    notes = [name for name in names_in(folder) if rid is None or _is_of(folder, name, rid)]
     running = containers(_begun()) if notes else {}
     found = [each for each in notes if each in running and running[each].processes()]
     owned = unit_groups.owners(runtime).items()
@@ -141,9 +141,9 @@ class Delegated:
         self._run = run
         self._read = text  # returns what the resource is started by: a script, or the file of a unit
         self._units = units  # those that the resource is itself
-        self._notes = container_notes(runtime, owner.svcname)
+        self._notes = f"{runtime}/{owner.svcname}{CONTAINER_NOTES}"
         # This file exists during a start, because a killed start has not recorded what it caused.
-        self._begins = f"{self._notes}/{owner.rid} begins"
+        self._begins = f"{runtime}/{owner.svcname}.{owner.rid}.begins"
         self._before: FrozenSet[str] = frozenset()
         self._looked_ticks = _NEVER
 
@@ -163,7 +163,7 @@ class Delegated:
             if not any(_CONTAINER.fullmatch(name) for name in notes):
                 running = containers(self._before)
                 if running or _BEFORE in notes:
-                    (self._notes / _BEFORE).write_text("\n".join(running))
+                    run_file.put(f"{self._notes}/{_BEFORE}", "\n".join(running).encode())
 
     def note(self, begun: Callable[[], Sequence[Process]], say: Say) -> None:
         """Record the containers and units that the start has caused since `look`.
@@ -206,16 +206,14 @@ class Delegated:
 
     def _known(self) -> Set[str]:
         """Return the containers recorded for any service, and those older than this service's start."""
-        notes = [name for name in names_in(self._runtime) if name.endswith(self._notes.suffix)]
+        notes = [name for name in names_in(self._runtime) if name.endswith(CONTAINER_NOTES)]
         known = {each for folder in notes for each in names_in(f"{self._runtime}/{folder}")}
-        with contextlib.suppress(OSError):
-            known.update((self._notes / _BEFORE).read_text().splitlines())
-        return known
+        return known.union(bytes_of(f"{self._notes}/{_BEFORE}").decode().splitlines())
 
     def _take(self, each: str, container: Container, say: Say) -> None:
         """Record a container as the resource's, and remove its restart policy."""
         with contextlib.suppress(OSError):
-            (self._notes / each).write_text(self._owner.rid)
+            run_file.put(f"{self._notes}/{each}", self._owner.rid.encode())
         if container.engine:
             with contextlib.suppress(HbError):
                 self._run([container.engine, "update", "--restart=no", each], ASK_LIMIT_S)
@@ -289,14 +287,14 @@ class Delegated:
         if _CLIENTS.search(self._text) is None or os.path.exists(self._begins):  # noqa: PTH110  # text
             return
         # a stop asks again: an engine may not answer
-        asked = bytes_of(self._notes / _ASKED).decode().splitlines()
+        asked = bytes_of(f"{self._notes}/{_ASKED}").decode().splitlines()
         new = {each: one for each, one in self._new_containers().items() if each not in asked}
         for each, container in new.items():
             if self._names(each, container, as_begun=True):
                 self._take(each, container, say)
         if new:
             with contextlib.suppress(OSError):
-                (self._notes / _ASKED).write_text("\n".join([*asked, *new]), encoding="utf-8")
+                run_file.put(f"{self._notes}/{_ASKED}", "\n".join([*asked, *new]).encode())
 
     # -- stop ------------------------------------------------------------------------------------
 
@@ -320,7 +318,7 @@ class Delegated:
             if container.processes():
                 say(f"{_holding(each, container)}, which was started with it, is still here: stopped")
                 self._stop(each, container, until, say)
-            (self._notes / each).unlink(missing_ok=True)
+            run_file.remove(f"{self._notes}/{each}")
         with contextlib.suppress(OSError):  # the start was killed before it noted them
             self._before = frozenset(Path(self._begins).read_text(encoding="utf-8").split("\n"))
             self._note_units(say)
@@ -347,11 +345,11 @@ class Delegated:
         for each, container in running.items():
             is_cuts = is_cut and self._may_have(container)
             is_new = each not in known and (is_cuts or self._names(each, container, as_begun=True))
-            if is_new or _is_of(self._notes / each, self._owner.rid):
+            if is_new or _is_of(self._notes, each, self._owner.rid):
                 yield each, container
-        for each in names_in(str(self._notes)):
-            if each not in running and _is_of(self._notes / each, self._owner.rid):
-                (self._notes / each).unlink()
+        for each in names_in(self._notes):
+            if each not in running and _is_of(self._notes, each, self._owner.rid):
+                run_file.remove(f"{self._notes}/{each}")
 
     def _stop(self, each: str, container: Container, until: float, say: Say) -> None:
         wait_s = max(1, min(STOPS_WITHIN_S, int(until - boottime())))
@@ -382,13 +380,10 @@ class Delegated:
         unit_groups.forget(self._runtime, unit)
 
 
-def _is_of(note: Path, rid: str) -> bool:
+def _is_of(folder: str, name: str, rid: str) -> bool:
     """Tell whether a file records a container or virtual machine of the resource `rid`."""
-    is_one = _CONTAINER.fullmatch(note.name) is not None or note.name.startswith("machine ")
-    try:
-        return is_one and note.read_text(encoding="utf-8") == rid
-    except OSError:
-        return False  # another action has just removed it
+    is_one = _CONTAINER.fullmatch(name) is not None or name.startswith("machine ")
+    return is_one and bytes_of(f"{folder}/{name}") == rid.encode()
 
 
 def _is_users(group: str) -> bool:

@@ -86,7 +86,12 @@ def put(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
 
 def variables(runtime: str, svcname: str, rid: str) -> Dict[str, str]:
     """Return the environment variables that mark a program as started for a resource."""
-    return {**marks_of(Path(runtime).parents[1], svcname, "start"), RESOURCE_MARK: rid}
+    return {**marks_of(_top_of(runtime), svcname, "start"), RESOURCE_MARK: rid}
+
+
+@functools.cache
+def _top_of(runtime: str) -> Path:
+    return Path(runtime).parents[1]
 
 
 def take_off() -> None:
@@ -212,7 +217,7 @@ class Marks:
 
     def __init__(self, runtime: str) -> None:
         self._folder = f"{runtime}/{FOLDER}" if runtime else ""
-        self._root = str(Path(runtime).parents[1]) if runtime.count("/") > 1 else ""
+        self._root = str(_top_of(runtime)) if runtime.count("/") > 1 else ""
         self._known: Dict[int, Mark] = {}
         self._drawn: Dict[str, _Drawn] = {}
         self._since_ticks = 0

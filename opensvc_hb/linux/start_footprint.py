@@ -13,6 +13,7 @@ Written by the agent; read by the agent, the runner and the guardian.
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import select
@@ -163,10 +164,14 @@ def begin(runtime: str, svcname: str, brought: Brought, known: Tuple[Holding, ..
     the objects in `known`, and control groups, which logins and other services also create.
     """
     before = look()
-    lines = ([line.decode("latin-1") for line in part] for part in (before.mounts, before.addresses))
-    ground = json.dumps([_listed(known), *lines, [*before.interfaces], [*before.devices]])
-    _put(f"{runtime}/{svcname}{_SUFFIX}", _line(brought) + ground.encode())
+    _put(f"{runtime}/{svcname}{_SUFFIX}", _line(brought) + _snapshot(before, known))
     return before
+
+
+@functools.lru_cache(maxsize=1)  # most starts of a takeover find the node as the one before did
+def _snapshot(before: Ground, known: Tuple[Holding, ...]) -> bytes:
+    lines = ([line.decode("latin-1") for line in part] for part in (before.mounts, before.addresses))
+    return json.dumps([_listed(known), *lines, [*before.interfaces], [*before.devices]]).encode()
 
 
 def write(runtime: str, svcname: str, brought: Brought) -> None:
@@ -179,6 +184,7 @@ def write(runtime: str, svcname: str, brought: Brought) -> None:
     _put(path, line)
 
 
+@functools.lru_cache(maxsize=1)
 def _line(brought: Brought) -> bytes:
     return json.dumps([_listed(part) for part in brought]).encode() + b"\n"
 
@@ -189,9 +195,12 @@ def _listed(things: Iterable[Holding]) -> List[Tuple[str, str]]:
 
 def _put(path: str, text: bytes) -> None:
     with contextlib.suppress(OSError):
-        run_file.remove(f"{path}.new")
-        run_file.add(f"{path}.new", text)
-        os.rename(f"{path}.new", path)  # noqa: PTH104  # text
+        try:
+            run_file.add(path, text)  # a first record may be cut off: then its start has changed nothing
+        except FileExistsError:
+            run_file.remove(f"{path}.new")
+            run_file.add(f"{path}.new", text)
+            os.rename(f"{path}.new", path)  # noqa: PTH104  # text
 
 
 def _since(

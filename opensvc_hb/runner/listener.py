@@ -53,6 +53,7 @@ class WorkerListener:
         """Listen to a worker that gets an order; with `is_patient` its reports are read in batches."""
         if is_patient:
             self._patient.add(worker.pid)
+            self._leave_alone(worker.result)
         else:
             self._hear(worker.result, lambda _mask: self._on_result(worker))
         self._unheard[worker.pid] = self._clock() + _UNHEARD_S, worker
@@ -73,10 +74,9 @@ class WorkerListener:
                 self._on_result(worker)
 
     def drain(self, worker: Worker) -> None:
-        """Read a worker's remaining reports and output, and stop watching its pipes."""
+        """Read a worker's remaining reports and output, and stop watching its output."""
         self._forget(worker)
         self._leave_alone(worker.output)
-        self._leave_alone(worker.result)
         while self._on_result(worker):
             pass
         taken = 0

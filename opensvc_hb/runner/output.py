@@ -19,7 +19,7 @@ from opensvc_hb.runner.orders import MARK
 from opensvc_hb.runner.wire import Channel, Finished, Printed, Request, Warned
 from opensvc_hb.runner.workers import Worker
 
-_HELD_S = 0.8  # so long output waits at the most while services are to be started
+_HELD_S = 3.0  # so long output waits at the most while services are to be started
 _UNSENT_BYTES_MAX = 4 << 20  # output beyond what the daemon has not taken yet is dropped, and counted
 
 

@@ -26,6 +26,7 @@ from opensvc_hb.runner.worker import make_first_thread, take_streams
 from opensvc_hb.runner.worker_settings import settings_of_this_process
 
 DEFAULT_ADAPTER = "opensvc_hb.agent.preload:warm_agent"
+_COLLECT_AFTER = 10_000  # new objects; Python's own 700 would mean a collection in each start
 
 
 def load_adapter(place: str) -> AgentAdapter:
@@ -67,6 +68,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         gc.collect()
         give_back()
         gc.freeze()  # workers share these pages with us as long as nobody counts references in them
+        gc.set_threshold(_COLLECT_AFTER)
         root = paths.root()
         book, leave = int(options["--book"]), int(options["--leave"])
         for descriptor in (book, leave):

@@ -51,6 +51,7 @@ LONG_VALUE = 120  # letters of a value that is quoted whole when something is wr
 
 NODE_LISTS = ("nodes", "drpnodes", "drpnode", "encapnodes")  # keywords that say which nodes a service has
 
+_TRIGGER_NAMES = tuple(trigger.name for trigger in TRIGGERS)
 _LAUNCHED = ("simple", "forking")
 _MOUNT_OPTIONS = scoped("mnt_opt", "")
 _SUBVOLUME = re.compile(r"\bsubvol(id)?=")
@@ -106,6 +107,8 @@ class ServiceBuilder:
         self.nodes = self.reading.nodes
         self.drpnodes = self.reading.drpnodes
         encapnodes = self.reading.encapnodes
+        groups = (("nodes", self.nodes), ("drpnodes", self.drpnodes))
+        self._names_of_node = {node, *(group for group, members in groups if node in members)}
         self.known_scopes = {*self.nodes, *self.drpnodes, *encapnodes, *SCOPE_GROUPS, node}
 
     def build(self) -> Service:
@@ -249,7 +252,7 @@ class ServiceBuilder:
             restart_count_max=int(values.get("restart") or 0),
             ready_limit_s=float(values.get("ready_timeout", READY_LIMIT_S)),
             tags=tuple(values.get("tags") or ()),
-            triggers={trigger.name: values[trigger.name] for trigger in TRIGGERS if values.get(trigger.name)},
+            triggers={name: values[name] for name in filter(values.get, _TRIGGER_NAMES)},
         )
 
     def _fence(self, section: str) -> Tuple[str, ...]:
@@ -305,8 +308,7 @@ class ServiceBuilder:
 
     def _on(self, names: Sequence[str]) -> bool:
         """Tell whether a list names this node, directly or through `nodes` or `drpnodes`."""
-        groups = {"nodes": self.nodes, "drpnodes": self.drpnodes}
-        return any(self.node == name or self.node in groups.get(name, ()) for name in names)
+        return not self._names_of_node.isdisjoint(names)
 
     def _internal_syncs(self) -> List[ServiceResource]:
         """Create the implicit syncs: sync#i0 for two nodes or more, sync#i1 for disaster recovery nodes."""
@@ -331,9 +333,8 @@ class ServiceBuilder:
                 self._check_key(entry, keywords.by_name)
         written = {keywords.by_name[name].name for name in self.file.keywords if name in keywords.by_name}
         values = dict(keywords.defaults)
-        for name in values:
-            if name in written or name in keywords.required:
-                values[name] = self._value(section, keywords.by_name[name])
+        for name in filter((written | keywords.required).__contains__, keywords.defaults):
+            values[name] = self._value(section, keywords.by_name[name])
         return values
 
     def _check_key(self, entry: Entry, by_name: Mapping[str, Keyword]) -> None:

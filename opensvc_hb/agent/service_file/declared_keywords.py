@@ -68,7 +68,7 @@ def _made_once(driver: Type[Resource]) -> SectionKeywords:
 def with_more(driver: Type[Resource], names: Iterable[str]) -> SectionKeywords:
     """Return a driver's keywords, plus the undeclared `names` if the driver `takes_more`."""
     known = keywords_of(driver)
-    more = [name for name in dict.fromkeys(names) if driver.takes_more and name not in known.by_name]
+    more = [name for name in dict.fromkeys(names) if name not in known.by_name] if driver.takes_more else []
     if not more:
         return known
     keywords = (*known.by_name.values(), *(Keyword(name, "", scopable=True, kind=Kind.TEXT) for name in more))
