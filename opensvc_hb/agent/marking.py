@@ -31,7 +31,7 @@ class marked:  # noqa: N801  # stands behind `with`, and is part of every start:
         self._outer: Dict[str, str] = {}
 
     def __enter__(self) -> None:
-        global _runtime, _rid  # noqa: PLW0603  # as the environment is: of the whole process
+        global _runtime, _rid  # as the environment is: of the whole process
         if os.getenv(SERVICE_MARK) is not None:
             self._outer = {name: os.environ[name] for name in MARKS if name in os.environ}
         os.environ.update(self._marks)
