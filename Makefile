@@ -8,8 +8,9 @@ unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv
 BIN := $(VENV)/bin
-# the development environment is made with the newest interpreter; another: make venv PYTHON=...
-PYTHON = $(shell packaging/find-python newest)
+# The development environment has the interpreter that runs our packages. A system's own is built for speed, too:
+# it starts a daemon a third sooner than one of pyenv. Another: make venv PYTHON=...
+PYTHON = $(shell packaging/find-python system)
 DEBIAN_PYTHON := /usr/bin/python3
 OLDEST_VERSION := 3.9
 
@@ -19,12 +20,12 @@ FAST := not slow and not patient and not nightly
 # in the same order each time, with the same random numbers: what fails in CI fails here, too
 SUITE_PART ?= -m 'not nightly' --randomly-seed=1
 # what deals with Python's own library: its names are checked by mypy, and each module is imported
-OLDEST_PART ?= -m '$(FAST)' $(addprefix tests/unit/test_,imports.py hbmgr_arguments.py linux_*.py links_*.py daemon_*.py)
+LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/test_,imports.py hbmgr_arguments.py linux_*.py links_*.py daemon_*.py)
 TIMES := 20
 TAKEOVERS := tests/lab/test_takeover.py tests/lab/test_lease_takeover.py tests/lab/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
-.PHONY: help setup setup-all venv demo lint test test-all test-quick test-suite test-oldest test-debian \
+.PHONY: help setup setup-all venv demo lint test test-all test-quick test-suite test-oldest test-newest test-debian \
 	test-packaging test-lab test-takeovers monkey test-agents can-run-vms vm-test vm-clean sim bench docs deb rpm clean
 
 help: ## show this list
@@ -40,7 +41,9 @@ venv: setup $(BIN)/.tools ## make the development environment, .venv (PYTHON=...
 
 $(BIN)/.tools: packaging/tools.txt setup.cfg pyproject.toml
 	@[ -x $(BIN)/python ] || { echo "making $(VENV) with $(PYTHON)"; "$(PYTHON)" -m venv $(VENV); }
-	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement packaging/tools.txt --editable '.[test]'
+	@$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --requirement packaging/tools.txt
+	@$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation \
+		--config-settings editable_mode=compat --editable '.[test]'
 	@touch $@
 
 demo: ## two nodes, one service, one node killed: watch the takeover (root: namespaces; else loopback)
@@ -53,16 +56,18 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 	$(BIN)/lint-imports
 	$(BIN)/codespell $(PROSE)
 
-# the lab goes first: it waits most of the time, and the others take what it leaves of the processors
-test: ## what each change must pass, as CI runs it (root for the lab; 15 minutes)
-	@packaging/run-stages 'setup venv'
-	@packaging/run-stages test-lab 'lint test-suite test-oldest test-packaging'
+# The lab goes first: it waits much, and the others take what it leaves of the processors. The suite goes last,
+# because it can use all of them.
+test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
+	@packaging/run-stages setup
+	@packaging/run-stages venv test-oldest
+	@packaging/run-stages test-lab 'lint test-packaging test-newest test-suite'
 
 test-all: export SUITE_PART =
-test-all: export OLDEST_PART = tests/unit
+test-all: export LIBRARY_PART = tests/unit
 test-all: ## the same and all that `make test` leaves out (root; an hour)
 	@packaging/run-stages 'can-run-vms venv'
-	@packaging/run-stages test-lab 'lint test-suite test-oldest test-debian test-packaging'
+	@packaging/run-stages test-lab 'lint test-packaging test-oldest test-newest test-debian test-suite'
 	@packaging/run-stages vm-test
 
 test-quick: venv ## unit, property and golden tests but the slow ones: no root, under a minute
@@ -74,8 +79,11 @@ test-suite: venv
 
 test-oldest: setup
 	@if oldest=$$(packaging/find-python $(OLDEST_VERSION)); then \
-		packaging/test-on-python "$$oldest" $(OLDEST_PART); \
+		packaging/test-on-python "$$oldest" $(LIBRARY_PART); \
 	else echo; echo "!!!! NOT TESTED: there is no Python $(OLDEST_VERSION) here, the oldest supported !!!!"; fi
+
+test-newest: setup
+	@packaging/test-on-python "$$(packaging/find-python newest)" $(LIBRARY_PART)
 
 test-debian: setup-all
 	@if [ -x $(DEBIAN_PYTHON) ] && command -v dpkg-buildpackage >/dev/null; then \
@@ -87,7 +95,7 @@ test-packaging: venv ## build the wheel and the Debian package, look inside, run
 	packaging/run-tests $(PYTEST) $(SUITE_PART) tests/packaging
 
 test-lab: venv ## two real nodes in namespaces of this machine (root)
-	@if packaging/can-run-lab; then packaging/run-tests $(PYTEST) -n 5 --dist worksteal $(SUITE_PART) tests/lab; \
+	@if packaging/can-run-lab; then packaging/run-tests $(PYTEST) -n 6 --dist worksteal $(SUITE_PART) tests/lab; \
 	else echo "!!!! NOT TESTED: the lab, for the reason above !!!!"; [ "$$CI" != true ]; fi
 
 test-takeovers: venv ## the lab's takeover and guardian tests, 20 times over (root; 40 minutes; TIMES=...)

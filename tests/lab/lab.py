@@ -39,6 +39,7 @@ from switch import Switch
 import opensvc_hb
 from opensvc_hb.client import DaemonError, request
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.links import keyring
 from opensvc_hb.paths import Root
 
 TREE = Path(opensvc_hb.__file__).parent.parent
@@ -128,22 +129,26 @@ class Node:
         return self.run([sys.executable, "-m", "opensvc_hb.cli.svcmon", *words], timeout_s)
 
     def status(self):
-        """Return what the daemon says to `hbmgr status`, without a program: tests ask many times a second."""
+        """Return what the daemon says to `hbmgr status`."""
+        return self.ask(request="status")["status"]
+
+    def ask(self, **fields: object):
+        """Return the daemon's answer to a request. It starts no program: tests ask many times a second."""
         if not self.machine.is_on or self.machine.paused:
             raise LabError(f"{self.name} is {'paused' if self.machine.is_on else 'off'}")
         place = Root(self.root)
         deadline = time.monotonic() + LIMIT_S
         while True:
             try:
-                answer = request(str(place.socket), {"request": "status"}, LIMIT_S, str(place.lock))
+                answer = request(str(place.socket), fields, LIMIT_S, str(place.lock))
             except DaemonError as error:
                 raise LabError(str(error)) from error
             if answer.get("code") != ExitCode.TIMED_OUT or time.monotonic() > deadline:
                 break
             time.sleep(POLL_S)  # the daemon is starting
-        if "status" not in answer:
+        if not answer.get("ok"):
             raise LabError(f"{self.name}: {answer}")
-        return answer["status"]
+        return answer
 
     def states(self, service: str) -> Dict[str, str]:
         """Return {node: state} of a service as this node sees it."""
@@ -293,9 +298,8 @@ class BaseLab:
             node.write("etc/opensvc/hb/nodes", "".join(f"{name}\n" for name in names))
             node.write("etc/opensvc/hb/monitor", monitor)
             node.write("etc/opensvc/hb/hb.conf", f"[hb]\nwait_for_peer = {wait_for_peer_s:g}\n{more}")
-        self.nodes[0].hbmgr("keygen").check()
-        key = (self.nodes[0].root / "etc/opensvc/hb/key").read_text()
-        for node in self.nodes[1:]:
+        key = keyring.render(keyring.generate())
+        for node in self.nodes:
             node.write("etc/opensvc/hb/key", key, mode=0o600)
         for service in services:
             self.add_service(service)
@@ -332,11 +336,11 @@ class BaseLab:
     def hand_over(self, service: str, first: str = "n1") -> None:
         """Unfreeze a new service on one node, which starts it, then on the others."""
         self.wait(lambda: self.all_frozen(service), f"{service} is frozen everywhere")
-        self.node(first).hbmgr("unfreeze", service).check()
+        self.node(first).ask(request="command", verb="unfreeze", services=[service])
         self.wait_state(first, service, "STARTED")
         for node in self.nodes:
             if node.name != first:
-                node.hbmgr("unfreeze", service).check()
+                node.ask(request="command", verb="unfreeze", services=[service])
                 self.wait_state(node.name, service, "STOPPED")
 
     def all_frozen(self, service: str) -> bool:

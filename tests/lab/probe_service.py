@@ -22,11 +22,9 @@ import fcntl
 import os
 import select
 import signal
-import socket
 import struct
 import sys
 import time
-import uuid
 
 ALIVE_EVERY_S = 0.05
 END_LIMIT_S = 5.0
@@ -70,7 +68,7 @@ def holder(options):
 
 def live(options, told):
     """Be the service, until SIGTERM. A second one at the same time does not get past the lock."""
-    run = uuid.uuid4().hex[:8]
+    run = os.urandom(4).hex()
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGHUP, signal.SIGINT})
     lock = open(lock_path(options.log, options.node, options.service), "a+")  # noqa: SIM115  # held for life
     fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -147,7 +145,7 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--log", required=True)
     parser.add_argument("--service", required=True)
-    parser.add_argument("--node", default=os.environ.get("OSVC_NODENAME") or socket.gethostname())
+    parser.add_argument("--node", default=os.environ.get("OSVC_NODENAME") or os.uname().nodename)
     parser.add_argument("--start-takes", type=float, default=0.0, help="seconds")
     parser.add_argument("--start-waits", action="store_true", help="until a test lets it go on")
     parser.add_argument("--stop-takes", type=float, default=0.0, help="seconds")

@@ -107,7 +107,7 @@ def seen_by_us(pair, c, ours, times):
     return took
 
 
-@pytest.mark.parametrize("protocol", ["openha", "both"])
+@pytest.mark.parametrize("protocol", ["openha", pytest.param("both", marks=pytest.mark.nightly)])
 def test_a_change_is_seen_by_the_other(lab, protocol):
     """On all links, and on the disk alone; either way. How long it took is printed.
 

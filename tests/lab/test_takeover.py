@@ -59,7 +59,7 @@ def test_a_killed_node_loses_its_service_to_the_other(lab):
         assert f"{resource:14} .... up " in status, status
 
 
-@pytest.mark.parametrize("alive", ["eth1", "eth2"])
+@pytest.mark.parametrize("alive", ["eth1", pytest.param("eth2", marks=pytest.mark.nightly)])
 def test_no_takeover_while_one_network_lives(lab, alive):
     """The other network and the disk are cut for three timeouts, this one beats: nothing moves.
 

@@ -342,6 +342,7 @@ def test_the_completion_offers_verbs_and_services(installed, tmp_path):
     assert (ended.stdout, ended.stderr) == ("switch\nweb --all\n", "")
 
 
+@pytest.mark.nightly
 def test_two_builds_give_the_same_bytes(source, packages, tmp_path):
     """Whoever builds the same source gets the same packages."""
     again = _run(source / "packaging/build-deb", tmp_path)

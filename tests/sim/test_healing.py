@@ -82,7 +82,8 @@ def test_a_service_that_nobody_starts_and_nobody_is_asked_for_is_a_fault(monkeyp
     monkeypatch.setattr(
         "opensvc_hb.sim.healing.HOLDS", {row: hold for row, hold in HOLDS.items() if row != "O4"}
     )
-    violation = ended("freeze-stop svc1 on deb2", "freeze-stop svc1 on deb1")
+    brief = "links=net:1,dio:1 limit_s=5.0 leave_within_s=5.0 restart_within_s=4.0"  # all are waited for
+    violation = ended("freeze-stop svc1 on deb2", "freeze-stop svc1 on deb1", scene=brief)
     assert violation.invariant == NOT_UP
     assert "O4" in violation.sentence
 

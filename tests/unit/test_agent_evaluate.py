@@ -7,7 +7,7 @@ import time
 import psutil
 import pytest
 from agent_site import BASE, Site
-from waiting import growing_limits
+from waiting import growing_limits, wait_for
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult, Status
@@ -134,7 +134,12 @@ def test_a_probe_that_hangs_is_cut_off_and_called_unknown(site):
         if status.resources[0].status is Status.UP:
             break
     assert status.unknown == ("fs#2",)
-    assert {child.pid for child in psutil.Process().children(recursive=True)} <= before
+
+    def are_gone():  # on a busy machine a killed child may get no processor for its end in time
+        new = [child for child in psutil.Process().children(recursive=True) if child.pid not in before]
+        return all(child.status() == psutil.STATUS_ZOMBIE for child in new)
+
+    wait_for(are_gone, "the probe has ended")
 
 
 def test_a_probe_that_breaks_down_is_a_warning_and_leaves_a_trace(site):
