@@ -20,7 +20,8 @@ FAST := not slow and not patient and not nightly
 # in the same order each time, with the same random numbers: what fails in CI fails here, too
 SUITE_PART ?= -m 'not nightly' --randomly-seed=1
 # what deals with Python's own library: its names are checked by mypy, and each module is imported
-LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/test_,imports.py hbmgr_arguments.py linux_*.py links_*.py daemon_*.py)
+LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/test_,imports.py hbmgr_arguments.py linux_*.py \
+	links_threads.py links_codec.py daemon_control.py daemon_journal.py daemon_store.py agent_in_runner.py)
 TIMES := 20
 TAKEOVERS := tests/lab/test_takeover.py tests/lab/test_lease_takeover.py tests/lab/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
@@ -56,18 +57,16 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 	$(BIN)/lint-imports
 	$(BIN)/codespell $(PROSE)
 
-# The lab goes first: it waits much, and the others take what it leaves of the processors. The suite goes last,
-# because it can use all of them.
+# The lab goes first: it waits much, and the others take what it leaves of the processors.
 test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
-	@packaging/run-stages setup
-	@packaging/run-stages venv test-oldest
-	@packaging/run-stages test-lab 'lint test-packaging test-newest test-suite'
+	@packaging/run-stages 'setup venv'
+	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest'
 
 test-all: export SUITE_PART =
 test-all: export LIBRARY_PART = tests/unit
 test-all: ## the same and all that `make test` leaves out (root; an hour)
 	@packaging/run-stages 'can-run-vms venv'
-	@packaging/run-stages test-lab 'lint test-packaging test-oldest test-newest test-debian test-suite'
+	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest test-debian'
 	@packaging/run-stages vm-test
 
 test-quick: venv ## unit, property and golden tests but the slow ones: no root, under a minute

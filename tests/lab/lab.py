@@ -43,7 +43,8 @@ from opensvc_hb.links import keyring
 from opensvc_hb.paths import Root
 
 TREE = Path(opensvc_hb.__file__).parent.parent
-POLL_S = 0.05
+POLL_S = 0.1
+"""Each look costs the test and a daemon some milliseconds, and six labs run at once."""
 LINES_SHOWN = 40
 LATE_S = 30.0
 """How much later than it should a machine that is slow and busy may do something: for upper bounds."""

@@ -167,6 +167,7 @@ def test_a_running_cluster_moves_node_by_node(lab):
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_the_way_back_leaves_what_runs_running(lab):
     """n1, on which registry runs, goes back to the C program by hand; n2, with busybox, stays with us.
 

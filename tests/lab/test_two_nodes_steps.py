@@ -179,6 +179,7 @@ def test_setup_leads_to_a_healthy_service(readers):
     readers.wait(lambda: serves(n2), f"{PAGE} answers from n2")
 
 
+@pytest.mark.nightly
 def test_files_by_hand_are_those_of_setup_and_the_data_move(readers):
     """So `hbmgr setup` finds nothing to do; a file system on a disk that both see goes with the service."""
     first, by_hand, on_disk = parts()
