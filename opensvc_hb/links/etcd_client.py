@@ -318,11 +318,12 @@ def _in_words(error: Exception, scheme: str) -> str:
     if isinstance(error, ssl.SSLError):
         if error.reason == "WRONG_VERSION_NUMBER":
             return "does not speak TLS: write http:// in the monitor file, or have it speak TLS"
-        if "CERTIFICATE" in (error.reason or "") or "UNKNOWN_CA" in (error.reason or ""):
+        # without a reason: a write has found the connection closed, as with a broken pipe
+        if not error.reason or "CERTIFICATE" in error.reason or "UNKNOWN_CA" in error.reason:
             return _HUNG_UP["https"]
-        if "EOF" in (error.reason or ""):
+        if "EOF" in error.reason:
             return "hung up as TLS began; if it speaks none, write http:// in the monitor file"
-        return f"no TLS with it: {(error.reason or 'it hung up').replace('_', ' ').lower()}"
+        return f"no TLS with it: {error.reason.replace('_', ' ').lower()}"
     if isinstance(error, (TimeoutError, socket.timeout)):  # one and the same from Python 3.10 on
         return LATE
     if isinstance(error, socket.gaierror):
