@@ -45,6 +45,7 @@ $(BIN)/.tools: packaging/tools.txt setup.cfg pyproject.toml
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --requirement packaging/tools.txt
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation \
 		--config-settings editable_mode=compat --editable '.[test]'
+	@$(BIN)/python -m compileall -q -j 0 opensvc_hb # else each of the lab's first nodes would
 	@touch $@
 
 demo: ## two nodes, one service, one node killed: watch the takeover (root: namespaces; else loopback)
@@ -63,7 +64,7 @@ test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes
 	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest'
 
 test-all: export SUITE_PART =
-test-all: export LIBRARY_PART = tests/unit
+test-all: export LIBRARY_PART = -n 2 tests/unit
 test-all: ## the same and all that `make test` leaves out (root; an hour)
 	@packaging/run-stages 'can-run-vms venv'
 	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest test-debian'
@@ -74,6 +75,7 @@ test-quick: venv ## unit, property and golden tests but the slow ones: no root, 
 
 test-suite: venv
 	@echo "with $$($(BIN)/python --version) ($(VENV))"
+	@$(PYTEST) --collect-only $(QUICK_TESTS) >/dev/null || true # compiles the tests once, and not in each worker
 	packaging/run-tests $(PYTEST) -n 3 --dist loadgroup $(SUITE_PART) $(QUICK_TESTS)
 
 test-oldest: setup

@@ -1,8 +1,8 @@
 """The benchmarks measure what a user has: the installed wheel, run by the system's own Python.
 
 The interpreter matters as much as our code: Debian's is built with the compiler's profile, and does in
-18 ms the loop for which one that was built without takes 45 ms. The development environment has the
-newest that is found, however it was built.
+18 ms the loop for which one that was built without takes 45 ms. The development environment may
+have another one.
 """
 
 from __future__ import annotations

@@ -301,6 +301,34 @@ def scenario_a_hung_node_answers_on(work):
         made.stop()
 
 
+def scenario_a_node_that_leaves_is_asked_once_for_all(work):
+    """The probe in advance ignores it; the start asks for all addresses at once, and finds one that it kept."""
+
+    def both(leaves):
+        second = Made("ip.host", "ip#2", work, ipname="10.9.0.51", ipdev="eth1")
+        first = Made("ip.host", "ip#1", work, [second], ipname="10.9.0.50", ipdev="eth1")
+        told = {"cards": {card: {"node": "n2", "gone": False, "leaves": leaves}}}
+        for made in (first, second):
+            made.resource.context = made.resource.context._replace(ask_daemon=lambda _request: told)
+        return first.resource, second.resource
+
+    with two_nodes() as peer:
+        sh("ip", "addr", "add", "10.9.0.1/24", "dev", "eth1")
+        for address in ("10.9.0.51", "10.9.0.50"):
+            peer.sh("ip", "addr", "add", f"{address}/24", "dev", "eth1")
+        card = re.search(r"link/ether (\S+)", peer.sh("ip", "link", "show", "eth1")).group(1)
+        for resource in both(leaves=True):
+            resource.ask_ahead()
+        peer.sh("ip", "addr", "del", "10.9.0.50/24", "dev", "eth1")
+        first, second = both(leaves=False)
+        with peer.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806)) as sniffer:
+            sniffer.settimeout(DEADLINE_S)
+            assert first.may_start() is None
+            arps = (module("ip._frames").parse_arp(sniffer.recv(2048)) for _ in range(2))
+            assert [str(arp.target) for arp in arps] == ["10.9.0.50", "10.9.0.51"]
+        assert "10.9.0.51 is already up on another host: n2" in second.may_start()
+
+
 def scenario_as_a_name_of_ifconfig(work):
     """An agent's stop takes down what it finds by its label, and nothing else."""
     with two_nodes():

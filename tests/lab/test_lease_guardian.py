@@ -43,8 +43,16 @@ SLACK_S = 0.5
 """How much later than its deadline a node may be reset: before 0.1 T is over, and the other node starts."""
 
 
-@pytest.mark.parametrize("lease", ["auto", "no"])
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP], ids=lambda number: number.name)
+@pytest.mark.parametrize(
+    ("number", "lease"),
+    [
+        (signal.SIGKILL, "auto"),
+        (signal.SIGSTOP, "no"),
+        pytest.param(signal.SIGKILL, "no", marks=pytest.mark.nightly),
+        pytest.param(signal.SIGSTOP, "auto", marks=pytest.mark.nightly),
+    ],
+    ids=lambda value: getattr(value, "name", value),
+)
 def test_a_daemon_that_is_gone_for_good_leaves_nothing_running(lab, number, lease):
     """n1's daemon is killed, or paused, for good: the guardian ends web there, then n2 starts it.
 
