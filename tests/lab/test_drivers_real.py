@@ -302,7 +302,7 @@ def scenario_a_hung_node_answers_on(work):
 
 
 def scenario_a_node_that_leaves_is_asked_once_for_all(work):
-    """The probe in advance ignores it; the start asks for all addresses at once, and finds one that it kept."""
+    """The probe in advance ignores it; the start asks for all addresses at once, and finds a kept one."""
 
     def both(leaves):
         second = Made("ip.host", "ip#2", work, ipname="10.9.0.51", ipdev="eth1")
