@@ -6,6 +6,7 @@ configures vanishes with it.
 
 import contextlib
 import ctypes
+import itertools
 import os
 import re
 import socket
@@ -228,13 +229,16 @@ def scenario_announce_again(work):
 RACES = """
 import sys, time
 from pathlib import Path
-from test_drivers_real import Made
+from test_drivers_real import ActionError, Made
 made = Made("ip.host", "ip#1", Path(sys.argv[1]), ipname=sys.argv[2], ipdev="eth1")
 print("ready", flush=True)
 sys.stdin.readline()
 refused = made.resource.may_start()
-if refused is None:
-    made.resource.start()
+try:
+    if refused is None:
+        made.resource.start()
+except ActionError as error:  # the other one has spoken between the probe and the start
+    refused = error
 print(refused or "taken", flush=True)
 sys.stdin.read()
 """
@@ -324,8 +328,9 @@ def scenario_a_node_that_leaves_is_asked_once_for_all(work):
         with peer.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806)) as sniffer:
             sniffer.settimeout(DEADLINE_S)
             assert first.may_start() is None
-            arps = (module("ip._frames").parse_arp(sniffer.recv(2048)) for _ in range(2))
-            assert [str(arp.target) for arp in arps] == ["10.9.0.50", "10.9.0.51"]
+            arps = (module("ip._frames").parse_arp(sniffer.recv(2048)) for _ in itertools.count())
+            probes = (str(arp.target) for arp in arps if arp.sender.is_unspecified)
+            assert [next(probes), next(probes)] == ["10.9.0.50", "10.9.0.51"]
         assert "10.9.0.51 is already up on another host: n2" in second.may_start()
 
 
