@@ -30,8 +30,8 @@ from opensvc_hb.printable import printable
 
 DEFAULT = "DEFAULT"  # the section whose keys every other section inherits
 
+_SIGN = re.compile("[=:]")  # between a key and its value
 # A section's header that no value can be: `["monday"]` is one.
-_SIGN = re.compile("[=:]")
 _HEADER = re.compile(r"\[\s*[A-Za-z_]+(#[^\]\s\"',]+)?\s*\]\s*([#;].*)?\Z")
 _ASSIGNMENT = re.compile(
     r"(?P<name>[A-Za-z_][A-Za-z0-9_]*)(@[^\s=:]+)?(?P<before>\s*)(?P<sign>[=:])(?P<after>\s*)"

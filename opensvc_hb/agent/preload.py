@@ -56,7 +56,8 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
     with contextlib.suppress(OSError):
         this_life()
     foreign_line(root, "")  # what the services file says is kept
-    _ = loader.node_configuration, loader.cluster_nodes  # a new worker knows that they have not just changed
+    # A file is cached only after it was seen unchanged for a while; this first look counts for all workers.
+    _ = loader.node_configuration, loader.cluster_nodes
     return NodeAdapter(root, node, loader.renewed())
 
 

@@ -45,6 +45,8 @@ from opensvc_hb.paths import Root
 TREE = Path(opensvc_hb.__file__).parent.parent
 POLL_S = 0.1
 """Each look costs the test and a daemon some milliseconds, and six labs run at once."""
+HOLD_POLL_S = 0.05
+"""What must stay true is checked more often: a short lapse is a failure."""
 LINES_SHOWN = 40
 LATE_S = 30.0
 """How much later than it should a machine that is slow and busy may do something: for upper bounds."""
@@ -376,7 +378,7 @@ class BaseLab:
         while time.monotonic() < end:
             if not condition():
                 raise LabError(f"did not hold: {what}\n{self.report()}")
-            time.sleep(POLL_S)
+            time.sleep(HOLD_POLL_S)
 
     def report(self) -> str:
         """Return what every node wrote of late: its log, its journal, the services' own log."""

@@ -7,7 +7,7 @@ import time
 import psutil
 import pytest
 from agent_site import BASE, Site
-from waiting import growing_limits, wait_for
+from waiting import LIMIT_S, growing_limits
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult, Status
@@ -121,8 +121,10 @@ def test_the_hb_resource_says_what_the_daemon_says(site, answer, status, message
     assert resource.label == "hb.openha"
 
 
-def test_a_probe_that_hangs_is_cut_off_and_called_unknown(site):
+def test_a_probe_that_hangs_is_cut_off_and_called_unknown(site, monkeypatch):
     """The limit holds, the other resources are told, nothing of the probe is left."""
+    # on a busy machine a killed child may need more than a second to end
+    monkeypatch.setattr("opensvc_hb.agent.status.parallel._DEATH_S", LIMIT_S)
     site.service("svc", BASE + FS + FS.replace("fs#1", "fs#2").replace("type", "fails = hang\ntype"))
     (site.top / "up").touch()
     before = {child.pid for child in psutil.Process().children(recursive=True)}  # of other tests
@@ -134,12 +136,7 @@ def test_a_probe_that_hangs_is_cut_off_and_called_unknown(site):
         if status.resources[0].status is Status.UP:
             break
     assert status.unknown == ("fs#2",)
-
-    def are_gone():  # on a busy machine a killed child may get no processor for its end in time
-        new = [child for child in psutil.Process().children(recursive=True) if child.pid not in before]
-        return all(child.status() == psutil.STATUS_ZOMBIE for child in new)
-
-    wait_for(are_gone, "the probe has ended")
+    assert {child.pid for child in psutil.Process().children(recursive=True)} <= before
 
 
 def test_a_probe_that_breaks_down_is_a_warning_and_leaves_a_trace(site):
