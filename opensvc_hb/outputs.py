@@ -50,10 +50,11 @@ def open_program_output(path: Path, flags: int, say: Callable[[str], None], whos
     """Open the file for a program's output; on a full disk or an error, open /dev/null instead."""
     # A program that cannot write would fail. A full disk shows only at the first write, not at the open.
     try:
-        told = own_folder(path.parent)
+        folder = path.parent
+        told = own_folder(folder)
         if told:
             say(told)
-        room = os.statvfs(path.parent)
+        room = os.statvfs(folder)
         if room.f_bfree * room.f_frsize >= ROOM_BYTES:
             if flags & os.O_EXCL:  # an earlier program may still write to the file that is there
                 path.unlink(missing_ok=True)

@@ -138,9 +138,9 @@ class Acting:
         run: List[ServiceResource] = []
         whole = not self.options.dry_run and self.options.is_whole and groups in (START_ORDER, STOP_ORDER)
         begins = whole and verb == START and action != "startstandby"
-        if begins and not (self._strays or self._is_left()):
+        if begins and not self._strays:
             rids = [member.rid for member in self.service.members]
-            lasting_mark.forget(str(self.loader.root.run), self.service.name, rids)
+            lasting_mark.forget(str(self.loader.root.run), self.service.name, rids, unless=self._is_left)
         now_by(verb)
         if begins:
             self.records.put()

@@ -188,8 +188,11 @@ def primaries(sys: str, dev: str) -> Names:
 
 def groups(parents: Sequence[str] = PARENTS) -> FrozenSet[str]:
     """Return the control groups that systemd, docker and libvirt have made; they remove empty ones."""
-    tops = ("/sys/fs/cgroup", "/sys/fs/cgroup/systemd")
-    places = [f"{top}/{name}" for top in tops for name in names_in(top) if name in parents]
+    top = "/sys/fs/cgroup"
+    names = names_in(top)
+    if "systemd" in names:  # its own hierarchy, in the first version of control groups
+        names += [f"systemd/{name}" for name in names_in(f"{top}/systemd")]
+    places = [f"{top}/{name}" for name in names if name.removeprefix("systemd/") in parents]
     found = []
     for place in places:
         for name in names_in(place):

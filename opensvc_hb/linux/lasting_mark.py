@@ -19,7 +19,7 @@ import functools
 import os
 import time
 from pathlib import Path
-from typing import Dict, FrozenSet, Iterable, List, NamedTuple, Optional, Sequence, Set, Tuple
+from typing import Callable, Dict, FrozenSet, Iterable, List, NamedTuple, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.linux.ending import is_ours
 from opensvc_hb.linux.kernel_files import command_line, names_in
@@ -73,9 +73,9 @@ def put(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
     path = f"{folder}/{_OWNER}{owner}"
     drawn = _just_drawn.get(path)
     if drawn is None:
-        is_new = not os.path.lexists(path)
-        drawn = _drawn_for(folder, owner)
-        if is_new and drawn is not None:
+        found = _read_drawn(path)
+        drawn = _drawn_for(folder, owner, found)
+        if found is None and drawn is not None:
             _just_drawn[path] = drawn
     number = drawn.number + (verb == STOP_ACTION) if drawn is not None else 0
     if number != _own:
@@ -115,26 +115,27 @@ def hand_down(pid: int) -> None:
 
 def mark(runtime: str, svcname: str, rid: str, pid: int) -> None:
     """Mark a process that another program has started for a resource."""
-    drawn = _drawn_for(f"{runtime}/{FOLDER}", f"{svcname} {rid}")
+    folder, owner = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
+    drawn = _drawn_for(folder, owner, _read_drawn(f"{folder}/{_OWNER}{owner}"))
     if drawn is not None:
         _write(str(pid), drawn.number)
 
 
-def forget(runtime: str, svcname: str, rids: Iterable[str]) -> None:
-    """Forget the marks of a stopped service; its next start gets new ones."""
+def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[], bool] = bool) -> None:
+    """Forget a stopped service's marks; its next start gets new ones. `unless` is asked if it has any."""
     folder = f"{runtime}/{FOLDER}"
-    for name in (f"{_OWNER}{svcname} {rid}" for rid in ("", *rids)):
-        drawn = None if f"{folder}/{name}" in _just_drawn else _read_drawn(f"{folder}/{name}")
-        if drawn is not None:
+    paths = [f"{folder}/{_OWNER}{svcname} {rid}" for rid in ("", *rids)]
+    old = {path: drawn for path in paths if path not in _just_drawn and (drawn := _read_drawn(path))}
+    if old and not unless():
+        for path, drawn in old.items():
             with contextlib.suppress(OSError):
                 os.unlink(f"{folder}/{drawn.number}")  # noqa: PTH108  # text, as everywhere here
-                os.unlink(f"{folder}/{name}")  # noqa: PTH108
+                os.unlink(path)  # noqa: PTH108
 
 
-def _drawn_for(folder: str, owner: str) -> Optional[_Drawn]:
-    """Return the mark of a resource, creating one if necessary; None if that is impossible."""
+def _drawn_for(folder: str, owner: str, found: Optional[_Drawn]) -> Optional[_Drawn]:
+    """Return the mark that was `found` for a resource, or a new one; None if that is impossible."""
     path, session = f"{folder}/{_OWNER}{owner}", _own_session()
-    found = _read_drawn(path)
     try:
         if found is None:
             _begin(folder)

@@ -11,6 +11,10 @@ import signal
 from typing import Dict, Mapping, Optional, Sequence
 
 from opensvc_hb.linux.lasting_mark import hand_down
+from opensvc_hb.linux.libc import libc
+
+_IGNORED = (signal.SIGPIPE, signal.SIGXFSZ)  # by Python
+_CLOSE_RANGE_CLOEXEC = 4  # close_range(2): the descriptors stay open until a program is executed
 
 
 def own_environment(*added: Mapping[str, str]) -> Dict[str, str]:
@@ -22,16 +26,14 @@ def own_environment(*added: Mapping[str, str]) -> Dict[str, str]:
 
 def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str, str]) -> int:
     """Start a program without input, with output to the descriptor `output` or none; return its pid."""
-    if (output is None or output > 2) and os.readlink("/proc/self/cwd") == "/":  # noqa: PTH115  # text
+    if (output is None or output > 2) and _is_ready_to_spawn():
         # takes half of the time: that counts where a thousand services start
-        numbers = [int(name) for name in os.listdir("/proc/self/fd")]  # noqa: PTH208  # names only
         actions = (
             (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDWR, 0),
-            *((os.POSIX_SPAWN_DUP2, output or 0, number) for number in (1, 2)),
-            *((os.POSIX_SPAWN_CLOSE, number) for number in numbers if number > 2),
+            (os.POSIX_SPAWN_DUP2, output or 0, 1),
+            (os.POSIX_SPAWN_DUP2, output or 0, 2),
         )
-        ignored = (signal.SIGPIPE, signal.SIGXFSZ)  # by Python
-        pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=ignored)
+        pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=_IGNORED)
     else:
         import subprocess  # a status starts no program
 
@@ -43,6 +45,14 @@ def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str,
         pid = process.pid
     hand_down(pid)
     return pid
+
+
+def _is_ready_to_spawn() -> bool:
+    """Tell whether a program would begin in /, without our descriptors; posix_spawn sees to neither."""
+    try:
+        return os.getcwd() == "/" and libc().close_range(3, -1, _CLOSE_RANGE_CLOEXEC) == 0  # noqa: PTH109
+    except (OSError, AttributeError):  # the directory is gone; the C library is older than 2.34
+        return False
 
 
 def exit_code(pid: int) -> int:

@@ -111,6 +111,8 @@ def look() -> Ground:
 
 
 def appeared(before: Ground, now: Ground) -> Tuple[Holding, ...]:
+    if now == before:
+        return ()
     bodies = (now.addresses - before.addresses, before.addresses - now.addresses)
     addresses = _addresses(bodies[0], before.interfaces) - _addresses(bodies[1], before.interfaces)
     volumes = {volume_group(Path("/sys/block", name)) for name in now.devices - before.devices} - {""}

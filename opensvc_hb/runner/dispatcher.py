@@ -41,7 +41,7 @@ from opensvc_hb.runner.worker_settings import WorkerSettings
 from opensvc_hb.runner.workers import ORDER_BYTES_MAX, Worker, WorkerExit, Workers, most_workers
 
 _BEGINS_PER_TURN = 8
-# So many more workers are kept for a moment than are busy at once: some have a start ready, and wait.
+# So many more workers are kept for a moment than are busy at once: some wait for a start to come.
 _WAITING = 4
 _HANGING_EXIT_S = 1.0  # how long a worker that says that a thread of it hangs is still waited for
 _NEVER = float("inf")
@@ -127,9 +127,6 @@ class Dispatcher:
     def close(self) -> None:
         self._workers.send_all_away()
 
-    def expect(self, actions: int) -> None:
-        self._workers.fork_ahead(actions)
-
     # --- from a request to an order --------------------------------------------------------
 
     def take(self, request: Request) -> None:
@@ -174,7 +171,8 @@ class Dispatcher:
         for _ in range(_BEGINS_PER_TURN):
             if not (self._has_place() and self._pace.has_room()):
                 return
-            first = self._waiting.next(self._may_act())
+            read = self._workers.next_has_read if self._max_parallel is None else ()
+            first = self._waiting.next(self._may_act(), read)
             if first is None:
                 return
             self._begin(self._job_of(first) if isinstance(first, Request) else first)
@@ -185,7 +183,7 @@ class Dispatcher:
 
     def _begin(self, job: Job) -> None:
         try:
-            worker = self._workers.take()
+            worker = self._workers.take(job.request.is_action)
         except OSError as error:
             self._not_forked(job, error)
             return
@@ -326,6 +324,8 @@ class Dispatcher:
         elif job.hangs:
             self._listener.close(worker)
             worker.orders.end()  # its handle tells when it has ended
+        elif job.request.verb is ActionVerb.AHEAD:
+            self._workers.set_free(worker, has_read=(job.request.svcname, *job.request.others))
         else:
             # Statuses are asked now and then, all day long: the next question has a process of its own.
             self._workers.set_free(worker, job.request.verb is not ActionVerb.STATUS)

@@ -169,7 +169,7 @@ class Keeper:
             self._next_id += 1
             if self._closing:
                 self._answer_unbegun(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
-        elif isinstance(command, (wire.Void, wire.Expect)):
+        elif isinstance(command, wire.Void):
             self._tell(command)
         elif isinstance(command, CancelAction):
             self._drop(command.action_id)

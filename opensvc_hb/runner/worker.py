@@ -29,6 +29,7 @@ from typing import Any, NoReturn, Optional, Sequence
 from opensvc_hb.core.states import CHANGING, ActionVerb
 from opensvc_hb.linux import start_footprint
 from opensvc_hb.linux.cgroups import Groups
+from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.processes import look_at, ticks_now
 from opensvc_hb.runner.action import AgentAdapter, act, error_text
 from opensvc_hb.runner.baseline import Baseline
@@ -39,12 +40,13 @@ from opensvc_hb.runner.sessions import Session
 from opensvc_hb.runner.wire import Request, decode
 from opensvc_hb.runner.worker_settings import OOM_ADJUSTMENT, WorkerSettings
 
-ORDERS_MAX = 600  # Of one worker: whatever a driver may leak is given back. More than it may have read ahead.
+ORDERS_MAX = 600  # of one worker: whatever a driver may leak is given back
 # A daemon that starts waits to hear which services there are; others wait while we just look, and what was
 # started comes up. Actions: 0.
 _NICE = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10}
 _IDLE_NAME = "idle worker"
 _READ_BYTES = 65536
+_PR_SET_NAME = 15  # prctl(2)
 
 
 @dataclass(frozen=True)
@@ -174,12 +176,7 @@ def _close_others(keep: Sequence[int], highest: int) -> None:
 
 
 def _set_name(name: str) -> None:
-    with contextlib.suppress(OSError):
-        descriptor = os.open("/proc/self/comm", os.O_WRONLY | os.O_CLOEXEC)
-        try:
-            os.write(descriptor, name.encode()[:15])
-        finally:
-            os.close(descriptor)
+    libc().prctl(_PR_SET_NAME, name.encode())
 
 
 def take_streams() -> None:

@@ -1,9 +1,9 @@
 """Which processes does the runner have for its actions? Those that work, and for a moment free ones.
 
 A worker is forked when none is free, and is free again if it says so (`runner/worker`). A few free ones are
-kept for a moment: each costs 5 MiB. The one that was free last is taken first: what it needs is in its
-memory already. 200 starts take 0.7 to 1.1 s so, on two processors; with a fork for each of them 2.4 to 3.9
-s.
+kept for a moment: each costs 5 MiB. One that has read services in advance is taken first, then the one that
+was free last: what they need is in their memory already. 200 starts take 0.7 to 1.1 s so, on two processors;
+with a fork for each of them 2.4 to 3.9 s.
 
 A worker is told to end by the end of its orders, so that it ends with the runner as well.
 
@@ -16,7 +16,7 @@ import contextlib
 import os
 import resource
 import socket
-from typing import Callable, Dict, List, Optional, Set, Tuple
+from typing import Callable, Collection, Dict, List, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.linux.lines import LineSplitter
 from opensvc_hb.linux.processes import look_at
@@ -26,7 +26,7 @@ from opensvc_hb.runner.worker import Descriptors, run_worker
 from opensvc_hb.runner.worker_settings import WorkerSettings
 
 FREE_S = 1.0  # so long a free worker is kept
-EXPECTED_S = 30.0  # so much longer one that was forked for an action to come
+EXPECTED_S = 30.0  # so much longer one that has read services for starts to come
 ORDER_BYTES_MAX = 60000  # what a worker's socket takes at once, whatever its reader does
 _LONGEST_LINE = 8192
 _FILES_PER_WORKER = 5
@@ -94,6 +94,7 @@ class Worker:
         self.result_lines = LineSplitter()
         self.exit: Optional[WorkerExit] = None
         self.free_since = 0.0
+        self.has_read: Set[str] = set()
 
 
 class WorkerExit:
@@ -135,28 +136,33 @@ class Workers:
     def has_free(self) -> bool:
         return bool(self._free)
 
-    def take(self) -> Worker:
-        """Return a free worker, or a new one; raises OSError if it cannot be forked."""
-        return self._free.pop() if self._free else self._fork()
+    @property
+    def next_has_read(self) -> Collection[str]:
+        """The services that the worker which `take` returns next has read in advance."""
+        return self._free[-1].has_read if self._free else ()
 
-    def set_free(self, worker: Worker, is_kept: bool = True, is_expected: bool = False) -> None:
+    def take(self, for_action: bool = True) -> Worker:
+        """Return a free worker, or a new one; raises OSError if it cannot be forked.
+
+        A worker that waits for starts takes no question, which might hold it when they come.
+        """
+        for worker in reversed(self._free):
+            if for_action or not (worker.has_read and self.has_place):
+                self._free.remove(worker)
+                return worker
+        return self._fork()
+
+    def set_free(self, worker: Worker, is_kept: bool = True, has_read: Sequence[str] = ()) -> None:
         """Put a worker into the pool of free workers.
 
         Args:
-            is_kept: for a moment; otherwise it is only for what waits already, unless it was made ready.
-            is_expected: it is made ready for an action to come, and kept for longer.
+            is_kept: for a moment; otherwise it is only for what waits already.
+            has_read: services that it has just read for starts to come; it is then kept for longer.
         """
-        now = self._clock()
-        if is_kept or worker.free_since <= now:
-            worker.free_since = now - (0.0 if is_kept else FREE_S) + (EXPECTED_S if is_expected else 0.0)
-        else:
-            is_kept = True
-        self._free.insert(len(self._free) if is_kept else 0, worker)
-
-    def fork_ahead(self, actions: int) -> None:
-        with contextlib.suppress(OSError):  # the action forks again, and reports any error
-            while len(self._free) < min(actions, self._free_max) and self.has_place:
-                self.set_free(self._fork(), is_expected=True)
+        worker.has_read.update(has_read)
+        worker.free_since = self._clock() - (0.0 if is_kept else FREE_S) + (EXPECTED_S if has_read else 0.0)
+        self._free.append(worker)
+        self._free.sort(key=lambda each: (bool(each.has_read), each.free_since))
 
     def retire(self) -> None:
         """End the free workers that exceed the limit or have been idle too long."""

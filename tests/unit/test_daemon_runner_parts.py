@@ -24,7 +24,6 @@ from opensvc_hb.runner.sessions import EndingState, Session, SessionEnd, members
 from opensvc_hb.runner.wire import (
     Cancel,
     Channel,
-    Expect,
     Finished,
     Ping,
     Pong,
@@ -275,18 +274,18 @@ def test_what_is_asked_wakes_the_runner_thread_until_it_is_taken():
         return bool(select.select([commands], [], [], 0)[0])
 
     try:
-        commands.put(Expect(1))
+        commands.put(Void(1))
         assert not rings()
         commands.ring()
         commands.ring()
         assert rings()
         taken = commands.take()
-        assert next(taken) == Expect(1)
+        assert next(taken) == Void(1)
         assert not rings()
-        commands.put(Expect(2))
+        commands.put(Void(2))
         commands.ring()
         assert rings()
-        assert list(taken) == [Expect(2)]
+        assert list(taken) == [Void(2)]
     finally:
         commands.close()
 

@@ -21,6 +21,7 @@ from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import ActionVerb, Avail
 from opensvc_hb.linux.processes import Process, boottime, look_at
 from opensvc_hb.runner.begun_log import Book
+from opensvc_hb.runner.client import READERS
 from opensvc_hb.runner.job import Job
 from opensvc_hb.runner.leftovers import Leftovers
 from opensvc_hb.runner.listener import WorkerListener
@@ -28,8 +29,8 @@ from opensvc_hb.runner.monitoring_wire import read_status
 from opensvc_hb.runner.orders import Report
 from opensvc_hb.runner.pace import BUSY_S, LOOK_EVERY_S, LOOK_SELDOM_S, Pace
 from opensvc_hb.runner.sessions import Session, members_of
-from opensvc_hb.runner.waiting import LOOK_BACK_WITHIN_S, Waiting
-from opensvc_hb.runner.wire import Expect, Finished, Ready
+from opensvc_hb.runner.waiting import LOOK_BACK_WITHIN_S, OVERTAKEN_MAX, Waiting
+from opensvc_hb.runner.wire import Finished, Ready
 from opensvc_hb.runner.workers import EXPECTED_S, FREE_S, Worker, Workers
 
 pytestmark = pytest.mark.patient
@@ -305,8 +306,8 @@ def test_a_hundred_slow_actions_hold_nobody(world):
 def idle_worker(bare):
     """Have the runner fork one for an action to come, and return it."""
     bare.hear(Ready)
-    bare.channel.send(Expect())
-    bare.channel.flush()
+    bare.ask(99, ActionVerb.AHEAD, "svc1")
+    bare.hear(Finished)
     wait_for(lambda: bare.names() == {"idle worker"}, "a worker for an action to come")
     (pid,) = bare.children()
     return pid
@@ -320,25 +321,27 @@ def test_an_idle_worker_that_is_killed_is_replaced(bare):
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
-def test_a_worker_is_there_for_an_action_that_is_expected(bare):
-    """The next action is its; expected again, there is still one."""
-    expected = idle_worker(bare)
-    assert idle_worker(bare) == expected
-    bare.ask(1, ActionVerb.STOP, "svc1")
-    assert bare.who_begins(1) == expected
-    assert bare.hear(Finished).outcome is ActionResult.DONE
+def test_a_start_is_done_by_a_worker_that_has_read_in_advance(world, caplog):
+    """Services are dealt out to a few workers, which outlast a question and wait for the starts."""
+    pids = Pids(world, caplog)
+    names = [f"svc{number}" for number in range(2 * READERS)]
+    says = "import os\ndef ahead(): print('read', os.getpid())\ndef start(): print('pid', os.getpid())\n"
+    for name in names:
+        world.service(name, says)
+    pids.runner.ask_ahead(names)
 
+    def readers():
+        lines = [(record.name, record.getMessage()) for record in caplog.records]
+        return {name: int(line.split()[1]) for name, line in lines if line.startswith("read ")}
 
-def test_a_worker_is_there_for_an_action_to_come(world, bare):
-    """A new process takes its time to begin."""
-    bare.hear(Ready)
-    bare.channel.send(Expect())
-    bare.channel.flush()
-    wait_for(lambda: bare.names() == {"idle worker"}, "a worker for an action to come")
-    (expected,) = bare.children()
-    bare.ask(1, ActionVerb.STOP, "svc1")
-    assert bare.who_begins(1) == expected
-    assert bare.hear(Finished).outcome is ActionResult.DONE
+    wait_for(lambda: len(readers()) == READERS, "all to be read")
+    assert len(set(readers().values())) == READERS
+    answers = []
+    pids.runner.status(["svc0"], answers.append)
+    wait_for(lambda: answers, "the status")
+    world.ask(pids.runner, "svc0")
+    assert world.finished().outcome is ActionResult.DONE
+    assert pids.said("svc0", "pid") in readers().values()
 
 
 def test_idle_workers_end_with_the_runner(world, bare):
@@ -347,8 +350,7 @@ def test_idle_workers_end_with_the_runner(world, bare):
     for number in range(20):
         bare.ask(number, ActionVerb.STOP, f"svc{number}")
     wait_for(lambda: len(finished(bare)) == 20, "all the answers")
-    bare.channel.send(Expect())
-    bare.channel.flush()
+    bare.ask(99, ActionVerb.AHEAD, "svc1")
     workers = wait_for(bare.children, "idle workers")
     bare.socket.close()
     assert bare.popen.wait(LIMIT_S) == 0
@@ -583,23 +585,41 @@ def test_free_workers_are_kept_for_a_moment_and_an_idle_node_has_none():
     now[0] = workers.retires_at()
     workers.retire()
     assert (workers.has_free, workers.retires_at()) == (False, float("inf"))
-    workers.fork_ahead(1)
+    workers.set_free(workers.take(), has_read=["svc1"])
     assert workers.retires_at() == now[0] + EXPECTED_S + FREE_S
 
 
-def test_a_question_takes_no_worker_away_that_was_made_ready_for_an_action():
-    """Else another had to be forked at the end of the silence, and would know nothing."""
+def test_a_worker_that_has_read_services_is_kept_for_their_starts():
+    """No question takes it while another can be forked, and it goes before one that was free later."""
     now = [0.0]
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
-    workers.fork_ahead(1)
-    expected = workers.take()
-    now[0] = 1.0
-    workers.set_free(expected, is_kept=False)
-    workers.retire()
-    assert (workers.has_free, workers.retires_at()) == (True, EXPECTED_S + FREE_S)
-    now[0] = workers.retires_at()
-    workers.retire()
-    assert not workers.has_free
+    reader = workers.take(for_action=False)
+    workers.set_free(reader, has_read=["svc1"])
+    other = workers.take(for_action=False)
+    assert other is not reader
+    assert workers.take() is reader
+    workers.set_free(reader)
+    now[0] = FREE_S / 2
+    workers.set_free(other)
+    assert workers.next_has_read == {"svc1"}
+    assert workers.take() is reader
+
+
+@pytest.mark.parametrize(
+    ("before", "expected"),
+    [
+        ([ActionVerb.START] * 3, "read"),
+        ([ActionVerb.START, ActionVerb.STOP], "svc0"),
+        ([ActionVerb.START] * OVERTAKEN_MAX, "svc0"),
+    ],
+)
+def test_a_start_that_was_read_goes_before_a_few_other_starts_and_before_no_stop(before, expected):
+    waiting = Waiting(lambda: 0.0)
+    for number, verb in enumerate(before):
+        waiting.add(request_of(number, verb, f"svc{number}"))
+    waiting.add(request_of(999, ActionVerb.START, "read"))
+    assert waiting.next(True, {"read"}).svcname == expected
+    assert waiting.actions == len(before)
 
 
 def test_few_are_busy_at_once_and_what_takes_long_counts_no_more():

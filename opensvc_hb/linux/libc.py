@@ -1,0 +1,14 @@
+"""The C library, for the few system calls that Python lacks."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any
+
+
+@functools.cache
+def libc() -> Any:
+    """Return the library; `ctypes.get_errno` tells why a call has failed."""
+    import ctypes  # most commands never need it
+
+    return ctypes.CDLL(None, use_errno=True)

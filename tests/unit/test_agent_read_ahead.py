@@ -1,0 +1,81 @@
+"""A start uses the service that was built in advance, unless anything that it was built from has changed."""
+
+import pytest
+from agent_site import BASE, Site
+
+from opensvc_hb.agent import read_ahead
+from opensvc_hb.agent.embedded import EmbeddedAgent
+from opensvc_hb.agent.loader import Loader
+
+APP = "[app#1]\nstart = /usr/bin/touch FILE:first\n"
+
+
+@pytest.fixture
+def site(tmp_path):
+    site = Site(tmp_path)
+    site.service("svc", BASE + APP)
+    return site
+
+
+@pytest.fixture
+def builds(monkeypatch):
+    """The names of the services that are built; files count as settled at once."""
+    monkeypatch.setattr(read_ahead, "SETTLED_S", -1.0)
+    names, build = [], Loader.service
+    monkeypatch.setattr(
+        Loader, "service", lambda *words, **more: names.append(words[1]) or build(*words, **more)
+    )
+    return names
+
+
+def agent_that_has_read(site):
+    agent = EmbeddedAgent(site.root, site.node, site.loader)
+    agent.ask_ahead("svc")
+    return agent
+
+
+def test_reading_changes_nothing_and_serves_one_start(site, builds):
+    files = set(site.top.rglob("*"))
+    agent = agent_that_has_read(site)
+    assert set(site.top.rglob("*")) == files
+    assert (agent.start("svc"), builds) == (0, ["svc"])
+    assert (site.top / "first").exists()
+    assert (agent.start("svc"), builds) == (0, ["svc", "svc"])
+
+
+@pytest.mark.usefixtures("builds")
+def test_a_start_obeys_a_file_that_has_changed_since(site):
+    agent = agent_that_has_read(site)
+    site.service("svc", BASE + APP.replace("first", "second"))
+    assert agent.start("svc") == 0
+    assert [name for name in ("first", "second") if (site.top / name).exists()] == ["second"]
+
+
+@pytest.mark.parametrize("name", ["svc.conf", "node.conf", "hb/nodes", "drivers/resource/app/notes.txt"])
+def test_a_service_is_built_again_after_a_change_of_what_it_depends_on(site, builds, name):
+    agent = agent_that_has_read(site)
+    path = site.root.etc / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("")
+    agent.start("svc")
+    assert builds == ["svc", "svc"]
+
+
+def test_a_file_that_was_just_written_may_change_again_unnoticed(site, builds, monkeypatch):
+    monkeypatch.setattr(read_ahead, "SETTLED_S", 3600.0)
+    assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
+
+
+def test_a_sites_driver_may_look_at_the_node_when_it_is_built(site, builds):
+    """So its service is not kept."""
+    site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\n")
+    assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
+
+
+@pytest.mark.usefixtures("builds")
+def test_a_freeze_that_came_after_the_reading_holds(site):
+    agent = agent_that_has_read(site)
+    site.root.var.mkdir(parents=True)
+    (site.root.var / "FROZEN.svc").touch()
+    assert agent.start("svc") == 1
+    assert not (site.top / "first").exists()
