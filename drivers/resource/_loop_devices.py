@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import Tuple
 
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import names_in, text_of
 
 DELETED = " (deleted)"  # what the kernel appends to the name of a backing file that was unlinked
 
@@ -14,20 +14,26 @@ DELETED = " (deleted)"  # what the kernel appends to the name of a backing file 
 def is_backed_by(block_device: Path, image: str) -> bool:
     """Tell whether a device, given by its sysfs folder, is a loop device bound to `image`."""
     bound = text_of(block_device / "loop/backing_file")  # "" for no loop device, or one bound to nothing
-    if bound in (image, os.path.realpath(image)):
+    return _is_file(bound, image, os.path.realpath(image))
+
+
+def _is_file(bound: str, image: str, real_image: str) -> bool:
+    if bound in (image, real_image):
         return True
-    if bound.endswith(DELETED):
+    if not bound or bound.endswith(DELETED):
         return False  # another file may have that name now
     try:
-        return Path(bound).samefile(image)
+        return os.path.samefile(bound, image)  # noqa: PTH121  # text: a node may have many loop devices
     except OSError:
         return False
 
 
 def devices_of(image: str, sys_path: Path) -> Tuple[str, ...]:
     """Return the loop devices bound to a file, such as `/dev/loop0`, in numerical order."""
-    folders = sorted(sys_path.glob("block/loop*"), key=lambda folder: (len(folder.name), folder.name))
-    return tuple(f"/dev/{folder.name}" for folder in folders if is_backed_by(folder, image))
+    block, real_image = f"{sys_path}/block", os.path.realpath(image)
+    names = sorted((name for name in names_in(block) if name.startswith("loop")), key=lambda n: (len(n), n))
+    bound = {name: text_of(f"{block}/{name}/loop/backing_file") for name in names}
+    return tuple(f"/dev/{name}" for name in names if _is_file(bound[name], image, real_image))
 
 
 def number_of(device: str, sys_path: Path) -> str:

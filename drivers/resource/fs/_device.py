@@ -86,10 +86,9 @@ class DeviceFileSystem(FileSystem):
         known = {number: True}
 
         def is_own(mount: Mount) -> bool:
-            if mount.device not in known:
-                folder = self.sys_path / "dev/block" / mount.device
-                known[mount.device] = mount.device.startswith(LOOP_MAJOR) and is_backed_by(folder, path)
-            return known[mount.device]
+            if mount.device.startswith(LOOP_MAJOR) and mount.device not in known:
+                known[mount.device] = is_backed_by(self.sys_path / "dev/block" / mount.device, path)
+            return known.get(mount.device, False)
 
         return is_own
 
