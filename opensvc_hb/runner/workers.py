@@ -144,10 +144,11 @@ class Workers:
     def take(self, for_action: bool = True) -> Worker:
         """Return a free worker, or a new one; raises OSError if it cannot be forked.
 
-        A worker that waits for starts takes no question, which might hold it when they come.
+        While few workers are free, one that waits for starts takes no question, which might hold it.
         """
+        spares_readers = not for_action and self.has_place and len(self._free) < self._free_max
         for worker in reversed(self._free):
-            if for_action or not (worker.has_read and self.has_place):
+            if not (spares_readers and worker.has_read):
                 self._free.remove(worker)
                 return worker
         return self._fork()

@@ -331,6 +331,9 @@ def scenario_a_node_that_leaves_is_asked_once_for_all(work):
             arps = (module("ip._frames").parse_arp(sniffer.recv(2048)) for _ in itertools.count())
             probes = (str(arp.target) for arp in arps if arp.sender.is_unspecified)
             assert [next(probes), next(probes)] == ["10.9.0.50", "10.9.0.51"]
+            sniffer.setblocking(False)
+            with pytest.raises(BlockingIOError):  # a full probe would have asked three times
+                next(probes)
         assert "10.9.0.51 is already up on another host: n2" in second.may_start()
 
 

@@ -605,6 +605,16 @@ def test_a_worker_that_has_read_services_is_kept_for_their_starts():
     assert workers.take() is reader
 
 
+def test_questions_for_a_thousand_addresses_do_not_leave_a_thousand_workers():
+    workers = UnforkedWorkers(None, None, 2000, 4, lambda: 0.0, None)
+    used = set()
+    for number in range(1000):
+        worker = workers.take(for_action=False)
+        used.add(worker)
+        workers.set_free(worker, has_read=[f"svc{number}"])
+    assert len(used) == 4
+
+
 @pytest.mark.parametrize(
     ("before", "expected"),
     [
