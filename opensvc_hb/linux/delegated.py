@@ -158,7 +158,8 @@ class Delegated:
         self._before, self._looked_ticks = _begun(), ticks_now()
         notes = names_in(self._notes)
         with contextlib.suppress(OSError):
-            run_file.put_quickly(self._begins, "\n".join(self._before).encode())
+            run_file.remove(self._begins)
+            run_file.add(self._begins, "\n".join(self._before).encode())
             if not any(_CONTAINER.fullmatch(name) for name in notes):
                 running = containers(self._before)
                 if running or _BEFORE in notes:

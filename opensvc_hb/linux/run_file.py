@@ -28,14 +28,6 @@ def put(path: str, content: bytes, mode: int = 0o644) -> None:
         raise
 
 
-def put_quickly(path: str, content: bytes, mode: int = 0o644) -> None:
-    """Create a file as `add` does, or replace it as `put` does."""
-    try:
-        add(path, content, mode)
-    except FileExistsError:
-        put(path, content, mode)
-
-
 def add(path: str, content: bytes, mode: int = 0o644) -> None:
     """Create a file; raises FileExistsError if it exists. If the write fails, the file is removed."""
     try:

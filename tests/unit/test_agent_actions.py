@@ -451,6 +451,7 @@ def test_a_drivers_word_that_it_changes_no_process_counts_for_ours_alone(site):
     ("more", "status", "said"), [("", 0, "is not called"), ("start = 5\n", 1, "app#1 does not exist")]
 )
 def test_a_start_command_for_another_node_only_leaves_nothing_to_run_here(tmp_path, more, status, said):
+    """The section has no script either: that is said in plain words."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}[app#1]\nstart@n2 = /bin/true\n{more}")
     assert EmbeddedAgent(site.root, site.node, site.loader).start("svc") == status

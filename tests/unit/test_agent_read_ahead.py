@@ -1,5 +1,7 @@
 """A start uses the service that was built in advance, unless anything that it was built from has changed."""
 
+import os
+
 import pytest
 from agent_site import BASE, Site
 
@@ -19,8 +21,7 @@ def site(tmp_path):
 
 @pytest.fixture
 def builds(monkeypatch):
-    """The names of the services that are built; files count as settled at once."""
-    monkeypatch.setattr(read_ahead, "SETTLED_S", -1.0)
+    """The names of the services that are built."""
     names, build = [], Loader.service
     monkeypatch.setattr(
         Loader, "service", lambda *words, **more: names.append(words[1]) or build(*words, **more)
@@ -35,6 +36,7 @@ def agent_that_has_read(site):
 
 
 def test_reading_changes_nothing_and_serves_one_start(site, builds):
+    """The resources of a start remember what they have seen, so the next start builds new ones."""
     files = set(site.top.rglob("*"))
     agent = agent_that_has_read(site)
     assert set(site.top.rglob("*")) == files
@@ -43,27 +45,32 @@ def test_reading_changes_nothing_and_serves_one_start(site, builds):
     assert (agent.start("svc"), builds) == (0, ["svc", "svc"])
 
 
-@pytest.mark.usefixtures("builds")
-def test_a_start_obeys_a_file_that_has_changed_since(site):
+def test_a_start_obeys_a_file_that_has_changed_since(site, monkeypatch):
+    """Even if its size and its coarse times are the same."""
+    monkeypatch.setattr(read_ahead, "mark_of", os.path.exists)
     agent = agent_that_has_read(site)
     site.service("svc", BASE + APP.replace("first", "second"))
     assert agent.start("svc") == 0
     assert [name for name in ("first", "second") if (site.top / name).exists()] == ["second"]
 
 
-@pytest.mark.parametrize("name", ["svc.conf", "node.conf", "hb/nodes", "drivers/resource/app/notes.txt"])
-def test_a_service_is_built_again_after_a_change_of_what_it_depends_on(site, builds, name):
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("svc.conf", ""),
+        ("node.conf", "[node]\nhost_mode = PRD\n"),
+        ("hb/nodes", "n1\nn2\n"),
+        ("drivers/resource/app/notes.txt", ""),
+    ],
+)
+def test_a_service_is_built_again_after_a_change_of_what_it_depends_on(site, builds, name, text):
+    """A start behaves as in a new process."""
     agent = agent_that_has_read(site)
     path = site.root.etc / name
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text("")
+    path.write_text(text)
     agent.start("svc")
     assert builds == ["svc", "svc"]
-
-
-def test_a_file_that_was_just_written_may_change_again_unnoticed(site, builds, monkeypatch):
-    monkeypatch.setattr(read_ahead, "SETTLED_S", 3600.0)
-    assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
 
 
 def test_a_sites_driver_may_look_at_the_node_when_it_is_built(site, builds):
@@ -72,8 +79,8 @@ def test_a_sites_driver_may_look_at_the_node_when_it_is_built(site, builds):
     assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
 
 
-@pytest.mark.usefixtures("builds")
 def test_a_freeze_that_came_after_the_reading_holds(site):
+    """Only the file is read in advance; all that may forbid a start is asked by the start."""
     agent = agent_that_has_read(site)
     site.root.var.mkdir(parents=True)
     (site.root.var / "FROZEN.svc").touch()

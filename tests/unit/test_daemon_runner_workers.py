@@ -606,6 +606,7 @@ def test_a_worker_that_has_read_services_is_kept_for_their_starts():
 
 
 def test_questions_for_a_thousand_addresses_do_not_leave_a_thousand_workers():
+    """Each worker costs 5 MiB, so those that have read are used again when enough of them are free."""
     workers = UnforkedWorkers(None, None, 2000, 4, lambda: 0.0, None)
     used = set()
     for number in range(1000):
@@ -624,6 +625,7 @@ def test_questions_for_a_thousand_addresses_do_not_leave_a_thousand_workers():
     ],
 )
 def test_a_start_that_was_read_goes_before_a_few_other_starts_and_before_no_stop(before, expected):
+    """A stop may be urgent, and no start may wait for all others."""
     waiting = Waiting(lambda: 0.0)
     for number, verb in enumerate(before):
         waiting.add(request_of(number, verb, f"svc{number}"))
