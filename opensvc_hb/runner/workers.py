@@ -146,12 +146,13 @@ class Workers:
 
         While few workers are free, one that waits for starts takes no question, which might hold it.
         """
-        spares_readers = not for_action and self.has_place and len(self._free) < self._free_max
-        for worker in reversed(self._free):
-            if not (spares_readers and worker.has_read):
-                self._free.remove(worker)
-                return worker
-        return self._fork()
+        if not for_action and self.next_has_read and len(self._free) < self._free_max:
+            if not self._free[0].has_read:
+                return self._free.pop(0)
+            if self.has_place:
+                with contextlib.suppress(OSError):  # then it does take the question
+                    return self._fork()
+        return self._free.pop() if self._free else self._fork()
 
     def set_free(self, worker: Worker, is_kept: bool = True, has_read: Sequence[str] = ()) -> None:
         """Put a worker into the pool of free workers.

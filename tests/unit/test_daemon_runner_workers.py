@@ -605,6 +605,15 @@ def test_a_worker_that_has_read_services_is_kept_for_their_starts():
     assert workers.take() is reader
 
 
+def test_a_worker_that_has_read_takes_a_question_if_no_other_can_be_forked(monkeypatch):
+    """The site is told of a takeover even if the node is short of memory."""
+    workers = UnforkedWorkers(None, None, 8, 4, lambda: 0.0, None)
+    reader = workers.take()
+    workers.set_free(reader, has_read=["svc1"])
+    monkeypatch.setattr(workers, "_fork", lambda: os.close(-1))  # raises OSError
+    assert workers.take(for_action=False) is reader
+
+
 def test_questions_for_a_thousand_addresses_do_not_leave_a_thousand_workers():
     """Each worker costs 5 MiB, so those that have read are used again when enough of them are free."""
     workers = UnforkedWorkers(None, None, 2000, 4, lambda: 0.0, None)
