@@ -57,6 +57,7 @@ _MACHINE_PIDS = "/run/libvirt/qemu"  # not every machine has a control group of 
 _ENGINES = {"docker": "docker", "": "docker", "libpod": "podman"}
 _CLIENTS = re.compile(r"\b(?:docker|podman|nerdctl)\b")
 _RUNS = re.compile(r"\b(?:run|start|up)\b")
+_GIVES_NAME = re.compile(r"(?:--name[= ]|\bstart )\s*[\"']?([\w.-]+)")
 _LABELS = ("com.docker.compose.project.working_dir", "com.docker.compose.project.config_files")
 _NEVER = 1 << 62
 _SCRIPT_BYTES_MAX = 1 << 20
@@ -242,6 +243,19 @@ class Delegated:
         is_composed = any("compose" in line for line in lines) and _has_word(self._text, places)
         return is_composed or any(_has_word(line, names) for line in lines)
 
+    def _has_named(self, each: str, container: Container) -> bool:
+        """Tell whether the resource starts a container by its name, which no other container can have.
+
+        This counts even if another service has recorded the container: that one's start may have ended last,
+        and taken all new containers for its own.
+        """
+        given = _GIVES_NAME.findall("\n".join(line for line in _lines(self._text) if _CLIENTS.search(line)))
+        if given and container.engine:
+            with contextlib.suppress(HbError, LookupError, TypeError, ValueError):
+                (found,) = json.loads(self._run([container.engine, "inspect", each], ASK_LIMIT_S).stdout)
+                return str(found["Name"]).lstrip("/") in given
+        return False
+
     def _new_units(self) -> List[str]:
         """Return the units that systemd has started only because of this resource."""
         new = {unit_groups.unit_of_group(group) for group in _begun() - self._before} - {*self._units}
@@ -341,11 +355,13 @@ class Delegated:
     def _own_containers(self) -> Iterator[Tuple[str, Container]]:
         """Yield the resource's containers, recorded or new; delete the records of ended ones."""
         running, known = containers(_begun()), self._known()
+        older = bytes_of(f"{self._notes}/{_BEFORE}").decode().splitlines()
         is_cut = os.path.exists(self._begins) and self._is_alone  # noqa: PTH110  # text
         for each, container in running.items():
             is_cuts = is_cut and self._may_have(container)
             is_new = each not in known and (is_cuts or self._names(each, container, as_begun=True))
-            if is_new or _is_of(self._notes, each, self._owner.rid):
+            is_own = is_new or _is_of(self._notes, each, self._owner.rid)
+            if is_own or (each not in older and self._has_named(each, container)):
                 yield each, container
         for each in names_in(self._notes):
             if each not in running and _is_of(self._notes, each, self._owner.rid):
