@@ -57,7 +57,7 @@ _MACHINE_PIDS = "/run/libvirt/qemu"  # not every machine has a control group of 
 _ENGINES = {"docker": "docker", "": "docker", "libpod": "podman"}
 _CLIENTS = re.compile(r"\b(?:docker|podman|nerdctl)\b")
 _RUNS = re.compile(r"\b(?:run|start|up)\b")
-_GIVES_NAME = re.compile(r"(?:--name[= ]|\bstart )\s*[\"']?([\w.-]+)")
+_GIVES_NAME = re.compile(r"(?:--name[= ]|(?:docker|podman) start )\s*[\"']?(\w[\w.-]*)(?![\w.%$-])")
 _LABELS = ("com.docker.compose.project.working_dir", "com.docker.compose.project.config_files")
 _NEVER = 1 << 62
 _SCRIPT_BYTES_MAX = 1 << 20
@@ -175,7 +175,7 @@ class Delegated:
         """
         give_up_at = boottime() + APPEARS_WITHIN_S
         may_wait = _CLIENTS.search(self._text) is not None
-        while may_wait and not self._new_containers() and boottime() < give_up_at and _has_client(begun()):
+        while may_wait and not self._has_come() and boottime() < give_up_at and _has_client(begun()):
             time.sleep(_LOOK_EVERY_S)  # nobody tells when docker has begun something
         if not _begun() <= self._before:
             for each, container in self._new_containers().items():
@@ -184,6 +184,17 @@ class Delegated:
             self._note_units(say)
         with contextlib.suppress(OSError):
             run_file.remove(self._begins)
+
+    def _has_come(self) -> bool:
+        """Tell whether the container that a client starts is there; a concurrent start's does not count."""
+        new = self._new_containers()
+        if new and self._given_names and _others_begin(self._owner.svcname):
+            return any(self._has_named(each, container) for each, container in new.items())
+        return bool(new)
+
+    @functools.cached_property
+    def _given_names(self) -> Sequence[str]:
+        return _GIVES_NAME.findall("\n".join(line for line in _lines(self._text) if _CLIENTS.search(line)))
 
     @functools.cached_property
     def _is_alone(self) -> bool:
@@ -249,11 +260,10 @@ class Delegated:
         This counts even if another service has recorded the container: that one's start may have ended last,
         and taken all new containers for its own.
         """
-        given = _GIVES_NAME.findall("\n".join(line for line in _lines(self._text) if _CLIENTS.search(line)))
-        if given and container.engine:
+        if self._given_names and container.engine:
             with contextlib.suppress(HbError, LookupError, TypeError, ValueError):
                 (found,) = json.loads(self._run([container.engine, "inspect", each], ASK_LIMIT_S).stdout)
-                return str(found["Name"]).lstrip("/") in given
+                return str(found["Name"]).lstrip("/") in self._given_names
         return False
 
     def _new_units(self) -> List[str]:

@@ -148,6 +148,32 @@ def test_of_two_starts_at_a_time_each_has_what_it_names(node, monkeypatch):
     assert node.runs() == [f"docker-{SHOP}.scope"]
 
 
+def test_a_start_waits_for_its_own_container_and_not_for_a_concurrent_one(node, monkeypatch):
+    """Else the other start ends last, and takes that container for its own."""
+    monkeypatch.setattr(delegated, "_others_begin", lambda *_: True)
+    monkeypatch.setattr(delegated, "_has_client", lambda _: node.begin(f"docker-{WEB}.scope", name="web"))
+    start(node, lambda: node.begin(f"docker-{SHOP}.scope"), text="docker run --name web nginx:1")
+    assert said(node, "web") == {f"container {WEB[:12]}"}
+
+
+@pytest.mark.parametrize(
+    ("text", "ends"),
+    [
+        ("docker run --rm --name web nginx:1", True),
+        ("docker start web", True),
+        ("docker run --name proxy --link web nginx:1", False),
+        ("docker run --name web$SUFFIX nginx:1", False),
+    ],
+)
+def test_a_stop_ends_the_container_of_its_name_although_another_service_has_noted_it(node, text, ends):
+    """Else it would run on, while the other node starts the service."""
+    one = start(node, lambda: None, text=text)
+    start(node, lambda: node.begin(f"docker-{WEB}.scope", name="web"), svcname="shop")
+    assert said(node, "shop") == {f"container {WEB[:12]}"}
+    stop(one)
+    assert node.runs() == ([] if ends else [f"docker-{WEB}.scope"])
+
+
 def test_what_was_made_anew_since_the_start_is_its_own_by_its_name(node):
     """Somebody has deployed a new version. What ran before the start, and what others run, is left alone."""
     text = "docker exec proxy reload\ndocker run --name web nginx:1"
