@@ -43,9 +43,9 @@ pg_ctlcluster 15 main stop
 _NETWORK = """
 ip link set lo up; ip link add eth1 type bridge; ip address add 10.9.0.{number}/24 dev eth1
 ip link add switch type veth peer name wall; ip link set wall up
-ip link set switch up master eth1; ip link set eth1 up
+ip link set switch up master eth1; ip link set eth1 address 02:00:00:00:09:0{number} up
 """
-"""The cable ends with a node; the other one's interface stays, as on a switch."""
+"""The cable ends with a node; the other one's interface stays, as on a switch, with its hardware address."""
 
 
 class Database:
