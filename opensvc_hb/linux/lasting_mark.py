@@ -122,7 +122,7 @@ def mark(runtime: str, svcname: str, rid: str, pid: int) -> None:
 
 
 def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[], bool] = bool) -> None:
-    """Forget a stopped service's marks; its next start gets new ones. `unless` is asked if it has any."""
+    """Forget a service's old marks, so that its next start gets new ones; not if `unless` returns True."""
     folder = f"{runtime}/{FOLDER}"
     paths = [f"{folder}/{_OWNER}{svcname} {rid}" for rid in ("", *rids)]
     old = {path: drawn for path in paths if path not in _just_drawn and (drawn := _read_drawn(path))}

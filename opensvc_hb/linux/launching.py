@@ -48,7 +48,7 @@ def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str,
 
 
 def _is_ready_to_spawn() -> bool:
-    """Tell whether a program would begin in /, without our descriptors; posix_spawn sees to neither."""
+    """If this process is in /, make its descriptors close on exec; tell whether both now hold."""
     try:
         return os.getcwd() == "/" and libc().close_range(3, -1, _CLOSE_RANGE_CLOEXEC) == 0  # noqa: PTH109
     except (OSError, AttributeError):  # the directory is gone; the C library is older than 2.34

@@ -307,7 +307,7 @@ def idle_worker(bare):
     """Have the runner fork one for an action to come, and return it."""
     bare.hear(Ready)
     bare.ask(99, ActionVerb.AHEAD, "svc1")
-    bare.hear(Finished)
+    bare.heard.remove(bare.hear(Finished))  # the caller waits for the end of its own action
     wait_for(lambda: bare.names() == {"idle worker"}, "a worker for an action to come")
     (pid,) = bare.children()
     return pid
@@ -318,6 +318,14 @@ def test_an_idle_worker_that_is_killed_is_replaced(bare):
     os.kill(idle_worker(bare), signal.SIGKILL)
     wait_for(lambda: not bare.children(), "it to be buried")
     bare.ask(1, ActionVerb.STOP, "svc1")
+    assert bare.hear(Finished).outcome is ActionResult.DONE
+
+
+def test_the_very_worker_that_was_asked_in_advance_takes_the_next_action(bare):
+    """A new process would take its time to begin, and would have read nothing."""
+    expected = idle_worker(bare)
+    bare.ask(1, ActionVerb.STOP, "svc1")
+    assert bare.who_begins(1) == expected
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
