@@ -18,8 +18,10 @@ for folder in (ROOT, ROOT / "tests", ROOT / "tests/unit"):
         sys.path.insert(0, str(folder))
 
 from driver_loader import Recorder, context, converted, driver  # noqa: E402
+from waiting import wait_for  # noqa: E402
 
 from opensvc_hb.agent.resource import ActionError, CommandResult  # noqa: E402
+from opensvc_hb.linux.kernel_files import text_of  # noqa: E402
 
 DEADLINE_S = 60.0
 
@@ -85,12 +87,15 @@ def image(work, name="a.img", size_mib=32):
 
 @contextlib.contextmanager
 def disk(path):
-    """A loop device as a disk of the node."""
+    """A loop device as a disk of the node; it is gone at the end."""
     device = sh("losetup", "--find", "--show", str(path)).strip()
     try:
         yield device
     finally:
         sh("losetup", "--detach", device)
+    # The kernel keeps the device while anybody has it open, as the blkid of another test does.
+    bound = Path("/sys/block", Path(device).name, "loop/backing_file")
+    wait_for(lambda: text_of(bound) != str(path.resolve()), f"{device} is detached", DEADLINE_S)
 
 
 @contextlib.contextmanager

@@ -130,12 +130,13 @@ def scenario_out_of_sight(work):
 
 def scenario_label(work):
     """A device may be given by its label; with a clone beside it it is stopped as before, and not started."""
+    label = f"drvlab{os.getpid()}"  # no namespace hides the disks of another run
 
     def made():
-        return Made("fs.ext4", "fs#1", work, type="ext4", dev="LABEL=drvlab", mnt=str(work / "mnt"))
+        return Made("fs.ext4", "fs#1", work, type="ext4", dev=f"LABEL={label}", mnt=str(work / "mnt"))
 
     with disk(image(work, "data.img")) as data:
-        sh("mkfs.ext4", "-q", "-L", "drvlab", data)
+        sh("mkfs.ext4", "-q", "-L", label, data)
         made().start()
         assert made().status() is Status.UP
         (work / "clone.img").write_bytes((work / "data.img").read_bytes())
@@ -264,10 +265,10 @@ def scenario_held_by_a_loop_device(work):
     """A loop device on a file inside holds a file system, though no process does: it is named."""
     made = Made("fs.tmpfs", "fs#1", work, type="tmpfs", dev="none", mnt=str(work / "mnt"))
     made.start()
-    device = sh("losetup", "--find", "--show", str(image(work / "mnt"))).strip()
-    with pytest.raises(ActionError, match=rf"mnt is busy: held by {device} \(bound to {work}/mnt/a\.img\)$"):
-        made.stop()
-    sh("losetup", "--detach", device)
+    with disk(image(work / "mnt")) as device:
+        said = rf"mnt is busy: held by {device} \(bound to {work}/mnt/a\.img\)$"
+        with pytest.raises(ActionError, match=said):
+            made.stop()
     made.stop()
 
 

@@ -13,12 +13,14 @@ import subprocess
 import sys
 import threading
 import time
+import urllib.error
 
 import etcd_bed
 import pytest
 from etcd_bed import Etcd
 from free_ports import free_port
 from links_builders import KEYRING, NODES, HandClock, make_config, make_link, make_slot
+from waiting import wait_for
 
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.links.base import etcd_carriers
@@ -432,9 +434,17 @@ def test_etcd_a_full_database_is_said(ends, etcd_of):
     """Reads go on, writes do not."""
     etcd = etcd_of(options=("--quota-backend-bytes", "200000")).ready()
     link = line(etcd.url)
-    with contextlib.suppress(OSError):
-        for _ in range(40):
+
+    def is_full():
+        """Write more: etcd learns its size only when it commits, ten times a second."""
+        try:
             etcd.put("/ballast", b"x" * 20000)
+        except urllib.error.HTTPError as error:
+            with error:
+                return b"database space exceeded" in error.read()
+        return False
+
+    wait_for(is_full, "etcd refuses a write")
     writer = ends(link, LinkRole.SENDER)
     with pytest.raises(OSError, match="its database is full, and takes no more writes"):
         writer.write(make_slot(link))
