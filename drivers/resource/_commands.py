@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Callable, Dict, Mapping, Optional, Sequence
+from typing import Any, Callable, Dict, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
+from opensvc_hb.linux.processes import boottime
 
 REASON_CHARS_MAX = 2000
+RELEASE_S = 1.0  # how long udev, or a mount namespace that just ended, may take to let a device go
+RELEASE_STEP_S = 0.02
+
+Held = TypeVar("Held")
 
 
 def attempt(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
@@ -73,6 +78,14 @@ def until_free(
         time.sleep(pause_s)
         result = attempt(context, argv, timeout_s)
     return result
+
+
+def still_held(look: Callable[[], Held]) -> Held:
+    """Return the devices that `look` still finds after a short wait for their release."""
+    deadline = boottime() + RELEASE_S
+    while (held := look()) and boottime() < deadline:
+        time.sleep(RELEASE_STEP_S)  # the kernel has no event for it
+    return held
 
 
 def checked(

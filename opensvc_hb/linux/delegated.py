@@ -4,9 +4,10 @@ A launcher or a systemd unit may have docker or podman run a container, or syste
 their own control groups and no mark of ours, and may keep running after a successful stop. So the node's
 groups are compared before and after such a start, and the resource's new groups are recorded: the guardian
 then finds and ends them, and no stop is over before they have ended.
-A new container or unit belongs to the resource if the script or the unit's file names it. An unnamed
-container belongs to it if nothing else was starting at the same time. A unit belongs to it if the resource's
-unit requires it, unless it starts with the node or something else needs it.
+A new container or unit belongs to the resource if the script or the unit's file names it, or a client that
+the start has left running, whose command has its variables filled in. Any other container belongs to it if
+no other start is under way: a start lasts until its own containers are recorded. A unit belongs to it if the
+resource's unit requires it, unless it starts with the node or something else needs it.
 Runs in: the process of an action.
 """
 
@@ -57,7 +58,10 @@ _MACHINE_PIDS = "/run/libvirt/qemu"  # not every machine has a control group of 
 _ENGINES = {"docker": "docker", "": "docker", "libpod": "podman"}
 _CLIENTS = re.compile(r"\b(?:docker|podman|nerdctl)\b")
 _RUNS = re.compile(r"\b(?:run|start|up)\b")
+_DOCKER_RUN = re.compile(r"\S*docker (?:container )?run ")
 _GIVES_NAME = re.compile(r"(?:--name[= ]|(?:docker|podman) start )\s*[\"']?(\w[\w.-]*)(?![\w.%$-])")
+_HIDES_NAME = re.compile(r"--name|[$%`]")
+_ENGINES_NAME = re.compile(r"[a-z]+_[a-z]+\d?")  # such as "sharp_curie", for a container without --name
 _LABELS = ("com.docker.compose.project.working_dir", "com.docker.compose.project.config_files")
 _NEVER = 1 << 62
 _SCRIPT_BYTES_MAX = 1 << 20
@@ -82,6 +86,24 @@ class Container(NamedTuple):
         is_here = any(word.split(",")[0] == f"guest={self.machine}" for word in command_line(pid))
         process = look_at(pid) if is_here else None
         return (process,) if process is not None and process.lives else ()
+
+
+class Inspected(NamedTuple):
+    """What its engine says of a container."""
+
+    name: str
+    image: str
+    places: Tuple[str, ...]  # the directory and the files of its compose project
+
+    def is_named_by(self, command: str) -> bool:
+        return self.name in _GIVES_NAME.findall(command)
+
+    def is_run_by(self, command: str) -> bool:
+        """Tell whether a command gives the container's name, or runs its image under no other name."""
+        options = re.match(rf"(.*)(?<![\w./-]){re.escape(self.image)}(?![\w.:-])", command)
+        if options is None or _GIVES_NAME.search(options[1]):
+            return self.is_named_by(command)
+        return bool(_HIDES_NAME.search(options[1]) or _ENGINES_NAME.fullmatch(self.name))
 
 
 def _begun() -> FrozenSet[str]:
@@ -147,6 +169,8 @@ class Delegated:
         self._begins = f"{runtime}/{owner.svcname}.{owner.rid}.begins"
         self._before: FrozenSet[str] = frozenset()
         self._looked_ticks = _NEVER
+        self._clients: Set[str] = set()  # the commands of the clients that the start has left running
+        self._inspected: Dict[str, Inspected] = {}
 
     @functools.cached_property
     def _text(self) -> str:
@@ -174,27 +198,33 @@ class Delegated:
             say: gets what an operator should know.
         """
         give_up_at = boottime() + APPEARS_WITHIN_S
-        may_wait = _CLIENTS.search(self._text) is not None
-        while may_wait and not self._has_come() and boottime() < give_up_at and _has_client(begun()):
+        while _CLIENTS.search(self._text) and boottime() < give_up_at and not self._have_come(begun()):
             time.sleep(_LOOK_EVERY_S)  # nobody tells when docker has begun something
         if not _begun() <= self._before:
-            for each, container in self._new_containers().items():
-                if self._may_have(container) and (self._is_alone or self._names(each, container)):
+            new = containers(_begun() - self._before)
+            # In this order: a start that is over by now has recorded its containers.
+            is_alone, unknown = bool(new) and self._is_alone, self._new_containers()
+            for each, container in new.items():
+                is_free = each in unknown and self._may_have(container)
+                is_likely = is_free and (is_alone or self._names(each, container))
+                if is_likely or self._has_named(each, container):
                     self._take(each, container, say)
             self._note_units(say)
         with contextlib.suppress(OSError):
             run_file.remove(self._begins)
 
-    def _has_come(self) -> bool:
-        """Tell whether the container that a client starts is there; a concurrent start's does not count."""
-        new = self._new_containers()
-        if new and self._given_names and _others_begin(self._owner.svcname):
-            return any(self._has_named(each, container) for each, container in new.items())
-        return bool(new)
-
-    @functools.cached_property
-    def _given_names(self) -> Sequence[str]:
-        return _GIVES_NAME.findall("\n".join(line for line in _lines(self._text) if _CLIENTS.search(line)))
+    def _have_come(self, processes: Sequence[Process]) -> bool:
+        """Tell whether the clients among these processes have their containers; others' do not count."""
+        clients = _clients_among(processes)
+        self._clients.update(clients)
+        new = containers(_begun() - self._before) if clients else {}
+        runs = [command for command in clients if _DOCKER_RUN.match(command)]
+        told = [self._inspect(each, one) for each, one in new.items() if runs and one.engine == "docker"]
+        if runs and all(told):
+            return all(any(one and one.is_run_by(command) for one in told) for command in runs)
+        if new and _others_begin(self._owner.svcname):
+            return any(self._names(each, container) for each, container in new.items())
+        return not clients or bool(self._new_containers())
 
     @functools.cached_property
     def _is_alone(self) -> bool:
@@ -218,14 +248,19 @@ class Delegated:
 
     def _known(self) -> Set[str]:
         """Return the containers recorded for any service, and those older than this service's start."""
-        notes = [name for name in names_in(self._runtime) if name.endswith(CONTAINER_NOTES)]
-        known = {each for folder in notes for each in names_in(f"{self._runtime}/{folder}")}
+        known = {each for folder in self._all_notes() for each in names_in(folder)}
         return known.union(bytes_of(f"{self._notes}/{_BEFORE}").decode().splitlines())
 
+    def _all_notes(self) -> List[str]:
+        names = names_in(self._runtime)
+        return [f"{self._runtime}/{name}" for name in names if name.endswith(CONTAINER_NOTES)]
+
     def _take(self, each: str, container: Container, say: Say) -> None:
-        """Record a container as the resource's, and remove its restart policy."""
+        """Record a container as the resource's and no other service's, and remove its restart policy."""
         with contextlib.suppress(OSError):
             run_file.put(f"{self._notes}/{each}", self._owner.rid.encode())
+            for folder in set(self._all_notes()) - {self._notes}:
+                run_file.remove(f"{folder}/{each}")
         if container.engine:
             with contextlib.suppress(HbError):
                 self._run([container.engine, "update", "--restart=no", each], ASK_LIMIT_S)
@@ -242,29 +277,35 @@ class Delegated:
         lines = [line for line in lines if _RUNS.search(line)] if as_begun else lines
         if container.machine:
             return any(_has_word(line, [container.machine]) for line in lines)
-        if not lines or not container.engine:
+        told = self._inspect(each, container) if lines else None
+        if told is None:
             return False
-        try:
-            (found,) = json.loads(self._run([container.engine, "inspect", each], ASK_LIMIT_S).stdout)
-            names = [str(found["Name"]).lstrip("/"), "" if as_begun else str(found["Config"]["Image"])]
-            labels = found["Config"].get("Labels") or {}
-        except (HbError, LookupError, TypeError, ValueError):
-            return False
-        places = [word for label in _LABELS for word in str(labels.get(label, "")).split(",") if word]
-        is_composed = any("compose" in line for line in lines) and _has_word(self._text, places)
-        return is_composed or any(_has_word(line, names) for line in lines)
+        is_composed = any("compose" in line for line in lines) and _has_word(self._text, told.places)
+        if is_composed or any(_has_word(line, [told.name]) for line in (*lines, *self._clients)):
+            return True
+        with_image = [command for command in self._clients if _has_word(command, [told.image])]
+        return not as_begun and any(told.is_run_by(command) for command in with_image or lines)
 
     def _has_named(self, each: str, container: Container) -> bool:
         """Tell whether the resource starts a container by its name, which no other container can have.
 
-        This counts even if another service has recorded the container: that one's start may have ended last,
-        and taken all new containers for its own.
+        This counts even if another service has recorded the container: that one has only guessed.
         """
-        if self._given_names and container.engine:
+        lines = (line for line in (*_lines(self._text), *self._clients) if _CLIENTS.search(line))
+        commands = [line for line in lines if _GIVES_NAME.search(line)]
+        told = self._inspect(each, container) if commands else None
+        return told is not None and any(told.is_named_by(command) for command in commands)
+
+    def _inspect(self, each: str, container: Container) -> Optional[Inspected]:
+        """Ask a container's engine about it; None if the engine does not answer."""
+        if container.engine and each not in self._inspected:
             with contextlib.suppress(HbError, LookupError, TypeError, ValueError):
                 (found,) = json.loads(self._run([container.engine, "inspect", each], ASK_LIMIT_S).stdout)
-                return str(found["Name"]).lstrip("/") in self._given_names
-        return False
+                name, image = str(found["Name"]).lstrip("/"), str(found["Config"]["Image"])
+                labels = found["Config"].get("Labels") or {}
+                places = (word for label in _LABELS for word in str(labels.get(label, "")).split(","))
+                self._inspected[each] = Inspected(name, image, tuple(places))
+        return self._inspected.get(each)
 
     def _new_units(self) -> List[str]:
         """Return the units that systemd has started only because of this resource."""
@@ -416,10 +457,10 @@ def _is_users(group: str) -> bool:
     return any(f"/{parent}/" in group for parent in _OF_USERS)
 
 
-def _has_client(processes: Sequence[Process]) -> bool:
-    """Tell whether one of these processes is a client, such as docker, that is starting a container."""
+def _clients_among(processes: Sequence[Process]) -> List[str]:
+    """Return the commands of the processes that are clients, such as docker, and start a container."""
     lines = (" ".join(command_line(process.pid)) for process in processes)
-    return any(_CLIENTS.search(line) and _RUNS.search(line) for line in lines)
+    return [line for line in lines if _CLIENTS.search(line) and _RUNS.search(line)]
 
 
 def _others_begin(svcname: str, since_ticks: int = _NEVER) -> bool:
@@ -428,10 +469,11 @@ def _others_begin(svcname: str, since_ticks: int = _NEVER) -> bool:
     That is the start of another service, or a dockerd started after `since_ticks`, which restarts containers.
     """
     own, living = f"start:{svcname}"[:15], [each for each in list_processes().values() if each.lives]
-    return any(
-        (process.name.startswith("start:") and process.name != own)
-        or (process.name == "dockerd" and process.started_ticks >= since_ticks)
-        for process in living
+    starts = {process.pid: process for process in living if process.name.startswith("start:")}
+    # The kernel cuts a process's name, so a second start with our name is that of another service.
+    names = [process.name for process in starts.values() if process.parent not in starts]
+    return names not in ([], [own]) or any(
+        process.name == "dockerd" and process.started_ticks >= since_ticks for process in living
     )
 
 
@@ -450,8 +492,10 @@ def _has_word(text: str, words: Sequence[str]) -> bool:
 
 
 def text_of_unit(unit: str, read: Callable[[str], str] = text_of) -> str:
-    """Return the text of a unit's file, and of the scripts that it names."""
-    text = read(unit)
+    """Return the text of a unit's file with its name filled in, and of the scripts that it names."""
+    stem = unit.rpartition(".")[0]
+    names = {"%n": unit, "%N": stem, "%p": stem.partition("@")[0], "%i": stem.partition("@")[2]}
+    text = re.sub("%.", lambda found: names.get(found[0], found[0]), read(unit))
     paths = (
         word.lstrip("-+!:@")
         for line in _lines(text)

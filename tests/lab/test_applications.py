@@ -84,14 +84,19 @@ case $1 in start) su app -c 'XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user
 """
 """A user's own systemd runs it."""
 ANSWER = "while :; do exec 3<>/dev/tcp/127.0.0.1/7777 && cat <&3; sleep 0.5; done"
-UNITS = {
-    "dockrun.service": """[Unit]
+DOCKER_RUN = """[Unit]
 Requires=docker.service
 After=docker.service
 [Service]
-ExecStartPre=-/usr/bin/docker rm -f dockrun
-ExecStart=/usr/bin/docker run --rm --name dockrun work:1 /bin/deaf dockrun
-TimeoutStopSec=5""",
+Environment=NAME=value
+ExecStartPre=-/usr/bin/docker rm -f {name}
+ExecStart=/usr/bin/docker run --rm {options} work:1 /bin/deaf {says}
+TimeoutStopSec=5"""
+UNITS = {
+    "dockrun.service": DOCKER_RUN.format(name="dockrun", options="--name dockrun", says="dockrun"),
+    "byunit.service": DOCKER_RUN.format(name="%n", options="--name %n", says="byunit"),
+    "byvalue.service": DOCKER_RUN.format(name="${NAME}", options="--name ${NAME}", says="byvalue"),
+    "nameless.service": DOCKER_RUN.format(name="none", options="", says="nameless"),
     "stack.service": """[Unit]
 Requires=docker.service
 After=docker.service
@@ -121,7 +126,10 @@ ExecStart=/usr/bin/podman run -d --rm --network host localhost/work:1 /bin/work 
     "aid.service": "[Service]\nExecStart=/srv/work aid",
 }
 DELEGATED = {
-    "dockrun": ("[app#1]\nunit = dockrun", r"/bin/sh /bin/deaf dockrun"),
+    **{
+        name: (f"[app#1]\nunit = {name}", f"/bin/sh /bin/deaf {name}")
+        for name in ("dockrun", "byunit", "byvalue", "nameless")
+    },
     "stack": ("[app#1]\nunit = stack", r"/bin/sh /bin/work db", r"/bin/sh /bin/deaf web"),
     "podrun": ("[app#1]\nunit = podrun", r"/bin/sh /bin/work podrun"),
     "timer": ("[app#1]\nunit = tick.timer", r"/bin/sh /srv/work tock"),
@@ -331,6 +339,13 @@ def test_what_others_begin_for_a_service_runs_on_one_node(site):
     site.start_all()
     site.switch_all(n1)
     site.all_run_on(n2, "switch")
+    # They were started at the same time: none may have taken the container of another one for its own.
+    for name in ("nameless", "dockrun", "podrun", "byvalue"):
+        others = set(n2.run("docker ps --format '{{.ID}} {{.Command}}' --no-trunc").splitlines())
+        n2.run(f"hbmgr switch {name}", 200.0)
+        left = set(n2.run("docker ps --format '{{.ID}} {{.Command}}' --no-trunc").splitlines())
+        assert left == {line for line in others if name not in line}
+        n1.run(f"hbmgr switch {name}", 200.0)
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")
     site.mend(n2)

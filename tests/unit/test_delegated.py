@@ -15,7 +15,7 @@ from opensvc_hb.linux import delegated, unit_groups
 from opensvc_hb.linux.delegated import Delegated, here, text_of_unit
 from opensvc_hb.linux.external_manager import NotDoneError
 from opensvc_hb.linux.kernel_files import command_line
-from opensvc_hb.linux.processes import boottime, look_at
+from opensvc_hb.linux.processes import Process, boottime, look_at
 from opensvc_hb.linux.unit_groups import Owner
 
 WEB, SHOP, OTHER = (letter * 64 for letter in "abc")
@@ -68,6 +68,7 @@ class Node:
             labels = {"com.docker.compose.project.working_dir": told.get("place", "")}
             config = {"Image": told.get("image", "x"), "Labels": labels}
             text = json.dumps([{"Name": f"/{told.get('name', 'y')}", "Config": config}])
+            text = "[]" if told.get("is_silent") else text
         elif argv[1] == "stop" and argv[0] == "docker" and not self.deaf:
             self.end(f"docker-{argv[-1]}.scope")
         elif argv[:2] == ["systemctl", "show"]:
@@ -148,12 +149,94 @@ def test_of_two_starts_at_a_time_each_has_what_it_names(node, monkeypatch):
     assert node.runs() == [f"docker-{SHOP}.scope"]
 
 
-def test_a_start_waits_for_its_own_container_and_not_for_a_concurrent_one(node, monkeypatch):
-    """Else the other start ends last, and takes that container for its own."""
+@pytest.mark.parametrize(
+    ("text", "command", "name"),
+    [
+        ("docker run --name web nginx:1", "docker run --name web nginx:1", "web"),
+        ("docker pull nginx:1\ndocker run --name $N nginx:1", "docker run --name web nginx:1", "web"),
+        ("docker run $IMAGE", "/usr/bin/docker run nginx:1", "sharp_curie"),
+        ("docker start -a $NAME", "docker start -a web", "web"),
+    ],
+)
+def test_a_start_waits_for_its_own_container_and_not_for_another(node, monkeypatch, text, command, name):
+    """Else the concurrent start ends last, and takes that container for its own. Both have one image."""
     monkeypatch.setattr(delegated, "_others_begin", lambda *_: True)
-    monkeypatch.setattr(delegated, "_has_client", lambda _: node.begin(f"docker-{WEB}.scope", name="web"))
-    start(node, lambda: node.begin(f"docker-{SHOP}.scope"), text="docker run --name web nginx:1")
+    looks = []
+
+    def clients(_processes):
+        looks.append(1)
+        if len(looks) == 2:
+            node.begin(f"docker-{WEB}.scope", name=name, image="nginx:1")
+        return [command]
+
+    monkeypatch.setattr(delegated, "_clients_among", clients)
+    start(node, lambda: node.begin(f"docker-{SHOP}.scope", name="shop", image="nginx:1"), text=text)
     assert said(node, "web") == {f"container {WEB[:12]}"}
+    assert len(looks) == 2
+
+
+def test_a_start_waits_for_the_container_of_each_client(node, monkeypatch):
+    """A script runs two in the background."""
+    coming = [(SHOP, "db"), (WEB, "web")]
+
+    def clients(_processes):
+        each, name = coming.pop()
+        node.begin(f"docker-{each}.scope", name=name)
+        return ["docker run --name web x", "docker run --name db x"]
+
+    monkeypatch.setattr(delegated, "_clients_among", clients)
+    start(node, lambda: None, text="for each in web db; do docker run --name $each x & done")
+    assert said(node, "web") == {f"container {WEB[:12]}", f"container {SHOP[:12]}"}
+
+
+def test_a_start_takes_the_container_of_its_name_from_a_service_that_has_guessed(node, monkeypatch):
+    """Else the stop of that service would end it, and the guardian would count it there."""
+    one = resource(node, text="docker run --name $NAME nginx:1")
+    one.look()
+    other = start(node, lambda: node.begin(f"docker-{WEB}.scope", name="web"), svcname="shop")
+    monkeypatch.setattr(delegated, "_clients_among", lambda _: ["docker run --name web nginx:1"])
+    one.note(tuple, print)
+    assert (said(node, "web"), said(node, "shop")) == ({f"container {WEB[:12]}"}, set())
+    stop(other)
+    assert node.runs() == [f"docker-{WEB}.scope"]
+
+
+@pytest.mark.parametrize(
+    ("command", "name", "is_its_own"),
+    [
+        ("docker run -d --name web nginx", "web", True),
+        ("docker run -d --name web nginx", "shop", False),
+        ("docker run -d --name=nginx nginx nginx -g x", "sharp_curie", False),
+        ("docker run -d --name $NAME nginx", "shop", True),
+        ("docker run -d $OPTIONS 'nginx'", "shop", True),
+        ("docker run -d nginx >/dev/null", "sharp_curie", True),
+        ("docker run -d nginx --name member --data /nginx", "sharp_curie", True),
+        ("docker run -d nginx", "shop", False),
+        ("docker run -d nginx:2", "sharp_curie", False),
+        ("podman run -d localhost/nginx", "sharp_curie", False),
+    ],
+)
+def test_an_image_tells_whose_a_container_is_only_if_the_name_fits(command, name, is_its_own):
+    """Several services may run one image."""
+    assert delegated.Inspected(name, "nginx", ()).is_run_by(command) is is_its_own
+
+
+@pytest.mark.parametrize(
+    ("starts", "others"),
+    [
+        ([(1, "start:customer-")], False),
+        ([(1, "start:customer-"), (10, "start:customer-")], False),
+        ([(1, "start:customer-"), (1, "start:customer-")], True),
+        ([(1, "start:customer-"), (1, "start:mail")], True),
+        ([(1, "start:mail")], True),
+        ([(1, "stop:mail")], False),
+    ],
+)
+def test_starts_of_services_whose_names_begin_alike_are_two(monkeypatch, starts, others):
+    """A process's name has 15 characters; a fork of our own start is no other start."""
+    listed = {pid: Process(pid, pid, 0, True, *start) for pid, start in enumerate(starts, 10)}
+    monkeypatch.setattr(delegated, "list_processes", lambda: listed)
+    assert delegated._others_begin("customer-a") is others
 
 
 @pytest.mark.parametrize(
@@ -200,7 +283,7 @@ def test_a_container_that_was_made_anew_is_not_started_by_its_engine(node):
 def test_a_container_whose_name_its_engine_did_not_tell_ends_with_the_stop(node):
     """The engine was just being restarted."""
     one = start(node, lambda: None, text="docker run --name web nginx:1")
-    group = node.begin(f"docker-{WEB}.scope")
+    group = node.begin(f"docker-{WEB}.scope", is_silent=True)
     one.adopt(print)
     assert said(node, "web") == set()
     node.told[group] = {"name": "web"}
@@ -337,3 +420,9 @@ def test_the_text_of_a_unit_has_the_scripts_that_it_calls(tmp_path):
     text = text_of_unit("web.service", lambda _name: unit)
     assert "docker run web" in text
     assert len(text) < 1000
+
+
+def test_a_units_text_has_its_name_filled_in():
+    """`--name %n` is the usual way to run a container in a unit."""
+    text = text_of_unit("web@a.service", lambda _name: "%n %N %p %i %%i %h")
+    assert text == "web@a.service web@a web a %%i %h"

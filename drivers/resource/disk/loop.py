@@ -5,7 +5,6 @@ Up while some loop device is bound to the file, read from sysfs without opening 
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 from typing import ClassVar, Tuple
 
@@ -19,17 +18,14 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.processes import boottime
 
-from .._commands import must
+from .._commands import must, still_held
 from .._loop_devices import devices_of, number_of
 from .._places import place_of, siblings_of
 from .._reserved import must_be_reserved
 from ..fs._unmounting import Unmounting
 
 LOSETUP_TIMEOUT_S = 30.0
-RELEASE_S = 1.0
-RELEASE_STEP_S = 0.02
 
 
 def image_file(text: str) -> str:
@@ -126,10 +122,4 @@ class DiskLoop(Resource):
             raise ActionError(f"{', '.join(left)} is still in use")
 
     def _left(self) -> Tuple[str, ...]:
-        """Return the loop devices that are still bound after a short wait for their release."""
-        deadline = boottime() + RELEASE_S
-        while True:
-            left = devices_of(self.file, self.sys_path)
-            if not left or boottime() >= deadline:
-                return left
-            time.sleep(RELEASE_STEP_S)
+        return still_held(lambda: devices_of(self.file, self.sys_path))

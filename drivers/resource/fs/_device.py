@@ -17,6 +17,7 @@ from opensvc_hb.agent.resource import ActionError, Concern, Status
 from opensvc_hb.linux.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.processes import boottime
 
+from .._commands import still_held
 from .._disk_names import disk_name, disks_with, number_of
 from .._loop_devices import devices_of, is_backed_by
 from .._places import hidden_files, place_of, siblings_of
@@ -25,8 +26,6 @@ from ._at_boot import system_mounts
 from ._file_system import ANSWER_TIMEOUT_S, FileSystem
 
 KNOWN_S = 5.0  # a label is looked up again after this time: without udev that reads every disk of the node
-RELEASE_S = 1.0  # how long a mount namespace that just ended may take to let a device go
-RELEASE_STEP_S = 0.02
 APPEAR_STEP_S = 0.05
 SILENCE_STEP_S = 0.1
 LOOP_MAJOR = "7:"
@@ -123,7 +122,7 @@ class DeviceFileSystem(FileSystem):
         is_own = self.recognise(())
         unmounting = self.unmounting()
         unmounting.unmount_elsewhere(lambda mount: is_own(mount) and self.is_part(mount, before))
-        for number, path in self._claimed_at_last().items():
+        for number, path in still_held(self._claimed).items():
             unmounting.end_users(number, path)
         users = self._users()
         if users:
@@ -263,15 +262,6 @@ class DeviceFileSystem(FileSystem):
         is_others = "/" in left or (left and left <= set(siblings_of(self.context, self.rid, table)))
         return {} if is_others else refused
 
-    def _claimed_at_last(self) -> Dict[str, str]:
-        """Return the devices that are still in use after a short wait for their release."""
-        deadline = boottime() + RELEASE_S
-        while True:
-            claimed = self._claimed()
-            if not claimed or boottime() >= deadline:
-                return claimed
-            time.sleep(RELEASE_STEP_S)  # the kernel has no event for the end of a file system
-
     def _users(self) -> Tuple[str, ...]:
         """Return a message for each device of the file system that is still in use, naming its users.
 
@@ -281,7 +271,7 @@ class DeviceFileSystem(FileSystem):
         table = self.mounts()
         is_own = self.recognise(table)
         places = [mount.mount_point for mount in table if is_own(mount)]
-        for number, path in self._claimed_at_last().items():
+        for number, path in still_held(self._claimed).items():
             users = self.unmounting().users_of(number)
             if places:
                 found.append(f"{path} is still in use: mounted on {', '.join(places)}")
