@@ -283,8 +283,15 @@ class Delegated:
         is_composed = any("compose" in line for line in lines) and _has_word(self._text, told.places)
         if is_composed or any(_has_word(line, [told.name]) for line in (*lines, *self._clients)):
             return True
-        with_image = [command for command in self._clients if _has_word(command, [told.image])]
-        return not as_begun and any(told.is_run_by(command) for command in with_image or lines)
+        return not as_begun and self._has_image(told, lines)
+
+    def _has_image(self, told: Inspected, lines: Sequence[str]) -> bool:
+        """Tell whether a container is the resource's by its image; the command that says most decides."""
+        for commands in (self._clients, filter(_RUNS.search, lines)):
+            with_image = [command for command in commands if _has_word(command, [told.image])]
+            if with_image:
+                return any(told.is_run_by(command) for command in with_image)
+        return any(_has_word(line, [told.image]) for line in lines)  # as `docker pull` has it
 
     def _has_named(self, each: str, container: Container) -> bool:
         """Tell whether the resource starts a container by its name, which no other container can have.

@@ -175,6 +175,15 @@ def test_a_start_waits_for_its_own_container_and_not_for_another(node, monkeypat
     assert len(looks) == 2
 
 
+@pytest.mark.parametrize(("runs", "is_its_own"), [("compose up -d", True), ("run -d --name web x:1", False)])
+def test_an_image_that_a_script_pulls_counts_unless_a_command_says_more(node, monkeypatch, runs, is_its_own):
+    """The script names neither the container nor the directory of its compose file."""
+    monkeypatch.setattr(delegated, "_others_begin", lambda *_: True)
+    text = f"docker pull x:1\ndocker {runs}"
+    start(node, lambda: node.begin(f"docker-{SHOP}.scope", name="shop-db-1", image="x:1"), text=text)
+    assert bool(said(node, "web")) is is_its_own
+
+
 def test_a_start_waits_for_the_container_of_each_client(node, monkeypatch):
     """A script runs two in the background."""
     coming = [(SHOP, "db"), (WEB, "web")]
