@@ -63,11 +63,13 @@ test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes
 	@packaging/run-stages 'setup venv'
 	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest'
 
+# Here the lab fills the processors itself: the lanes beside it would starve.
 test-all: export SUITE_PART =
 test-all: export LIBRARY_PART = -n 2 tests/unit
 test-all: ## the same and all that `make test` leaves out (root; an hour)
 	@packaging/run-stages 'can-run-vms venv'
-	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest test-debian'
+	@packaging/run-stages test-lab
+	@packaging/run-stages lint test-suite 'test-packaging test-oldest test-newest test-debian'
 	@packaging/run-stages vm-test
 
 test-quick: venv ## unit, property and golden tests but the slow ones: no root, under a minute
@@ -92,7 +94,7 @@ test-debian: setup-all
 	else echo; echo "!!!! NOT TESTED: no Debian here, so not with Debian's Python and its packages !!!!"; \
 		[ "$$CI" != true ]; fi
 
-test-packaging: venv ## build the wheel and the Debian package, look inside, run what they install
+test-packaging: venv ## build the wheel, the Debian and the RPM packages, look inside, run what they install
 	packaging/run-tests $(PYTEST) $(SUITE_PART) tests/packaging
 
 test-lab: venv ## two real nodes in namespaces of this machine (root)

@@ -69,8 +69,8 @@ package: install it when the way back to that is not needed any more.
 %setup -q
 
 %install
-for folder in /usr/bin %{units} %{completions} %{manual}/man1 %{manual}/man5 /usr/lib/{sysusers,tmpfiles}.d /etc/logrotate.d \
-    /etc/opensvc/hb /var/lib/opensvc /var/log/opensvc; do
+for folder in /usr/bin %{units} %{completions} %{manual}/man1 %{manual}/man5 /usr/lib/sysusers.d /usr/lib/tmpfiles.d \
+    /etc/logrotate.d /etc/opensvc/hb /var/lib/opensvc /var/log/opensvc; do
     mkdir -p %{buildroot}$folder
 done
 mkdir -p $(dirname %{buildroot}%{modules})
