@@ -207,10 +207,8 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
     if problem is not None and event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN:
         # It was ended in the middle, and nobody has taken back what it began.
         failure = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
-        instance = change_state(turn, instance, State.STOPPING, f"{problem}; what it began is stopped")
-        limit_s = turn.config.services[instance.service].stop_limit_s
-        instance = replace(instance, failure=failure)
-        turn.run(instance, ActionVerb.STOP, Purpose.RULE, State.START_FAILED, limit_s)
+        begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
+        turn.put(replace(turn.instances[instance.service], failure=failure))
         return
     if problem is not None:
         if event.avail is Avail.UNKNOWN:  # it may have left something here: until that is known, it has

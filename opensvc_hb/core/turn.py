@@ -13,6 +13,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Config, interval_within
 from opensvc_hb.core.duplicate_check import call
 from opensvc_hb.core.evidence import age_text, claim_evidence, lease_evidence
+from opensvc_hb.core.guardian import CUT_SHARE
 from opensvc_hb.core.instance import HURRIED, Instance, Purpose, RunningAction, Waiting, obstacle
 from opensvc_hb.core.journal_entry import NOTHING, Facts
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_going
@@ -34,6 +35,8 @@ ANSWER_SHARE = 0.5  # within this share of the interval after its last beat, a f
 _OWN_QUESTIONS = frozenset({Purpose.ANNOUNCE, Purpose.LOOK, Purpose.MEND})
 # Why something is only looked at, or announced, of which it is known whether it runs here.
 QUESTIONS = _OWN_QUESTIONS | {Purpose.FORCE_STOP}
+
+ENDED_BY_GUARDIAN = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 
 # Phases in which nothing is decided, but for what must end at once.
 UNDECIDED_PHASES = (Phase.BORN, Phase.VERIFYING, Phase.GONE)
@@ -322,8 +325,13 @@ def begin_stop(
     kind: str = "state",
 ) -> None:
     """Begin to stop an instance, which then gets the state `then`."""
+    # If this daemon was stalled until the guardian had ended the instance, it only looks, whoever asks for
+    # the stop: see `ending.stop_to_end`. What a failure has left may still be stopped.
+    order = turn.state.guarded if instance.state in ENDED_BY_GUARDIAN else None
+    is_late = order and turn.now >= order.at(CUT_SHARE) and instance.service in dict(order.services)
+    verb = ActionVerb.VERIFY if is_late else ActionVerb.STOP
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
-    turn.run(instance, ActionVerb.STOP, purpose, then, turn.config.services[instance.service].stop_limit_s)
+    turn.run(instance, verb, purpose, then, turn.config.services[instance.service].stop_limit_s)
 
 
 _MAY_FAIL = frozenset({State.STOPPED, State.START_READY, State.STARTING, State.START_FAILED})

@@ -162,6 +162,15 @@ def test_no_stop_begins_once_the_guardian_has_ended_the_last_one(share, verb):
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
 
 
+@pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
+@pytest.mark.parametrize("typed", [Verb.STOP, Verb.FREEZE_STOP])
+def test_no_stop_begins_that_an_operator_typed_while_the_daemon_stood_still(typed, share, verb):
+    """The daemon reads his command before it looks at its lease."""
+    state, _ = step(running(), Ticked(), NOW)
+    _state, effects = command(state, typed, NOW + share * TIMEOUT_S)
+    assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
+
+
 def test_a_timer_is_set_for_its_end():
     """Nobody needs to wake the core for it."""
     _, effects = step(running(next_beat_at=NOW + 100.0), Ticked(), NOW + 0.1)
