@@ -29,6 +29,8 @@ from opensvc_hb.sim import inboxes
 
 PACKAGE = "released_hb"
 _PARTS = ("config", "effects", "events", "guardian", "messages", "node_state", "states", "watching")
+RENAMED = {"Guard": "ArmGuardian", "Order": "GuardOrder", "Outcome": "ActionResult", "Answer": "ProbeStatus"}
+"""Today's names of the release's classes."""
 
 
 class NotKnownThere(Exception):
@@ -48,12 +50,14 @@ def lay_out(source, folder):
 class _Vocabulary:
     """The records and words of a release, by name."""
 
-    def __init__(self, modules, **others):
-        self._known = dict(others)
+    def __init__(self, modules, others):
+        """`others` maps the other release's names to those of these modules."""
+        self._known = {}
         for module in modules:
             for name, kind in vars(module).items():
                 if isinstance(kind, type) and (dataclasses.is_dataclass(kind) or issubclass(kind, enum.Enum)):
                     self._known.setdefault(name, kind)
+        self._known.update({there: self._known[here] for there, here in others.items()})
         self._fields = lru_cache(maxsize=None)(self._shared_fields)
 
     def _shared_fields(self, kind):
@@ -101,9 +105,9 @@ class ReleasedState:
 def decides_on(nodes):
     """Have these nodes decide by the released core, which `lay_out` has put in place."""
     then = {part: importlib.import_module(f"{PACKAGE}.core.{part}") for part in (*_PARTS, "step")}
-    released = _Vocabulary([then[part] for part in _PARTS])
+    released = _Vocabulary([then[part] for part in _PARTS], {now: old for old, now in RENAMED.items()})
     known = (config, effects, events, guardian, instance, messages, node_state, states, watching, errors)
-    today = _Vocabulary(known, Order=guardian.GuardOrder)
+    today = _Vocabulary(known, RENAMED)
     steps = inboxes.steps
 
     def given(event):

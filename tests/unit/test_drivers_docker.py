@@ -16,6 +16,7 @@ from waiting import LIMIT_S, wait_for
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.core.health import answer_of_down
 from opensvc_hb.core.states import ProbeStatus
+from opensvc_hb.linux.kernel_files import command_line
 
 
 @pytest.fixture
@@ -176,6 +177,7 @@ def test_processes_without_their_daemon_are_a_warning(top):
     address = f"{places.exec_root}/containerd/containerd.sock"
     shim = subprocess.Popen(["sh", "-c", "read line", "shim", "-address", address], stdin=subprocess.PIPE)
     try:
+        wait_for(lambda: address in command_line(shim.pid), "the shim has begun")
         assert service.first.status() is Status.WARN
         assert service.first.messages == [
             "docker daemon is not running",
