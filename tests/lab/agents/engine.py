@@ -5,6 +5,7 @@ script: enough for a service that a heartbeat can move. Runs on Python 2.7 and 3
 """
 
 import fcntl
+import json
 import os
 import socket
 import subprocess
@@ -90,6 +91,14 @@ def statuses_of(resources):
         else:
             found[resource.rid] = "up" if resource.is_up() else "down"
     return found
+
+
+def keep(path, document):
+    """Write a status in one step: another command may read it at this moment."""
+    new = "%s.%d" % (path, os.getpid())
+    with open(new, "w") as file:
+        json.dump(document, file)
+    os.rename(new, path)
 
 
 def avail_of(statuses):

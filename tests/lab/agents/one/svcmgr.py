@@ -123,8 +123,7 @@ class Service(object):
             document["frozen"] = self.frozen()
             if not os.path.isdir(os.path.dirname(picture)):
                 os.makedirs(os.path.dirname(picture))
-            with open(picture, "w") as file:
-                json.dump(document, file)
+            engine.keep(picture, document)
         return document
 
     def json_status(self):

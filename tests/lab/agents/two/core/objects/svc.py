@@ -90,8 +90,7 @@ class Svc(BaseSvc):
                 resources[one.rid]["optional"] = one.optional
         frozen = os.path.exists(f"{self.var_d}/frozen")
         document = {"avail": engine.avail_of(found), "frozen": int(frozen), "resources": resources}
-        with open(picture, "w") as file:
-            json.dump(document, file)
+        engine.keep(picture, document)
         return document
 
     def print_status(self):
