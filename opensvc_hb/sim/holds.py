@@ -43,10 +43,10 @@ def _is_frozen(_world: World, _host: Host, instance: Instance) -> bool:
 
 
 def _has_failed(_world: World, host: Host, instance: Instance) -> bool:
-    """Tell whether the start failed, and either left resources active or the target is not on."""
-    is_unwanted = instance.wish is not None and instance.wish.word is not TargetState.ON
+    """Tell whether the start failed, and either left resources active or the target is held."""
+    is_held = instance.wish is not None and instance.wish.word is TargetState.HELD
     is_clear = host.runner.look(instance.service) in (Avail.UP, Avail.DOWN)
-    return instance.service in host.runner.failed and (is_unwanted or not is_clear)
+    return instance.service in host.runner.failed and (is_held or not is_clear)
 
 
 def _is_held(_world: World, host: Host, instance: Instance) -> bool:

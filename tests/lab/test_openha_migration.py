@@ -267,16 +267,13 @@ def test_a_move_that_is_killed_at_any_step_goes_on_by_the_same_command(lab, work
     hbmgr = [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "migrate", str(n1.root / CLUSTER)]
 
     def is_killed_behind(said, number, *words):
-        def is_said():
-            """Look in the earlier runs of this way, too: a kill may come one step late."""
-            return any(said in each.read_text() for each in workdir.glob(f"shown{''.join(words)}.*"))
-
-        process = n1.spawn([*hbmgr, *words], workdir / f"shown{''.join(words)}.{number}")
-        lab.wait(lambda: is_said() or not process.running, f"migrate says: {said}")
+        shown = workdir / f"shown-{number}"
+        process = n1.spawn([*hbmgr, *words], shown)
+        lab.wait(lambda: said in shown.read_text() or not process.running, f"migrate says: {said}")
         with contextlib.suppress(LabError):  # behind its last line it may have ended
             process.signal(signal.SIGKILL)
         process.wait(TIMEOUT_S * 10)
-        assert is_said()
+        assert said in shown.read_text()
         assert pair.same_instances() == instances
 
     for number, said in enumerate(("have ended", "imported from", "opensvc-hb runs")):

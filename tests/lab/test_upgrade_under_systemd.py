@@ -77,7 +77,6 @@ def must_live_apart(n1, n2):
         assert node.run(show).strip() == group
 
 
-@pytest.mark.timeout(900)  # with its fixture, which installs two systems and removes them
 def test_an_upgrade_touches_no_service_and_a_removal_hands_it_over(pair):
     """The service stays the process that it is, on n1, until its packages are removed: then n2 has it."""
     n1, n2 = pair

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, context, converted, driver
 from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
@@ -110,7 +110,7 @@ def test_commands_stand_for_the_launcher(tmp_path, launcher):
     assert sorted([resource.sort_key, app(tmp_path, recorder, script="/x", start="3").sort_key])[0][0] == 3
 
 
-def test_a_command_that_is_the_application_is_up_as_long_as_it_runs(tmp_path, monkeypatch):
+def test_a_command_that_is_the_application_is_up_as_long_as_it_runs(tmp_path):
     """`type = simple`: nobody waits for its end, and a stop needs no command."""
     resource = app(tmp_path, Recorder(), type="simple", start="/bin/sleep 1000")
     assert resource.status() is Status.DOWN
@@ -120,7 +120,6 @@ def test_a_command_that_is_the_application_is_up_as_long_as_it_runs(tmp_path, mo
     assert (resource.activated, len(resource.held())) == (False, 1)
     resource.stop()
     assert (resource.status(), resource.held()) == (Status.DOWN, ())
-    monkeypatch.setattr(module("app.simple"), "ENDS_AT_ONCE_S", LIMIT_S)  # on a busy machine it ends late
     with pytest.raises(ActionError, match=r"start done in .* ret 1"):
         app(tmp_path, Recorder(), type="simple", start="/bin/false").start()
 
