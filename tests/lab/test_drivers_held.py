@@ -16,7 +16,6 @@ if str(HERE) not in sys.path:
 
 from debian_tools import folders_of  # noqa: E402
 from driver_bed import Made, child, disk, idle, image, run_scenario, scenarios, sh, short_name  # noqa: E402
-from waiting import wait_for  # noqa: E402
 
 from opensvc_hb.agent.resource import Status  # noqa: E402
 
@@ -176,11 +175,7 @@ def scenario_image(work):
     (work / "link").symlink_to(path)
     made = Made("fs.ext4", "fs#1", work, type="ext4", dev=str(work / "link"), mnt=f"{work}/srv/mnt")
     made.resource.grace_s = 2.0
-
-    def is_free():
-        return wait_for(lambda: not loops_of(path), "the loop device goes with its last reader")
-
-    all_ways(work, made, lambda: loops_of(path)[0], is_free)
+    all_ways(work, made, lambda: loops_of(path)[0], lambda: not loops_of(path))
     ways = [bound_to_a_second_device]
     all_ways(work, made, lambda: loops_of(path)[0], lambda: not mounted_below(work), ways)
 

@@ -26,7 +26,6 @@ from driver_bed import (  # noqa: E402
     sh,
     short_name,
 )
-from waiting import wait_for  # noqa: E402
 
 from opensvc_hb.agent.resource import ActionError, Status  # noqa: E402
 
@@ -56,8 +55,7 @@ def scenario_ext4_image(work):
     assert made.stop() == [f"umount {mnt}"]
     assert made.status() is Status.DOWN
     assert made.stop() == [f"fs({path} {mnt}) is already umounted"]
-    loop = Made("disk.loop", "loop#1", work, file=str(path))
-    wait_for(lambda: loop.status() is Status.DOWN, "the loop device goes with its last reader")
+    assert Made("disk.loop", "loop#1", work, file=str(path)).status() is Status.DOWN
 
 
 def scenario_loop_then_xfs(work):
@@ -276,7 +274,7 @@ def scenario_held_by_a_loop_device(work):
 
 
 def scenario_image_that_is_read(work):
-    """An unmounted image keeps its loop device while udev reads it: the file system below waits for that."""
+    """An unmounted image keeps its loop device while udev reads it: its stop waits for that."""
     below = Made("fs.tmpfs", "fs#1", work, type="tmpfs", dev="none", mnt=str(work / "below"))
     below.start()
     path = image(work / "below")
@@ -284,10 +282,10 @@ def scenario_image_that_is_read(work):
     made = Made("fs.ext4", "fs#2", work, type="ext4", dev=str(path), mnt=str(work / "mnt"))
     made.start()
     with open(sh("findmnt", "--noheadings", "--output", "SOURCE", str(work / "mnt")).strip(), "rb") as udev:
-        made.stop()
         with mock.patch("opensvc_hb.drivers.resource._commands.time") as time:
             time.sleep.side_effect = lambda _s: udev.close()  # udev ends while the stop waits
-            below.stop()
+            made.stop()
+        below.stop()
     assert below.status() is Status.DOWN
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Callable, ClassVar, Dict, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.resource import ActionError, Concern, Status
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.processes import boottime
 
@@ -117,8 +118,18 @@ class DeviceFileSystem(FileSystem):
         """
         before = mounts_at(self.mounts(), self.mnt)
         super().stop()
-        if not self._claimed():
-            return
+        if self._claimed():
+            self._end_claims(before)
+        still_held(self._going_loops)  # else the file system that has the image could not be unmounted
+
+    def _going_loops(self) -> List[str]:
+        """Return the image's loop devices that go with their last reader, such as udev."""
+        loops = devices_of(self.dev, self.sys_path) if number_of(self.dev) == "" else ()
+        block = self.sys_path / "block"
+        return [loop for loop in loops if text_of(block / Path(loop).name / "loop/autoclear") == "1"]
+
+    def _end_claims(self, before: Sequence[Mount]) -> None:
+        """Unmount the device in other namespaces and end its users; raise ActionError if any is left."""
         is_own = self.recognise(())
         unmounting = self.unmounting()
         unmounting.unmount_elsewhere(lambda mount: is_own(mount) and self.is_part(mount, before))

@@ -7,7 +7,6 @@ namespaces, and to file systems that only open files keep alive.
 
 from __future__ import annotations
 
-import functools
 import signal
 from pathlib import Path
 from typing import Callable, FrozenSet, Mapping, Optional, Sequence, Tuple
@@ -15,7 +14,7 @@ from typing import Callable, FrozenSet, Mapping, Optional, Sequence, Tuple
 from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
 from opensvc_hb.linux.mounts import Mount, hidden_by, on_top_first, parse_mountinfo
 
-from .._commands import attempt, still_held
+from .._commands import attempt
 from .._loop_devices import bound_inside
 from ..share._exports import ETAB
 from ._holders import Holds, end_holders, find_holders, in_namespace, named, on_device, on_mounts
@@ -97,8 +96,8 @@ class Unmounting:
         if self._gone(mount, space):
             return
         # by its path: what has another one in other namespaces has none for these
-        helps = (self._write_back, _wait_for_loops, self._server.let_go, self._server.forget_clients)
-        for help_it in helps if space is None else ():
+        helps = (self._write_back, self._server.let_go, self._server.forget_clients) if space is None else ()
+        for help_it in helps:
             if help_it(mount) and self._gone(mount, space):
                 return
         in_the_way = [on_mounts(self._copies(mount), mount.device)]
@@ -160,9 +159,3 @@ class Unmounting:
         except ActionError as error:
             self._context.warning(str(error))
         return True
-
-
-def _wait_for_loops(mount: Mount) -> bool:
-    """Wait for the loop devices on files inside to go: an unmounted image keeps one while udev reads it."""
-    look = functools.partial(bound_inside, mount.mount_point)
-    return bool(look()) and not still_held(look)
