@@ -41,6 +41,10 @@ class HbError(Exception):
         return str(self).splitlines()
 
 
+class ActionError(HbError):
+    """An action on a resource failed; the text is the ERROR line under the resource's name."""
+
+
 class ConfigurationError(HbError):
     """A configuration file is invalid; nothing was started or changed."""
 

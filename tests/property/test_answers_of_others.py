@@ -20,13 +20,13 @@ from opensvc_hb.daemon.control.connection import read_request
 from opensvc_hb.daemon.journal import decode_record
 from opensvc_hb.daemon.silence_history import read_silences
 from opensvc_hb.drivers.resource.container import _engine
-from opensvc_hb.drivers.resource.container._api import EngineRefusedError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.agent_metadata import AgentError, parsed
 from opensvc_hb.links import keyring
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.etcd_access import NO_ACCESS
 from opensvc_hb.links.etcd_client import EtcdClient
+from opensvc_hb.linux.docker_api import EngineRefusedError
 
 MEMORY_BYTES, CPU_S = 512 << 20, 60
 

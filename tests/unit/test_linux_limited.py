@@ -10,11 +10,12 @@ import threading
 import time
 
 import pytest
-from driver_loader import module
 from fake_engine import short_directory
 
+from opensvc_hb.errors import ActionError
 from opensvc_hb.links.etcd_access import NO_ACCESS
 from opensvc_hb.links.etcd_client import EtcdClient
+from opensvc_hb.linux.docker_api import Conversation
 from opensvc_hb.linux.limited import TooLongError, finished
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n%s\r\n\r\n"
@@ -83,13 +84,12 @@ def test_an_etcd_has_a_limit_for_the_whole_of_its_answer(kind, part, said):
 )
 def test_so_has_a_docker_daemon(part, said, clock):
     """One that is late may be running all its containers, and one that answers nonsense, too."""
-    api = module("container._api")
     with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
         path = str(folder / "docker.sock")
         listener.bind(path)
         listener.listen()
-        with answering(listener, SIZED, part), pytest.raises(api.ActionError, match=said):
-            api.Conversation(path, 60.0, clock)
+        with answering(listener, SIZED, part), pytest.raises(ActionError, match=said):
+            Conversation(path, 60.0, clock)
 
 
 def test_a_program_whose_answer_is_needed_whole_is_ended_when_it_says_too_much():

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Iterator, List, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, ResourceContext
+from opensvc_hb.linux.docker_api import EngineDownError
+from opensvc_hb.linux.docker_engine import Engine
 
-from ._api import EngineDownError
 from ._daemon import PrivateDaemon, program_path
-from ._engine import Engine
 from ._making import Definition
 
 HELP_LIMIT_S = 20.0

@@ -20,13 +20,18 @@ from pathlib import Path
 from typing import Callable, Dict, Iterator, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
+from opensvc_hb.linux.docker_api import (
+    SOCKET_PATH_BYTES_MAX,
+    EngineDownError,
+    is_listening,
+    socket_path_excess,
+)
+from opensvc_hb.linux.docker_engine import Engine, View
 from opensvc_hb.linux.holdings import describe
 from opensvc_hb.linux.locks import lock_now, open_lock_in_new_folder
 from opensvc_hb.linux.processes import SYSTEM_PATH, boottime
 
-from ._api import SOCKET_PATH_BYTES_MAX, EngineDownError, is_listening, socket_path_excess
 from ._containerd import PROGRAM, configuration_path, socket_path, write_configuration
-from ._engine import Engine, View
 from ._network import PACKET_FILTER, filter_environment, is_left, make_bridge, names_of, remove_network
 from ._places import Places, forget_container, noted_containers
 from ._processes import EngineProcess, EngineProcesses, Role, end_in_order, kill_all

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import List, Mapping, Optional, Tuple
 
 from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.linux.docker_engine import Container, View
 
-from ._engine import Container, View
 from ._run_options import RunOptions, without_values
 
 LABEL = "opensvc.definition"

@@ -13,8 +13,7 @@ from pathlib import Path
 from typing import FrozenSet
 
 from opensvc_hb.agent.resource import ResourceContext, container_notes
-
-from ._api import is_listening, socket_path_excess
+from opensvc_hb.linux.docker_api import is_listening, socket_path_excess
 
 _SOCKET = "docker.sock"
 SYSTEM_SOCKET = "/var/run/docker.sock"

@@ -5,10 +5,9 @@ from __future__ import annotations
 import time
 
 from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.linux.docker_api import EngineSilentError
+from opensvc_hb.linux.docker_engine import Container, Engine
 from opensvc_hb.linux.processes import boottime
-
-from ._api import EngineSilentError
-from ._engine import Container, Engine
 
 UP_LIMIT_S = 600.0
 STEP_S = 0.2

@@ -24,6 +24,8 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
+from opensvc_hb.linux.docker_api import EngineDownError
+from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Container, Engine, starts_by_itself
 from opensvc_hb.linux.external_manager import ExternallyManaged, ManagerReply, NotDoneError, ReportedState
 from opensvc_hb.linux.package_manager import at_work
 from opensvc_hb.linux.processes import Process
@@ -31,8 +33,6 @@ from opensvc_hb.linux.processes import Process
 from .._commands import must
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import absence
-from ._api import EngineDownError
-from ._engine import LOOK_LIMIT_S, Container, Engine, starts_by_itself
 from ._places import SYSTEM_SOCKET, forget_container, note_container, noted_containers
 from ._processes import EngineProcesses
 

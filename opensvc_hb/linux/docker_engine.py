@@ -11,9 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, Optional, Sequence, Tuple
 from urllib.parse import quote
 
+from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
 from opensvc_hb.linux.processes import boottime
-
-from ._api import Conversation, EngineSilentError, answers_of_docker
 
 LOOK_LIMIT_S = 10.0  # how long a whole look may take: a status has a bounded time
 START_LIMIT_S = 180.0  # how long the daemon may take to start a container: all of a node may start at once
@@ -87,7 +86,7 @@ class View:
 
 
 class Engine:
-    """One docker daemon. Every request may raise the errors of `_api`."""
+    """One docker daemon. Every request may raise the errors of `docker_api`."""
 
     def __init__(
         self, socket_path: str, look_limit_s: float = LOOK_LIMIT_S, clock: Callable[[], float] = boottime

@@ -14,7 +14,7 @@ import re
 import socket
 from typing import Any, Callable, Iterator, Optional, Tuple
 
-from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.limited import LimitedStream, TooLongError
 from opensvc_hb.linux.processes import boottime
 
