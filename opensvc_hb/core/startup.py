@@ -24,7 +24,7 @@ from opensvc_hb.core.shutdown import stopping
 from opensvc_hb.core.states import FROZEN, RUNNING, ActionVerb, Avail, State
 from opensvc_hb.core.stored_state import StoredInstance
 from opensvc_hb.core.target import TargetState
-from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.turn import Turn, stop_verb
 
 VERIFY_LIMIT_S = 60.0  # seconds that the agent has to tell what runs here; then the answer is unknown
 
@@ -228,7 +228,8 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     )
     if is_half_done:
         limit_s = turn.config.services[instance.service].stop_limit_s
-        turn.run(instance, ActionVerb.STOP, Purpose.HAND_OVER, State.STOPPED, limit_s)
+        verb = stop_verb(turn, instance, Purpose.HAND_OVER)
+        turn.run(instance, verb, Purpose.HAND_OVER, State.STOPPED, limit_s)
     forget_guarded(turn)
     turn.persist()
     turn.send()

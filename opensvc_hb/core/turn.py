@@ -13,7 +13,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Config, interval_within
 from opensvc_hb.core.duplicate_check import call
 from opensvc_hb.core.evidence import age_text, claim_evidence, lease_evidence
-from opensvc_hb.core.guardian import CUT_SHARE
+from opensvc_hb.core.guardian import CUT_SHARE, GuardOrder
 from opensvc_hb.core.instance import HURRIED, Instance, Purpose, RunningAction, Waiting, obstacle
 from opensvc_hb.core.journal_entry import NOTHING, Facts
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_going
@@ -325,13 +325,29 @@ def begin_stop(
     kind: str = "state",
 ) -> None:
     """Begin to stop an instance, which then gets the state `then`."""
-    # If this daemon was stalled until the guardian had ended the instance, it only looks, whoever asks for
-    # the stop: see `ending.stop_to_end`. What a failure has left may still be stopped.
-    order = turn.state.guarded if instance.state in ENDED_BY_GUARDIAN else None
-    is_late = order and turn.now >= order.at(CUT_SHARE) and instance.service in dict(order.services)
-    verb = ActionVerb.VERIFY if is_late else ActionVerb.STOP
+    verb = stop_verb(turn, instance, purpose)
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
     turn.run(instance, verb, purpose, then, turn.config.services[instance.service].stop_limit_s)
+
+
+def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
+    """Return STOP; or VERIFY if the guardian's time for a stop of this instance is over."""
+    # That happens if the daemon was stalled or down. A stop would now run while the peer may start the
+    # service, and might remove what belongs to the peer, such as an entry in a load balancer. The remains
+    # of a failure may still be stopped on request.
+    state, orders = turn.state, []
+    is_ended = purpose is Purpose.LEASE or instance.state in {*ENDED_BY_GUARDIAN, State.STOPPING}
+    if is_ended and state.guarded is not None and instance.service in dict(state.guarded.services):
+        orders.append(state.guarded)
+    if purpose is Purpose.LEASE and state.lease.until is not None:  # it may be earlier than the last order
+        orders.append(GuardOrder(state.lease.until, counted_s(state)))
+    return ActionVerb.VERIFY if any(turn.now >= each.at(CUT_SHARE) for each in orders) else ActionVerb.STOP
+
+
+def counted_s(state: NodeState) -> float:
+    """Return the timeout T by which the guardian counts."""
+    timeout_s = state.config.longest_timeout_s
+    return min(timeout_s, state.lease.timeout_s or timeout_s)
 
 
 _MAY_FAIL = frozenset({State.STOPPED, State.START_READY, State.STARTING, State.START_FAILED})

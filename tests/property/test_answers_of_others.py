@@ -19,13 +19,13 @@ from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.daemon.control.connection import read_request
 from opensvc_hb.daemon.journal import decode_record
 from opensvc_hb.daemon.silence_history import read_silences
-from opensvc_hb.drivers.resource.container import _engine
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.agent_metadata import AgentError, parsed
 from opensvc_hb.links import keyring
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.etcd_access import NO_ACCESS
 from opensvc_hb.links.etcd_client import EtcdClient
+from opensvc_hb.linux import docker_engine
 from opensvc_hb.linux.docker_api import EngineRefusedError
 
 MEMORY_BYTES, CPU_S = 512 << 20, 60
@@ -158,9 +158,9 @@ class Answering:
 
 def docker(content, _folder):
     """Judge what a docker daemon tells of a container and an image."""
-    with _engine.answers_of_docker():
+    with docker_engine.answers_of_docker():
         told = json.loads(content)
-        return _engine._container(told), _engine._image(told)
+        return docker_engine._container(told), docker_engine._image(told)
 
 
 WRONG = (ConfigurationError, ConfigurationErrors)

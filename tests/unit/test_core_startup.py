@@ -601,3 +601,13 @@ def test_a_verify_that_hangs_in_the_kernel_does_not_keep_the_daemon_from_decidin
     event = ActionFinished(hanging.service, hanging.action_id, hanging.verb, ActionResult.DONE, Avail.DOWN)
     state, _ = step(state, event, late + 1.0)
     assert state.instances["svc1"].state is State.STARTED
+
+
+@pytest.mark.parametrize(("late_s", "verb"), [(0.1, ActionVerb.STOP), (5.0, ActionVerb.VERIFY)])
+def test_a_new_daemon_finishes_a_stop_only_while_the_guardian_would(late_s, verb):
+    """Later the peer may have the service, and the stop might remove what belongs to the peer."""
+    config = make_config(services=("svc1",))
+    stored = Stored(6, {"svc1": StoredInstance(State.STOPPING, 3, 1, 1, "", "", "")})
+    started = DaemonStarted(config, stored, False, NOW - late_s, TIMEOUT_S, (("svc1", "svc1"),))
+    _state, effects = answer(*step(new_node(config), started, NOW), Avail.UP)
+    assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
