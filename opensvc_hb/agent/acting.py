@@ -190,7 +190,7 @@ class Acting:
         if self.options.at_once:
             return None
         limit = "start_timeout" if action == START else "stop_timeout"
-        return boottime() + STOP_SHARE * float(self.service.defaults[limit])
+        return boottime() + min(STOP_SHARE * float(self.service.defaults[limit]), self.options.stop_within_s)
 
     def _group(self, action: str, verb: str, group: str, run: List[ServiceResource]) -> None:
         """Act on a family, set by set in alphanumeric order, reversed for a stop.

@@ -10,6 +10,7 @@ file system is mounted, may be reading another node's stale pid file, so it is s
 from __future__ import annotations
 
 import contextlib
+import functools
 from pathlib import Path
 from typing import Sequence, Tuple
 
@@ -54,7 +55,7 @@ def end_users_of_hidden_data(members: Sequence[ServiceResource]) -> None:
         users = users_of(_mount_points(member))
         if users:
             member.resource.context.warning(f"{named(users)} works on old data below its mount point: ended")
-            end_those(users, 0.0, MOMENTS_S, lambda _text: None)
+            end_those(functools.partial(users_of, _mount_points(member)), 0.0, MOMENTS_S, lambda _text: None)
 
 
 def on_hidden_data(member: ServiceResource) -> str:

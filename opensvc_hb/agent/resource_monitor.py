@@ -30,6 +30,7 @@ from opensvc_hb.linux.locks import is_held_by_ours, lock_now, open_existing
 from opensvc_hb.paths import Root
 
 RESTART_PAUSE_S = 1.0
+RESTART_STOP_S = 30.0  # how long a failed program may take to end before it is killed and started again
 READY_LOOK_S = 1.0  # between two looks at a resource that was restarted and is not up yet
 COMMAND_LIMIT_S = 60.0  # how long `pre_monitor_action` may take; the daemon ends it then, too
 
@@ -74,10 +75,14 @@ def restart_resource(
     """Restart a resource; return 0 only if it is up within `ready_timeout`. `attempt` is like `1/2`."""
     log = loader.log(service.name)
     log.info(f"restart resource {rid}. try number {attempt}")
-    options = Options(cluster=True, rids=(rid,))
-    status = run_action(loader, service, "start", options, may_begin=may_begin)
-    if status != 0:
-        return status
+    options = Options(cluster=True, rids=(rid,), stop_within_s=RESTART_STOP_S)
+    # A program may run although its check says down. Other resources cannot exist twice, and the stop of a
+    # file system would kill the applications on it.
+    is_program = any(member.rid == rid for member in service.of_group("app", "container"))
+    for verb in ("stop", "start") if is_program else ("start",):
+        status = run_action(loader, service, verb, options, may_begin=may_begin)
+        if status != 0:
+            return status
     member = next(member for member in service.members if member.rid == rid)
     if not _gets_ready(member, sleep):
         log.error(f"resource {rid} was started and is not up")

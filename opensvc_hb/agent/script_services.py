@@ -140,7 +140,10 @@ class ForeignService:
         """Run the stop script; if it succeeds, end the service's remaining processes."""
         status = self._call(self._line.script, "stop")
         if status == 0:
-            left, grace_s = started_by(str(self._root.run), self._line.name), STOP_LIMIT_S / 2
+            left, grace_s = (
+                functools.partial(started_by, str(self._root.run), self._line.name),
+                STOP_LIMIT_S / 2,
+            )
             end_those(left, LEAVE_S, GRACE_S if at_once else grace_s, self._log.warning)
             try:
                 self._others.end(boottime() + (GRACE_S if at_once else grace_s), self._log.warning)

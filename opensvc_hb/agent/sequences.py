@@ -5,6 +5,7 @@ Data alone, and the options that say on which of them.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Container, Mapping, Sequence, Tuple
 
@@ -64,6 +65,7 @@ class Options:
     tags: Tuple[str, ...] = ()  # only resources that have one of these; () for all
     wait_lock_s: float = WAIT_S
     at_once: bool = False  # what is stopped has moments to end, and not its `stop_timeout`
+    stop_within_s: float = math.inf  # a limit for programs to end, if it is shorter than `stop_timeout`
     thawed: bool = False  # also where the service is frozen: what must end here must end
     by_hand: bool = False  # no daemon ends the action when `start_timeout` or `stop_timeout` is over
 

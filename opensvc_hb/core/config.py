@@ -126,6 +126,7 @@ class Monitored:
 
     rid: str  # the section's name
     restart_count_max: int = 0  # how often it is restarted before the monitor action
+    moves: bool = True  # False without `monitor`: the cluster only replaces a container's restart policy
 
 
 @dataclass(frozen=True)

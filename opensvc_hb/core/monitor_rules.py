@@ -98,7 +98,7 @@ MONITOR_RULES: Tuple[MonitorRule, ...] = (
         "M18",
         MonitorVerdict.HOLD,
         "somebody has stopped the monitored resource cleanly, and a package manager is running: "
-        "it is started again here after that",
+        "it is started again here after that, or after 15 minutes",
         answer=ProbeStatus.UPGRADING,
         alarm=True,
     ),

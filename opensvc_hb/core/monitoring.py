@@ -14,7 +14,7 @@ from typing import Callable, List, Mapping, Optional, Tuple
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core import lease
-from opensvc_hb.core.config import Monitored, Monitoring
+from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.core.events import ActionFinished, ActionResult, ResourcesReported
 from opensvc_hb.core.instance import Freeze, Instance, Purpose, RunningAction
 from opensvc_hb.core.journal_entry import Facts
@@ -42,6 +42,7 @@ from opensvc_hb.core.watching import (
     restarted,
     runs_on,
     within,
+    within_upgrade_limit,
 )
 
 # Who froze what stopped because of a resource; an operator unfreezes it after the repair.
@@ -73,7 +74,7 @@ def reported(turn: Turn, instance: Instance, event: ResourcesReported) -> None:
         report = reports.get(monitored.rid)
         answer = ProbeStatus.UNKNOWN if report is None else report.answer
         detail = "" if report is None else report.detail
-        known = watching.resource(monitored.rid)
+        known, answer = within_upgrade_limit(watching.resource(monitored.rid), answer, turn.now)
         watching = watching.with_resource(answered(known, answer, detail, event.restarts_spent))
     if all(r.answer is ProbeStatus.UP for r in watching.resources):
         watching = replace(watching, is_prepared=False)
@@ -125,7 +126,7 @@ def monitor_situation(
         confirmed=known.downs_count >= 2,
         taker=taker_of(state, instance.service, now),
         moved_often=len(moves) >= monitoring.moves_max,
-        action=monitoring.action,
+        action=monitoring.action if resource.moves else MonitorAction.NONE,
         unprepared=monitoring.prepares and not watching.is_prepared,
     )
 

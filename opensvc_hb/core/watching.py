@@ -14,6 +14,8 @@ from opensvc_hb.core.states import ProbeStatus
 
 ALL_IS_WELL = "M1"  # the row of a resource that is up
 
+UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may itself wait for an answer
+
 MOVES_KEPT = 100  # more moves than that are never asked for
 
 
@@ -30,6 +32,7 @@ class WatchedResource:
     restarts: Tuple[float, ...] = ()
     is_spent: bool = False  # the reporter has already restarted it without success
     held_by: str = ""  # id of the row last found for it, kept so that the journal tells changes only
+    upgrading_since: Optional[float] = None  # when it was first found stopped for an upgrade; None while up
 
     @property
     def answer_text(self) -> str:
@@ -81,6 +84,17 @@ def answered(
     downs = known.downs_count + 1 if is_down else 0
     spent = is_down and (is_spent or known.is_spent)
     return replace(known, answer=answer, downs_count=downs, detail=detail, is_spent=spent)
+
+
+def within_upgrade_limit(
+    known: WatchedResource, answer: ProbeStatus, now: float
+) -> Tuple[WatchedResource, ProbeStatus]:
+    """Record when the wait for a package manager began; after the limit the resource is merely stopped."""
+    if answer is not ProbeStatus.UPGRADING:
+        return (replace(known, upgrading_since=None) if answer is ProbeStatus.UP else known), answer
+    since = now if known.upgrading_since is None else known.upgrading_since
+    is_over = now - since >= UPGRADE_LIMIT_S
+    return replace(known, upgrading_since=since), ProbeStatus.STOPPED if is_over else answer
 
 
 def restarted(known: WatchedResource, now: float) -> WatchedResource:

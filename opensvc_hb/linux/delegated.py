@@ -433,7 +433,7 @@ class Delegated:
                 self._run([container.engine, "stop", "-t", str(wait_s), each], wait_s + ASK_LIMIT_S)
         # a virtual machine was told already, and saves its data
         leave_s = max(0.0, until - boottime()) if container.machine else 0.0
-        end_those(container.processes(), leave_s, external_manager.MOMENTS_S, say)
+        end_those(container.processes, leave_s, external_manager.MOMENTS_S, say)
         left = container.processes()
         if left:
             raise NotDoneError(

@@ -51,8 +51,8 @@ class Container:
 
     @property
     def may_have_been_told(self) -> bool:
-        """Whether the exit code fits an ordered stop: 0, SIGTERM or SIGKILL."""
-        return self.exit_code in (0, 128 + signal.SIGTERM, 128 + signal.SIGKILL)
+        """Whether the exit code fits an clean stop: 0 or SIGTERM. SIGKILL may be for lack of memory."""
+        return self.exit_code in (0, 128 + signal.SIGTERM)
 
 
 @dataclass(frozen=True)

@@ -10,12 +10,13 @@ import contextlib
 import os
 import select
 import signal
-from typing import Callable, Dict, Iterable, List, Optional, Sequence
+from typing import Callable, Iterable, List, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import command_line
-from opensvc_hb.linux.processes import Process, boottime, list_processes, look_at
+from opensvc_hb.linux.processes import Process, boottime, list_processes, look_at, signal_process
 
 TOLD_GRACE_S = 10.0  # who watches a stop is told of a longer wait
+KILLED_WITHIN_S = 5.0
 PROGRAM_CHARS = 100
 _OUR_COMMANDS = frozenset({"hbmgr", "svcmgr", "svcmon"})
 _INTERPRETERS = frozenset({"sh", "bash", "dash", "ksh", "python3", "perl"})
@@ -44,21 +45,32 @@ def end_all(running: List[int], grace_s: float) -> None:
 
 
 def end_those(
-    processes: Iterable[Process], leave_s: float, grace_s: float, say: Callable[[str], None]
+    find: Callable[[], Sequence[Process]], leave_s: float, grace_s: float, say: Callable[[str], None]
 ) -> None:
-    """Wait `leave_s` for processes to exit; then name those that remain, and terminate them."""
-    with contextlib.ExitStack() as opened:
-        running: Dict[int, Process] = {}
-        for process in processes:
-            descriptor = _open(process, opened)
-            if descriptor is not None:
-                running[descriptor] = process
-        left = left_after(list(running), leave_s) if running else []
-        if left:
-            until = f" (killed after {grace_s:.0f} s)" if grace_s >= TOLD_GRACE_S else ""
-            names = ", ".join(f"{running[each].pid} ({command_of(running[each].pid)})" for each in left)
-            say(f"still running after the stop, ended{until}: {names}")
-            end_all(left, grace_s)
+    """Wait `leave_s` for processes to exit; then name those that remain, terminate them, and kill them.
+
+    `find` is called again whenever the known processes have ended, because they may have forked.
+    """
+    left = _outlive(find, 0, leave_s)
+    if left:
+        until = f" (killed after {grace_s:.0f} s)" if grace_s >= TOLD_GRACE_S else ""
+        names = ", ".join(f"{each.pid} ({command_of(each.pid)})" for each in left)
+        say(f"still running after the stop, ended{until}: {names}")
+        if _outlive(find, signal.SIGTERM, grace_s):
+            _outlive(find, signal.SIGKILL, KILLED_WITHIN_S)
+
+
+def _outlive(find: Callable[[], Sequence[Process]], number: int, limit_s: float) -> Sequence[Process]:
+    """Send a signal (0: none) to processes and to their successors; return those left after `limit_s`."""
+    until, left = boottime() + limit_s, find()
+    while left:
+        for process in left if number else ():
+            signal_process(process, number)
+        wait_for_ends(left, until - boottime())
+        left = find()
+        if boottime() >= until:
+            break
+    return left
 
 
 def wait_for_ends(processes: Iterable[Process], limit_s: float) -> None:

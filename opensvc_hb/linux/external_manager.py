@@ -19,11 +19,10 @@ import time
 from typing import Callable, ClassVar, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.ending import command_of, end_those, wait_for_ends
+from opensvc_hb.linux.ending import KILLED_WITHIN_S, command_of, end_those, wait_for_ends
 from opensvc_hb.linux.processes import Process, boottime, signal_process
 
 MOMENTS_S = 5.0  # what is to end at once may take so long; then it is killed
-KILLED_WITHIN_S = 5.0
 # Between two looks; the rests grow. The end of a process is noticed at once.
 _PAUSE_S, _PAUSE_MAX_S = 0.02, 0.5
 _SETTLES_IN_S = (0.2, 0.8, 1.5)
@@ -97,7 +96,7 @@ def start(thing: ExternallyManaged, limit_s: float, say: Say) -> None:
     left = () if thing.has_parts else thing.processes()
     if left:
         say(f"{thing.name} is not up, and has left {named(left)}: ended first")
-        end_those(left, 0.0, MOMENTS_S, say)
+        end_those(thing.processes, 0.0, MOMENTS_S, say)
         left = thing.processes()
         if left:
             raise NotDoneError(f"{thing.name} is not started next to {named(left)}, which cannot be ended")
@@ -119,7 +118,7 @@ def stop(thing: ExternallyManaged, until: float, say: Say) -> None:
             break
         if answer.says is ReportedState.DOWN and not thing.has_parts:
             say(f"{thing.name} is down, and has left {named(left)}")
-            end_those(left, 0.0, until - now, say)
+            end_those(thing.processes, 0.0, until - now, say)
             continue
         if not answer.is_ending and now >= order_at:
             problem = _ordered(thing)

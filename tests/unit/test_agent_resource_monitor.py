@@ -16,6 +16,7 @@ from opensvc_hb.agent.resource_monitor import (
 )
 from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors, HbError
+from opensvc_hb.linux.lasting_mark import started_by
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\nmonitor = true\n"
@@ -236,3 +237,25 @@ def test_a_restarted_resource_has_time_to_become_ready(site, ready_after, status
     service = loader.service("svc", cluster=True)
     assert restart_resource(loader, service, "app#1", "1/1", sleep) == status
     assert sum(slept) == (ready_after if status == 0 else 5)
+
+
+@pytest.mark.slow
+def test_a_restart_ends_the_program_that_its_check_has_lost(site):
+    """The pid file is gone and the program runs: a start alone would give two copies of it."""
+    script, pids = site.top / "app.sh", site.top / "pids"
+    script.write_text(
+        f"#!/bin/sh\ncd {site.top}\ncase $1 in\n"
+        "start) setsid sleep 600 >/dev/null 2>&1 & echo $! | tee -a pids >pid ;;\n"
+        "stop) kill $(cat pid) && rm pid ;;\nstatus) test -e pid ;;\nesac\n"
+    )
+    script.chmod(0o755)
+    site.service("svc", f"{BASE}{HEARTBEAT}[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n")
+    adapter = EmbeddedAgent(site.root, "n1", site.loader)
+    try:
+        assert adapter.start("svc") == 0
+        (site.top / "pid").unlink()
+        assert adapter.restart("svc", "app#1", "1/1") == 0
+        running = [process.pid for process in started_by(str(site.root.run), "svc")]
+        assert running == [int(pids.read_text().split()[1])]
+    finally:
+        adapter.stop("svc")

@@ -46,6 +46,7 @@ from opensvc_hb.core.negotiation import holding_rule
 from opensvc_hb.core.node_state import Lease, Liveness
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.step import step
+from opensvc_hb.core.watching import UPGRADE_LIMIT_S
 from opensvc_hb.errors import ExitCode
 
 BOOLEANS = (False, True)
@@ -277,7 +278,7 @@ def test_a_restart_that_did_not_begin_does_not_count(outcome):
 
 
 def test_what_somebody_stops_is_started_again_and_never_moves():
-    """An upgrade stops a database: it waits for that, however long, and `restart = 0` is about failures."""
+    """An upgrade stops a database: it waits for that, and `restart = 0` is about failures."""
     state, effects = tell(running_node(watched_config()), *[UPGRADING] * 9)
     assert actions(effects) == []
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M18"]
@@ -530,3 +531,21 @@ def test_a_service_that_stops_and_starts_is_looked_at_anew():
     state, _ = command(state, Verb.STOP)
     watching = state.instances["svc1"].watching
     assert [r for r in watching.resources if r.answer is not None or r.downs_count] == []
+
+
+def test_the_wait_for_a_package_manager_has_a_limit():
+    """Apt may wait for an answer in a forgotten terminal. If the restart does not help, the service moves."""
+    state, _ = tell(running_node(watched_config()), UPGRADING)
+    instance = state.instances["svc1"]
+
+    def after(seconds):
+        known = replace(instance.watching.resource("app#1"), upgrading_since=NOW - seconds)
+        waited = replace(instance, watching=instance.watching.with_resource(known))
+        return tell(running_node(watched_config(), watching=waited.watching), UPGRADING)
+
+    assert instance.watching.resource("app#1").upgrading_since == NOW
+    assert actions(after(UPGRADE_LIMIT_S - 1)[1]) == []
+    state, effects = after(UPGRADE_LIMIT_S)
+    assert actions(effects) == [ActionVerb.RESTART]
+    state, _ = finish(state)
+    assert actions(tell(state, UPGRADING)[1]) == [ActionVerb.STOP]

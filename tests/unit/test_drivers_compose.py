@@ -55,7 +55,9 @@ def test_it_is_up_while_one_runs_and_none_has_failed(shop):
     assert failed.messages == ["db is exited (1)"]
 
 
-@pytest.mark.parametrize(("code", "answer"), [(143, ProbeStatus.UPGRADING), (1, ProbeStatus.DOWN)])
+@pytest.mark.parametrize(
+    ("code", "answer"), [(143, ProbeStatus.UPGRADING), (1, ProbeStatus.DOWN), (137, ProbeStatus.DOWN)]
+)
 def test_an_upgrade_of_docker_ends_its_containers_and_is_no_failure(shop, monkeypatch, code, answer):
     """One that died meanwhile has failed. What is down behind the upgrade is started again where it was."""
     engine, make, _ = shop
@@ -65,7 +67,7 @@ def test_an_upgrade_of_docker_ends_its_containers_and_is_no_failure(shop, monkey
     assert resource.status() is Status.DOWN
     assert answer_of_down("".join(resource.messages[:1])) is answer
     known = answered(answered(WatchedResource("container#1"), answer), ProbeStatus.DOWN)
-    assert known.answer is (ProbeStatus.DOWN if code == 1 else ProbeStatus.STOPPED)
+    assert known.answer is (ProbeStatus.STOPPED if code == 143 else ProbeStatus.DOWN)
 
 
 def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):

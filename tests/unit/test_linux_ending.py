@@ -1,0 +1,37 @@
+"""Ending the processes of a stop, including those that are forked during the stop."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+
+import pytest
+
+from opensvc_hb.linux.ending import end_those
+from opensvc_hb.linux.processes import list_processes
+
+pytestmark = pytest.mark.patient
+
+
+@pytest.mark.parametrize(
+    "at_sigterm", ["sleep 600 & exit", "trap '' TERM; sleep 600 & exit"], ids=["polite child", "deaf child"]
+)
+def test_a_child_that_is_forked_during_the_stop_is_ended(at_sigterm):
+    """The child was in no earlier list of processes. A process of another session is left alone."""
+    script = f'trap "{at_sigterm}" TERM; echo; while :; do sleep 1 & wait $!; done'
+    program = subprocess.Popen(["sh", "-c", script], start_new_session=True, stdout=subprocess.PIPE)
+    bystander = subprocess.Popen(["sleep", "600"])
+
+    def find():
+        return [each for each in list_processes().values() if each.session == program.pid and each.lives]
+
+    with program, bystander:
+        try:
+            program.stdout.readline()
+            end_those(find, 0.0, 1.0, lambda _text: None)
+            assert (find(), bystander.poll()) == ([], None)
+        finally:
+            bystander.kill()
+            for process in find():
+                os.kill(process.pid, signal.SIGKILL)
