@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import enum
 from pathlib import Path
-from typing import Dict, Mapping, NamedTuple
+from typing import Dict, Iterable, List, Mapping, NamedTuple
 
 SERVICE_MARK = "OPENSVC_HB_SERVICE"  # its value is the service's name
 ROOT_MARK = "OPENSVC_HB_ROOT"  # its value is the root directory of the node
@@ -32,8 +32,6 @@ AT_ONCE_MARK = "OPENSVC_HB_AT_ONCE"
 
 MARKS = (SERVICE_MARK, ROOT_MARK, ACTION_MARK, RESOURCE_MARK, START_MARK)
 
-CONTAINER_NOTES = ".containers"  # after a service's name, in the runtime directory
-
 
 class HoldingKind(enum.Enum):
     """The kinds of object, other than processes, that a resource can hold; the value is used in messages."""
@@ -46,21 +44,25 @@ class HoldingKind(enum.Enum):
     # Of DRBD, by the name of its resource, while this node may write to it.
     ARRAY = "array"  # of md, by its UUID: who has it assembled writes to its disks
     LOOP_FILE = "loop device of"
-    # Of processes that another program has started: a unit of systemd's, a container, a virtual machine.
-    GROUP = "control group"
+    GROUP = "control group"  # of processes that have the service's tag, such as those of its docker daemon
     UNIT = "unit"  # of systemd's, which this service alone has: held while a process of it lives
-    CONTAINER = "container"  # that somebody else's program was asked to run, by its id
-    MACHINE = "virtual machine"  # the same, by its name
-    # It may have begun anything; what it began itself is known, and what others began for it is not.
-    LAUNCHER = "launcher"
+    PULLED_UNIT = "required unit"  # one that such a unit pulls in; several services may have it
+    CONTAINER = "container"  # NAME, docker:NAME or podman:NAME
+    PROJECT = "compose project"  # NAME, or `NAME from PLACE` for only the containers of one file or folder
+    MACHINE = "virtual machine"  # by its name in libvirt
+    LAUNCHER = "launcher"  # a start script, whose processes have the service's tag
+    UNSEEN = "work of"  # a program or resource whose work the guardian cannot see
 
     @property
     def endangers(self) -> bool:
-        """Tell whether an object of this kind, while active here, forbids a start on another node."""
-        # A loop device alone writes nothing: its file system does. What others begin may be anybody's; a
-        # container that is noted is known by its processes.
-        others = (HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
-        return self is not HoldingKind.LOOP_FILE and self not in others
+        """Tell whether the kernel lists such an object, and it forbids a start on another node."""
+        # A loop device alone writes nothing: its file system does. The others are known by their processes.
+        others = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
+        return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *others)
+
+
+CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)
+UNIT_HOLDINGS = (HoldingKind.UNIT, HoldingKind.PULLED_UNIT)
 
 
 class Holding(NamedTuple):
@@ -73,6 +75,24 @@ class Holding(NamedTuple):
         return f"{self.kind.value} {self.name}"
 
 
+WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # of a service that no driver of ours starts
+NOT_LOOKED_UP = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
+
+
+def identity_of(thing: Holding) -> Holding:
+    """Return a holding without the details in which two declarations of one object may differ."""
+    if thing.kind is HoldingKind.CONTAINER:
+        return thing._replace(name=thing.name.rpartition(":")[2])
+    if thing.kind in (HoldingKind.PROJECT, HoldingKind.ADDRESS) and not thing.name.startswith("?"):
+        return thing._replace(name=thing.name.partition(" ")[0])
+    return thing._replace(kind=HoldingKind.UNIT) if thing.kind is HoldingKind.PULLED_UNIT else thing
+
+
+def compared(things: Iterable[Holding]) -> List[str]:
+    """Return the holdings by which the daemon notices that the guardian's list is outdated."""
+    return sorted({str(thing) for thing in things if thing.kind is not HoldingKind.ADDRESS})
+
+
 def marks_of(top: Path, svcname: str, verb: str) -> Dict[str, str]:
     """Return the environment variables that mark the processes of an action."""
     return {SERVICE_MARK: svcname, ROOT_MARK: str(top), ACTION_MARK: verb}
@@ -83,7 +103,7 @@ def container_notes(runtime: str, svcname: str) -> Path:
     # What runs in a container has an environment of its own and, once the process that watches over it was
     # killed, no parent of ours. Its control group still has the container's id in its path.
     # `runtime`: the directory for what does not outlive the node's life (`Root.run`), as text.
-    return Path(f"{runtime}/{svcname}{CONTAINER_NOTES}")
+    return Path(f"{runtime}/{svcname}.containers")
 
 
 def scope_part(svcname: str) -> str:

@@ -119,13 +119,14 @@ class ExternallyManagedResource(Resource):
         name = self.thing.name
         with _told():
             found = self.before_start or self.ask_before_start()
+            may_hang = self.programs() or self.belongings is not None  # by its check, or a crashed container
             if found is Status.UP and self.idle_since is not None:
                 self.context.warning(f"somebody has started {name} before its data were here: started again")
                 external_manager.stop(
                     self.thing, boottime() + external_manager.MOMENTS_S, self.context.warning
                 )
                 found = Status.DOWN
-            elif found is Status.DOWN and self.programs() and self.thing.ask().says is ReportedState.UP:
+            elif found is Status.DOWN and may_hang and self.thing.ask().says is ReportedState.UP:
                 self.context.warning(f"{name} runs, and does not answer: it is stopped and started again")
                 external_manager.stop(self.thing, boottime() + HUNG_S, self.context.warning)
             self.prepare()

@@ -31,10 +31,9 @@ from opensvc_hb.agent.sequences import (
     order_for,
 )
 from opensvc_hb.agent.service_file.service import RESERVATIONS, Service, ServiceResource
-from opensvc_hb.agent.start_records import StartRecords
 from opensvc_hb.agent.status.parallel import answer_all
 from opensvc_hb.errors import NEEDS_A_PERSON
-from opensvc_hb.linux import lasting_mark, start_footprint, started_mark
+from opensvc_hb.linux import lasting_mark, started_mark
 from opensvc_hb.linux.processes import boottime
 
 # Of the time limit of an action: so long what it stops may take to end by itself. In the rest it is killed,
@@ -57,7 +56,6 @@ class Acting:
         self.log = log
         self.options = options
         self.progress = progress
-        self.records = StartRecords(loader.root, service)
         limits = {
             verb: float(service.defaults[f"{verb}_timeout"]) for verb in (START, STOP) if options.by_hand
         }
@@ -94,7 +92,9 @@ class Acting:
                 self._hand.look_ahead(first[0])
         if not started_mark.is_marked(self.loader.root, self.service.name):
             self._idle = [member for step in self._start_steps for member in step]
-            self._strays = find_strays(self._idle)
+            self._strays = find_strays(
+                self._idle, started_mark.has_ended(self.loader.root, self.service.name)
+            )
 
     def complete(self, action: str) -> int:
         try:
@@ -142,8 +142,12 @@ class Acting:
             rids = [member.rid for member in self.service.members]
             lasting_mark.forget(str(self.loader.root.run), self.service.name, rids, unless=self._is_left)
         now_by(verb)
+        if whole and self.options.at_once:  # also of an adopted service: only this stop's success ends it
+            started_mark.set_mark(self.loader.root, self.service.name)
         if begins:
-            self.records.put()
+            # These come first, because a start that is killed half way may have left something running.
+            started_mark.set_mark(self.loader.root, self.service.name)
+            as_started.keep(self.loader.root, self.service.name, self.service.path)
         try:
             if verb == START and not self.options.dry_run:
                 self._end_strays()
@@ -156,8 +160,6 @@ class Acting:
                 started_mark.remove_mark(self.loader.root, self.service.name)
                 as_started.forget(self.loader.root, self.service.name)
             return False
-        finally:
-            self.records.close()
         if verb == STOP and self._hand.unstopped:
             self.log.error(f"not stopped: {', '.join(sorted(self._hand.unstopped))}")
             return False
@@ -167,8 +169,7 @@ class Acting:
 
     def _is_left(self) -> bool:
         """Tell whether an earlier start may have left something here."""
-        root, name = self.loader.root, self.service.name
-        return started_mark.is_marked(root, name) or bool(start_footprint.things_here(str(root.run), name))
+        return started_mark.is_marked(self.loader.root, self.service.name)
 
     def _end_strays(self) -> None:
         """Stop applications that were running before their data are mounted, so they start again."""

@@ -5,8 +5,10 @@ Called by `adapter`, for the daemon. Starts nothing.
 
 from __future__ import annotations
 
+import contextlib
+import functools
 from dataclasses import replace
-from typing import AbstractSet, Dict, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Dict, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb import service_history
 from opensvc_hb.agent.declared import (
@@ -19,25 +21,44 @@ from opensvc_hb.agent.declared import (
     written_at,
 )
 from opensvc_hb.agent.drivers import FAULTS, fault_text
+from opensvc_hb.agent.holdings import (
+    LOOK_UP_S,
+    all_holds_of,
+    belongings_of,
+    holds_of,
+    looked_up,
+    within_limit,
+)
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource_monitor import monitoring_of
-from opensvc_hb.agent.service_file.clashes import Claimant, Clash, claimant, clashes
+from opensvc_hb.agent.service_file.clashes import (
+    Claimant,
+    Clash,
+    SoleUse,
+    claimant,
+    clashes,
+    container_claims,
+    may_clash,
+)
 from opensvc_hb.agent.service_file.names import list_services, second_files, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.service import Service, asks_ahead, replicated_by
-from opensvc_hb.agent.start_records import holds_of
+from opensvc_hb.agent.service_file.service import Service, asks_ahead, replicated_by, with_former
 from opensvc_hb.errors import HbError
+from opensvc_hb.ini import Configuration
 from opensvc_hb.linux.started_mark import is_marked
+from opensvc_hb.linux.unit_graph import UnitGraph
+from opensvc_hb.ownership import NOT_LOOKED_UP
 from opensvc_hb.service_history import ALONE, NEVER_RAN, Ran, Standing
 
 
-def declare(loader: Loader) -> Declarations:
+def declare(loader: Loader, look_up_s: float = LOOK_UP_S) -> Declarations:
     """Return the services with an enabled hb resource of type OpenHA that list this node."""
     found: Dict[str, Declaration] = {}
     errors = [str(error) for error in loader.node_configuration.wrong]
     claimants: List[Claimant] = []
     others: List[ResolvedConfig] = []
     disabled: List[str] = []
+    built: Dict[str, Tuple[ResolvedConfig, Service]] = {}
     ran = service_history.read(loader.root)
     svcnames = list_services(loader.root)
     errors.extend(map(str, second_files(loader.root, svcnames)))
@@ -62,12 +83,20 @@ def declare(loader: Loader) -> Declarations:
         try:
             claims = claimant(reading.file, svcname, service, declaration.name, standing)
             found[svcname] = _with_resources(declaration, service, wrong)
+            built.update({svcname: (reading, service)} if service is not None else {})
         except FAULTS as error:  # the driver boundary: any driver may break in any way
             wrong.insert(0, f"{reading.file.path}: its drivers fail: {fault_text(error)}")
             claims = claimant(reading.file, svcname, None, declaration.name, standing)
             found[svcname] = _with_resources(declaration, None, wrong)
         claimants.append(claims)
         errors.extend(wrong)
+    for svcname, (one, more) in _with_belongings(loader, found, built, look_up_s).items():
+        found[svcname] = one
+        claimants = (
+            [it._replace(claims=(*it.claims, *more)) if it.svcname == svcname else it for it in claimants]
+            if more
+            else claimants
+        )
     claimants.extend(_started_otherwise(loader, others, claimants, ran))
     for clash in clashes(claimants):
         errors.append(clash.text)
@@ -94,6 +123,35 @@ def _with_resources(declaration: Declaration, service: Optional[Service], wrong:
     )
 
 
+def _with_belongings(
+    loader: Loader,
+    found: Mapping[str, Declaration],
+    built: Mapping[str, Tuple[ResolvedConfig, Service]],
+    limit_s: float,
+) -> Dict[str, Tuple[Declaration, Tuple[SoleUse, ...]]]:
+    """Add what the managers report to the declarations, and return the claims on containers with each."""
+    applications = [each for _, service in built.values() for each in belongings_of(service).values()]
+    units = dict.fromkeys(unit for each in applications for unit in each.units)
+    graph = UnitGraph(loader.run, units)
+    for each in applications:
+        each.graph = graph
+
+    def look_up(svcname: str) -> Tuple[Declaration, Tuple[SoleUse, ...]]:
+        one, (reading, service) = found[svcname], built[svcname]
+        if belongings_of(service):
+            graph.fetch(units)  # one call for all services
+        started = loader.started_otherwise(svcname)  # what its file has lost is still running
+        running = service if started is None else with_former(service, started)
+        holds = looked_up(
+            one.holds if started is None else holds_of(running), belongings_of(running).values()
+        )
+        completed = replace(one, holds=holds, monitoring=monitoring_of(service, asks=True))
+        return completed, tuple(container_claims(reading.file, service))
+
+    late = {name: (replace(found[name], holds=(*found[name].holds, NOT_LOOKED_UP)), ()) for name in built}
+    return {**late, **within_limit({name: functools.partial(look_up, name) for name in built}, limit_s)}
+
+
 def _standing(ran: Mapping[str, Ran], one: Declaration) -> Standing:
     return ran[one.name].standing(one.svcname, one.file) if one.name in ran else NEVER_RAN
 
@@ -117,7 +175,7 @@ def _started_otherwise(
     loader: Loader, readings: Sequence[ResolvedConfig], driven: Sequence[Claimant], ran: Mapping[str, Ran]
 ) -> Iterator[Claimant]:
     """Yield non-heartbeat services that may use the same address, disk or name as a heartbeat service."""
-    wanted = {claim.value for one in driven for claim in one.claims}
+    wanted = [claim for one in driven for claim in one.claims]
     for reading in readings:
         yield from _claimant_of(loader, reading, wanted, None, ran)
 
@@ -125,14 +183,14 @@ def _started_otherwise(
 def _claimant_of(
     loader: Loader,
     reading: ResolvedConfig,
-    wanted: AbstractSet[str],
+    wanted: Sequence[SoleUse],
     part: Optional[Declaration],
     ran: Mapping[str, Ran],
 ) -> Iterator[Claimant]:
     """Yield a service's claims if its file may use one of the `wanted` values on this node."""
     file = reading.file
     values = [entry.value for section in file.sections for entry in file.entries(section)]
-    if reading.node not in reading.nodes or not any(v in wanted or set("{\"'#;") & set(v) for v in values):
+    if reading.node not in reading.nodes or not may_clash(values, wanted):
         return
     judged = loader.judge(reading.svcname, reading.file)
     if judged.service is not None:
@@ -145,26 +203,33 @@ def _claimant(
     if part is None:
         alone = ran.get(f"{ALONE}{reading.svcname}")
         standing = NEVER_RAN if alone is None else alone.standing(reading.svcname, file_mark(reading))
-        return claimant(reading.file, reading.svcname, service, None, standing)
-    return claimant(reading.file, reading.svcname, service, part.name, _standing(ran, part))
+    else:
+        standing = _standing(ran, part)
+    found = claimant(reading.file, reading.svcname, service, part.name if part else None, standing)
+    with contextlib.suppress(HbError):  # the daemon finds that conflict when systemd answers
+        return found._replace(claims=(*found.claims, *container_claims(reading.file, service)))
+    return found
 
 
-def clash_of(loader: Loader, service: Service) -> str:
-    """Return why a manual start conflicts with another service's resources here; "" if it does not."""
-    clash = _clash_of(loader, service)
+def clash_of(loader: Loader, service: Service, file: Optional[Configuration] = None) -> str:
+    """Return how a service conflicts with another one here, "" if it does not; `file`: if it is new."""
+    clash = _clash_of(loader, service, file)
     return "" if clash is None else clash.text
 
 
 def is_copy(loader: Loader, service: Service) -> bool:
     """Tell whether this service duplicates the resources of another one that takes precedence here."""
     clash = _clash_of(loader, service)
-    return clash is not None and clash.refused == (service.name,)
+    return clash is not None and clash.is_copy and clash.refused == (service.name,)
 
 
-def _clash_of(loader: Loader, service: Service) -> Optional[Clash]:
-    reading, ran = loader.reading(service.name), service_history.read(loader.root)
+def _clash_of(loader: Loader, service: Service, file: Optional[Configuration] = None) -> Optional[Clash]:
+    reading = ResolvedConfig(
+        file or loader.file(service.name), service.name, loader.node, loader.cluster_nodes
+    )
+    ran = service_history.read(loader.root)
     claimants = [_claimant(reading, service, declared(reading), ran)]
-    wanted = {claim.value for claim in claimants[0].claims}
+    wanted = claimants[0].claims
     for svcname in list_services(loader.root):
         if svcname == service.name:
             continue
@@ -189,7 +254,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: Tuple[str, ...]) 
         limits_s[0],
         limits_s[1],
         monitoring_of(service),
-        holds=holds_of(service),
+        holds=all_holds_of(service) if service is not None else (),
         file=file_mark(reading),
         file_at=written_at(reading),
         reserves=service is not None and bool(service.reservations),

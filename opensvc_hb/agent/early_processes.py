@@ -22,7 +22,6 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.ending import end_those
 from opensvc_hb.linux.external_manager import MOMENTS_S, named
 from opensvc_hb.linux.hidden_data import users_of
-from opensvc_hb.linux.holdings import groups
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.ownership import HoldingKind
 from opensvc_hb.paths import Root
@@ -37,9 +36,14 @@ def stands_on_data(members: Sequence[ServiceResource]) -> bool:
     return any(_is_ground(member) for member in members)
 
 
-def find_strays(members: Sequence[ServiceResource]) -> Tuple[ServiceResource, ...]:
-    """Return the resources that run although their data are not mounted; mark the applications idle."""
+def find_strays(members: Sequence[ServiceResource], was_killed: bool = False) -> Tuple[ServiceResource, ...]:
+    """Return the resources that run although their data are not mounted; mark the applications idle.
+
+    If the guardian has killed the service, a script that reports "up" needs a stop to remove its lock file.
+    """
     above = [member for member in members if member.group in ABOVE]
+    if was_killed and not stands_on_data(members):
+        return tuple(member for member in above if _runs(member))
     if not above or not stands_on_data(members):
         return ()
     running = tuple(member for member in above if _runs(member))
@@ -75,9 +79,8 @@ def _mount_points(member: ServiceResource) -> Tuple[str, ...]:
 
 def note_idle(members: Sequence[ServiceResource]) -> None:
     """Record in each resource that it is idle now, by setting its `idle_since`."""
-    begun = groups()
     for member in members:
-        member.resource.idle_since = begun
+        member.resource.idle_since = frozenset()
 
 
 def is_due(root: Root, svcname: str) -> bool:

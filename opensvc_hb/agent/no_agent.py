@@ -24,7 +24,7 @@ class NoAgent:
         self._why = why
         self._is_gone = is_gone
 
-    def declare(self) -> Declarations:
+    def declare(self, look_up_s: float = 0.0) -> Declarations:
         """Return no services; raises NoAgentError if the agent is gone, as its services may still run."""
         if self._is_gone:
             raise NoAgentError(self._why)

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Iterator, List, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.agent.drivers import FAULTS, fault_text
-from opensvc_hb.agent.entrusting import entrusting_launchers
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import Concern
 from opensvc_hb.agent.service_file.keywords import node_list
@@ -86,7 +85,6 @@ def _of_service(loader: Loader, service: Service, file: Configuration) -> Iterat
                 yield Finding(f"{service.name}: {member.rid}: {text}")
     yield from _commands(service, file, scopes)
     yield from (Finding(str(notice)) for notice in changeable_programs(service, file))
-    yield from (Finding(str(notice)) for notice in entrusting_launchers(service, file))
 
 
 def _placed(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import fcntl
 import os
 import time
-from typing import Callable, List, Optional, Tuple
+from typing import Callable, Iterator, List, Optional, Tuple
 
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.daemon_link import ask_daemon
@@ -30,6 +30,7 @@ from opensvc_hb.linux.locks import is_held_by_ours, lock_now, open_existing
 from opensvc_hb.paths import Root
 
 RESTART_PAUSE_S = 1.0
+CONTAINER_RESTARTS = 5  # within `restart_window`, in place of a restart policy
 RESTART_STOP_S = 30.0  # how long a failed program may take to end before it is killed and started again
 READY_LOOK_S = 1.0  # between two looks at a resource that was restarted and is not up yet
 COMMAND_LIMIT_S = 60.0  # how long `pre_monitor_action` may take; the daemon ends it then, too
@@ -42,13 +43,19 @@ _ANSWERS = {
 }
 
 
-def monitoring_of(service: Optional[Service]) -> Monitoring:
-    """Return the monitoring settings of a service's resources here; empty if `service` is None."""
+def monitoring_of(service: Optional[Service], asks: bool = False) -> Monitoring:
+    """Return the monitoring settings of a service here; with `asks`, also those of `restarted_members`."""
     if service is None:
         return NOTHING_WATCHED
     defaults = service.defaults
     return Monitoring(
-        resources=tuple(Monitored(m.rid, m.restart_count_max) for m in watched_members(service)),
+        resources=(
+            *(Monitored(m.rid, m.restart_count_max) for m in watched_members(service)),
+            *(
+                Monitored(m.rid, m.restart_count_max or CONTAINER_RESTARTS, moves=False)
+                for m in (restarted_members(service) if asks else ())
+            ),
+        ),
         action=MonitorAction(defaults["monitor_action"]),
         restart_window_s=float(defaults["restart_window"]),
         moves_max=int(defaults["max_moves"]),
@@ -62,6 +69,16 @@ def watched_members(service: Service) -> Tuple[ServiceResource, ...]:
     watched = [m for m in service.members if m.monitor and not m.disable and m.group in order]
     in_order = sorted(watched, key=lambda member: order.index(member.group))
     return tuple(member for member in in_order if member.group != "hb")
+
+
+def restarted_members(service: Service) -> Iterator[ServiceResource]:
+    """Yield the resources without `monitor` whose containers the cluster restarts; may ask systemd."""
+    for member in service.of_group("container", "app"):
+        belongings = member.resource.belongings
+        if member.monitor or member.disable or "noaction" in member.tags:
+            continue
+        if member.resource.type_name == "container.compose" or (belongings and belongings.lasting_containers):
+            yield member
 
 
 def restart_resource(

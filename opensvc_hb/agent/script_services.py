@@ -9,6 +9,7 @@ Runs in: the runner process and the children it forks; commands.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from typing import Callable, Mapping, Optional
 
@@ -20,17 +21,13 @@ from opensvc_hb.agent.lock import WAIT_S, LockHeldError, service_lock
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.marking import marked
 from opensvc_hb.agent.service_file.names import NoSuchServiceError, service_file
-from opensvc_hb.agent.start_records import News
-from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.errors import ActionError, ConfigurationError
 from opensvc_hb.installed_agent import Driver, choose
 from opensvc_hb.linux import started_mark
-from opensvc_hb.linux.delegated import Delegated, text_of_script
+from opensvc_hb.linux.belongings import Application, Belongings
 from opensvc_hb.linux.ending import end_those
-from opensvc_hb.linux.external_manager import NotDoneError
 from opensvc_hb.linux.lasting_mark import started_by
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.unit_groups import Owner
-from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import CHECKS_NOTHING, ServiceLine, agent_service, find_service, services_path
 
@@ -68,6 +65,11 @@ def declare_states(root: Root, states: Mapping[str, str]) -> None:
             (started_mark.set_mark if state == "STARTED" else started_mark.remove_mark)(root, svcname)
 
 
+def script_belongings(root: Root, script: str) -> Belongings:
+    """Return the belongings of a start script that has no section of ours."""
+    return Belongings(Application(command=(script, "start"), has_section=False), str(root.run), run)
+
+
 class ForeignService:
     """One service that scripts alone drive."""
 
@@ -76,6 +78,7 @@ class ForeignService:
         self._line = line
         self._log = log
         self._run = run
+        self.belongings = script_belongings(root, line.script)
 
     def act(
         self,
@@ -123,12 +126,9 @@ class ForeignService:
             return 1
         # An earlier whole start says nothing once a later one has failed half-way.
         started_mark.remove_mark(self._root, self._line.name)
-        begins = (Holding(HoldingKind.LAUNCHER, ""),)
-        news = News(self._root, self._line.name, declared=begins)
-        self._others.look()
         status = self._call(self._line.script, "start")
-        self._others.note(lambda: started_by(str(self._root.run), self._line.name), self._log.warning)
-        news.write(begins)
+        with contextlib.suppress(ActionError):  # its status reports that
+            self.belongings.protect(self._line.name)
         if status == 0:
             started_mark.set_mark(self._root, self._line.name)
             self._log.info("started")
@@ -146,8 +146,8 @@ class ForeignService:
             )
             end_those(left, LEAVE_S, GRACE_S if at_once else grace_s, self._log.warning)
             try:
-                self._others.end(boottime() + (GRACE_S if at_once else grace_s), self._log.warning)
-            except NotDoneError as error:
+                self.belongings.stop(boottime() + (GRACE_S if at_once else grace_s), self._log.warning)
+            except ActionError as error:
                 self._log.error(f"failed to stop: {error}")
                 return 1
             started_mark.remove_mark(self._root, self._line.name)
@@ -155,13 +155,6 @@ class ForeignService:
         else:
             self._log.error("failed to stop")
         return status
-
-    @functools.cached_property
-    def _others(self) -> Delegated:
-        """Return the tracker of the programs that other daemons, such as systemd, run for the script."""
-        script = self._line.script
-        owner = Owner(self._line.name, "")
-        return Delegated(str(self._root.run), owner, run, lambda: text_of_script(script))
 
     def _call(self, script: str, verb: str) -> int:
         return call(script, verb, self._line.name, self._root, self._log, self._run)

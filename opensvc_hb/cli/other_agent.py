@@ -6,10 +6,13 @@ uses that command to stop the services that the daemon fails to stop.
 
 from __future__ import annotations
 
-from typing import Sequence
+import functools
+import os
+from typing import Callable, Sequence
 
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.installed_agent import Choice, Driver, choose
+from opensvc_hb.ownership import AT_ONCE_MARK
 from opensvc_hb.paths import Root
 
 
@@ -45,5 +48,6 @@ def act(root: Root, node: str, action: str, names: Sequence[str]) -> int:
     from opensvc_hb.agent.adapter import NodeAdapter
 
     adapter = NodeAdapter(root, node)
-    does = adapter.start if action == "start" else adapter.stop
+    stop = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_MARK)))
+    does: Callable[[str], int] = adapter.start if action == "start" else stop
     return sum(min(does(name), int(ExitCode.FAILED)) for name in names)

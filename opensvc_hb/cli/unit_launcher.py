@@ -17,12 +17,11 @@ from opensvc_hb import paths
 from opensvc_hb.agent.command import run
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import external_manager, unit_groups
-from opensvc_hb.linux.delegated import Delegated, text_of_unit
+from opensvc_hb.linux.belongings import Application, Belongings
 from opensvc_hb.linux.external_manager import ReportedState
 from opensvc_hb.linux.package_manager import at_work
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.systemd_unit import Unit, unit_name
-from opensvc_hb.linux.unit_drop_ins import DropIns
 from opensvc_hb.ownership import AT_ONCE_MARK, SERVICE_MARK
 
 START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # agents end a launcher by limits of their own
@@ -64,7 +63,14 @@ def _status(unit: Unit) -> int:
         _say(f"somebody has stopped it while {manager} is at work: that is no failure")
     if answer.says is ReportedState.DOWN:
         return UNSURE if left or manager else DOWN
-    return UP if answer.says is ReportedState.UP else UNSURE
+    try:
+        crashed = _crashed(unit)
+    except HbError as error:
+        _say(str(error))
+        return UNSURE
+    if crashed:
+        _say(crashed)
+    return DOWN if crashed else UP if answer.says is ReportedState.UP else UNSURE
 
 
 def _may_run(unit: Unit) -> bool:
@@ -72,35 +78,35 @@ def _may_run(unit: Unit) -> bool:
 
 
 def _start(unit: Unit, svcname: str) -> None:
-    root = paths.root()
-    found = unit.must_be_loadable()
-    if root.top == Path("/"):
-        DropIns(str(root.run), run).ensure(unit.names, svcname, found)
-    for name in unit.names:
-        unit_groups.permit(str(root.run), name, unit_groups.Owner(svcname, ""))
+    found, belongings = unit.must_be_loadable(), _belongings(unit)
+    belongings.prepare(svcname, found, is_guarded=paths.root().top == Path("/"))
+    if _crashed(unit):
+        external_manager.stop(unit, boottime() + STOP_LIMIT_S, _say)
     if unit.ask().says is not ReportedState.UP:
-        others = _others(unit, svcname)
-        others.look()
         external_manager.start(unit, START_LIMIT_S, _say)
-        others.note(unit.processes, _say)
+    belongings.protect(svcname)
 
 
-def _others(unit: Unit, svcname: str) -> Delegated:
-    """Return the parts of the unit that other programs run."""
-    owner = unit_groups.Owner(svcname, "")
-    return Delegated(str(paths.root().run), owner, run, lambda: text_of_unit(unit.name), unit.names)
+def _belongings(unit: Unit) -> Belongings:
+    return Belongings(Application(unit.names, has_section=False), str(paths.root().run), run)
 
 
-def _stop(unit: Unit, svcname: str) -> None:
-    runtime = str(paths.root().run)
-    for name in unit.names:
-        unit_groups.withdraw(runtime, name)
-    limit_s = external_manager.MOMENTS_S if os.environ.get(AT_ONCE_MARK) else STOP_LIMIT_S
-    until = boottime() + limit_s
+def _crashed(unit: Unit) -> str:
+    """Return which container of an active unit has failed, "" for none."""
+    if unit.ask().says is not ReportedState.UP:
+        return ""
+    return _belongings(unit).crashed(_service(Path.cwd() / sys.argv[0]), not unit.processes())[0]
+
+
+def _stop(unit: Unit, _svcname: str) -> None:
+    unit_groups.withdraw(str(paths.root().run), unit.names)
+    at_once, belongings = bool(os.environ.get(AT_ONCE_MARK)), _belongings(unit)
+    until = boottime() + (external_manager.MOMENTS_S if at_once else STOP_LIMIT_S)
+    was_up = unit.ask().says is not ReportedState.DOWN
     external_manager.stop(unit, until, _say)
-    for name in unit.names:
-        unit_groups.forget(runtime, name)
-    _others(unit, svcname).end(until, _say)
+    belongings.stop(until, _say)
+    if was_up or at_once:
+        belongings.must_have_ended(unit, at_once, tuple)
 
 
 def _say(text: str) -> None:

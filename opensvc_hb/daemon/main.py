@@ -112,7 +112,7 @@ def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Run
     seen = look_of(root.etc)
     before = look(root.var / STORE_NAME, root.run / STORE_NAME).instances
     service_history.learn(root, {name for name, record in before.items() if has_run(record)})
-    loaded = replace(combine(root, node, files, declare_now(runner)), seen=seen)
+    loaded = replace(combine(root, node, files, declare_now(runner, at_once=True)), seen=seen)
     broken = too_much(root, files, loaded.config)
     if broken:
         runner.close()

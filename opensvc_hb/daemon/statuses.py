@@ -53,6 +53,7 @@ class _Document:
     began_at: float
     report: ResourcesReported  # what the monitor is told of it
     alarms: Tuple[str, ...] = ()  # what it wants somebody to look at
+    holds: Optional[List[str]] = None  # what belongs to the service now; None if that is unknown
 
     def unpacked(self) -> Mapping[str, Any]:
         return read_status(f"{self.says}\n{self.made}")
@@ -73,10 +74,12 @@ class Statuses:
         limit_s: float = STATUS_LIMIT_S,
         clock: Callable[[], float] = boottime,  # seconds, advancing also in suspend
         watch_interval_s: float = MONITOR_INTERVAL_S,  # `monitor_interval`
+        on_holdings: Callable[[str, List[str]], None] = lambda _svcname, _found: None,
     ) -> None:
         self.blind = ""  # why not one of the services can be evaluated, as the first of them has it
         self._ask = ask
         self._on_report = on_report
+        self._on_holdings = on_holdings
         self._log = log
         self._schedule = StatusSchedule(interval_s, parallel, watch_interval_s=watch_interval_s)
         self._limit_s = limit_s
@@ -188,11 +191,13 @@ class Statuses:
             self._log.info("%s is evaluated again", answer.svcname)
         before, (says, _, made) = self._documents.get(answer.svcname), answer.text.partition("\n")
         if before is not None and (before.says, before.report.service) == (says, name):  # mostly, for months
-            says, report, alarms = before.says, before.report, before.alarms
+            says, report, alarms, holds = before.says, before.report, before.alarms, before.holds
         else:
             document = read_status(answer.text)
-            report, alarms = report_of(name, document), alarms_of(document)
-        self._documents[answer.svcname] = _Document(says, made, began - answer.age_s, report, alarms)
+            report, alarms, holds = report_of(name, document), alarms_of(document), document.get("holds")
+        self._documents[answer.svcname] = _Document(says, made, began - answer.age_s, report, alarms, holds)
+        if holds is not None:
+            self._on_holdings(answer.svcname, holds)
         self._to_publish = True
         self._to_tell.append(report)
 

@@ -42,6 +42,7 @@ from opensvc_hb.core.guardian import (
     shown_gone,
 )
 from opensvc_hb.guardian import wire
+from opensvc_hb.guardian.container_query import ContainerQuery
 from opensvc_hb.guardian.notice import ResetNotice, reason
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Resetter
@@ -65,7 +66,8 @@ class GuardianParts:
 
     Args:
         release: the `installation` that this process runs from.
-        forget_start: removes the mark that a service was started here; takes a svcname.
+        is_started: tells whether a service was started here; takes a svcname.
+        note_ended: records for the daemon that a service was shown gone; takes a svcname.
     """
 
     processes: ServiceProcesses
@@ -74,8 +76,8 @@ class GuardianParts:
     log: Log
     make_stops: Callable[[Callable[[StopEnded], None]], Stops]
     release: str
-    forget_start: Callable[[str], None]
-    runtime: str = ""
+    is_started: Callable[[str], bool]
+    note_ended: Callable[[str], None]
 
 
 class GuardianLoop:
@@ -91,14 +93,16 @@ class GuardianLoop:
     ) -> None:
         self._selector = selector
         self._processes = parts.processes
-        self._eyes = Eyes(parts.processes, parts.holdings, parts.runtime)
+        self._eyes = Eyes(
+            parts.processes, parts.holdings, ContainerQuery(selector, clock), parts.is_started, clock
+        )
         self._resetter = parts.resetter
         self._last_resort = LastResort(parts.resetter, clock)
         self._log = parts.log
         self._stops = parts.make_stops(self._stop_ended)
         self._door = Door(listener, selector, self._obey, self._closed, clock)
         self._release = parts.release
-        self._forget_start = parts.forget_start
+        self._note_end = parts.note_ended
         self._clock = clock
         self._rest = rest
         self._watch = GuardianMemory()
@@ -154,6 +158,7 @@ class GuardianLoop:
                 return False
             if len(shown_gone(self._watch, self._look(order, now))) < len(order.services):
                 return False
+            self._note_ended([pair for pair in order.services if pair[0] in self._left])
         self._resetter.guard(None, now)
         self._notice.call_off("nothing is held here any more")
         return True
@@ -172,8 +177,13 @@ class GuardianLoop:
         if order is not None and order.services:
             if now < order.at(SEE_SHARE) and not order.ending:
                 moments.append(order.at(SEE_SHARE))
-            elif now < order.at(KILL_SHARE):  # later the kill itself tells, and comes first
-                self._eyes.learn(frozenset(svcname for _, svcname in order.services))
+                self._eyes.forget_others(frozenset())  # by then somebody may have restarted a program
+            else:
+                svcnames = frozenset(svcname for _, svcname in order.services)
+                is_open = bool(self._left) or now < order.at(KILL_SHARE) or not self._watch.done
+                self._eyes.aim(svcnames, self._know.held if self._know is not None else {}, is_open)
+                if now < order.at(KILL_SHARE):  # later the kill itself tells, and comes first
+                    self._eyes.learn(svcnames)
             seen = self._look(order, now) if now >= order.at(STOP_SHARE) else {}
             gone = shown_gone(self._watch, seen)
             self._watch, deeds, next_at = next_deeds(self._watch, seen, now)
@@ -215,7 +225,7 @@ class GuardianLoop:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
         ended = [(service, svcname) for service, svcname in services if service not in self._ended_well]
         for _service, svcname in ended:
-            self._forget_start(svcname)  # it decides what runs where no check does
+            self._note_end(svcname)  # its checks may read stale files, or it may have none
         if ended:
             names = tuple(service for service, _ in ended)
             self._tell(names, f"the guardian finds nothing left of {describe(names)}")
@@ -239,8 +249,7 @@ class GuardianLoop:
 
     def _kill(self, now: float) -> None:
         """Kill the services' processes until none is left, then stop their other resources."""
-        found = self._processes.end(frozenset(deed.svcname for deed in self._killing.values()))
-        self._eyes.note(found)
+        found = self._eyes.kill(frozenset(deed.svcname for deed in self._killing.values()))
         for service, deed in list(self._killing.items()):
             left = found.get(deed.svcname, ())
             if left and now < self._kill_done_by:
@@ -253,7 +262,7 @@ class GuardianLoop:
 
     def _go_on_ending(self, left: Sequence[Tuple[str, str]], now: float) -> None:
         """Keep stopping services after a reset has failed to happen."""
-        self._processes.end(frozenset(svcname for _, svcname in left), with_stops=False)
+        self._eyes.kill(frozenset(svcname for _, svcname in left), with_stops=False)
         if now < self._again_at or self._stops.busy:
             return
         self._again_at = now + _STOP_AGAIN_S
@@ -299,8 +308,7 @@ class GuardianLoop:
                 or self._stops.is_acting(service)
             )
         }
-        declared = self._know.held if self._know is not None else {}
-        sights = self._eyes.look(frozenset(asked.values()), declared) if asked else {}
+        sights = self._eyes.look(frozenset(asked.values()), order.at(KILL_SHARE)) if asked else {}
         seen: Dict[str, Seen] = {}
         self._still_held = {}
         for service, svcname in asked.items():

@@ -30,7 +30,7 @@ from opensvc_hb.linux import priority as realtime
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.locks import take_alone
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import remove_mark
+from opensvc_hb.linux.started_mark import is_marked, set_ended
 from opensvc_hb.paths import Root
 
 PRIORITY = realtime.PRIORITY + 1  # above the daemon's: a daemon that spins is among what it ends
@@ -94,8 +94,8 @@ def _parts(root: Root, log: Log, selector: selectors.BaseSelector) -> GuardianPa
         log=log,
         make_stops=make_stops,
         release=installation(),
-        forget_start=lambda svcname: remove_mark(root, svcname),
-        runtime=str(root.run),
+        is_started=lambda svcname: is_marked(root, svcname),
+        note_ended=lambda svcname: set_ended(root, svcname),
     )
 
 

@@ -6,12 +6,11 @@ A process is a service's when one of these says so; each finds some that the oth
 - it has the mark that a new environment leaves (`linux/lasting_mark`), as after `su -`;
 - systemd has it in a scope of an action of the service, also if it wrote its title over its environment;
 - its parent is one of these: what runs in a container has an environment of its own;
-- its control group has the id of a container that the agent started for the service;
-- libvirt says that it runs a virtual machine that a start of the service has begun;
-- its control group is that of a unit that the service has (`linux/unit_groups`).
+- its control group is that of a container or a unit that the service declares;
+- libvirt says that it runs a virtual machine that the service declares.
 
 Only /proc is read, and names of files in /run. Never a process of ours: process 1, this one, the daemon, and
-what they started for themselves; descent stops at them.
+what they started for themselves; descent stops at them. Nor a helper of the whole node.
 
 Ending: all are stopped by SIGSTOP first, looked for again until there is no new one, and killed then, so
 that nothing forks away.
@@ -25,14 +24,23 @@ import os
 import re
 import signal
 from dataclasses import dataclass, replace
-from typing import Callable, Dict, FrozenSet, List, Mapping, Optional, Set, Tuple
+from typing import Callable, Dict, FrozenSet, Iterator, List, Mapping, Optional, Sequence, Set, Tuple
 
-from opensvc_hb.linux.delegated import machine_processes
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.lasting_mark import Marks
+from opensvc_hb.linux.lasting_mark import Marks, node_helpers
+from opensvc_hb.linux.machine_files import machine_processes
 from opensvc_hb.linux.processes import Process, Processes, list_processes, look_at, signal_process
-from opensvc_hb.linux.unit_groups import Owner, owner_of, owners, withdraw
-from opensvc_hb.ownership import ROOT_MARK, STOP_ACTION, container_notes, scope_part
+from opensvc_hb.linux.unit_groups import owner_of, units_of, withdraw
+from opensvc_hb.ownership import (
+    ROOT_MARK,
+    STOP_ACTION,
+    UNIT_HOLDINGS,
+    WHOLE_SCRIPT,
+    Holding,
+    HoldingKind,
+    container_notes,
+    scope_part,
+)
 
 ROUNDS_MAX = 4  # looks for what was forked meanwhile, before the kill
 _ROOT = f"{ROOT_MARK}=".encode()
@@ -49,14 +57,15 @@ class ServiceProcess:
     process: Process
     svcname: str
     stops: bool  # only a stop action runs it: it is no part of the instance
-    # the resource that began it, "" where nothing tells; None for an action itself, which proves nothing of
-    # what its launchers have begun
+    # the resource that began it, "" where nothing tells; None for an action, a unit or a container, which
+    # prove nothing of what the launchers have begun
     rid: Optional[str] = ""
 
     def __str__(self) -> str:
         return f"process {self.process.pid} ({self.process.name})"
 
 
+_Mark = Tuple[str, bool, Optional[str]]  # the fields of `ServiceProcess` after the process
 Members = Mapping[str, Tuple[ServiceProcess, ...]]  # by svcname; services without a process are left out
 
 
@@ -81,6 +90,12 @@ class ServiceProcesses:
         self._send = send
         self._spared: Optional[Process] = None
         self._marks = Marks(runtime)
+        self._declared: Mapping[str, Sequence[Holding]] = {}
+        self._ids: Mapping[Holding, Sequence[str]] = {}
+
+    def know(self, declared: Mapping[str, Sequence[Holding]], ids: Mapping[Holding, Sequence[str]]) -> None:
+        """Take what each service declares, and the ids of the declared containers."""
+        self._declared, self._ids = declared, ids
 
     def spare(self, pid: int) -> None:
         """Protect the daemon, which has this pid, and its own helper processes from being killed."""
@@ -95,18 +110,22 @@ class ServiceProcesses:
             spared.add(daemon.pid)
         found: Dict[int, ServiceProcess] = {}
         holders = self._lock_holders(processes)
-        containers, units = self._containers(svcnames), owners(self._runtime)
+        declared = [(thing, name) for name in svcnames for thing in self._declared.get(name, ())]
+        units = {thing.name: name for thing, name in declared if thing.kind in UNIT_HOLDINGS}
+        containers = {each: name for thing, name in declared for each in self._ids.get(thing, ())}
+        containers.update(self._noted_containers(svcnames))
+        helpers = node_helpers(processes)
         self._marks.learn()
-        for pid, process in processes.items():
-            mark = (
-                None if pid in spared else self._mark(process, holders.get(pid), svcnames, containers, units)
-            )
+        for pid in processes.keys() - spared:
+            mark = None if pid in helpers else self._mark(processes[pid], holders.get(pid))
+            if mark is None and (self._has_scopes or containers or units):
+                mark = self._by_group(pid, svcnames, containers, units, pid not in helpers)
             if mark is not None:
-                found[pid] = ServiceProcess(process, *mark)
-        for note, svcname in containers.items():
-            for process in machine_processes(note):
-                found.setdefault(process.pid, ServiceProcess(process, svcname, stops=False))
-        _add_descendants(found, processes, spared)
+                found[pid] = ServiceProcess(processes[pid], *mark)
+        for thing, name in declared:
+            for process in machine_processes(thing.name) if thing.kind is HoldingKind.MACHINE else ():
+                found.setdefault(process.pid, ServiceProcess(process, name, False, None))
+        _add_descendants(found, processes, spared | helpers)
         members: Dict[str, List[ServiceProcess]] = {}
         for member in found.values():
             if member.svcname in svcnames:
@@ -115,9 +134,7 @@ class ServiceProcesses:
 
     def end(self, svcnames: FrozenSet[str], with_stops: bool = True) -> Members:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
-        for unit, owner in owners(self._runtime).items():
-            if owner.svcname in svcnames:
-                withdraw(self._runtime, unit)
+        withdraw(self._runtime, units_of(it for name in svcnames for it in self._declared.get(name, ())))
         stopped: Dict[Tuple[int, int], ServiceProcess] = {}
         for _ in range(ROUNDS_MAX):
             members = self.find(svcnames)
@@ -136,14 +153,7 @@ class ServiceProcesses:
 
     # -- marks ------------------------------------------------------------------------------------
 
-    def _mark(
-        self,
-        process: Process,
-        lock: Optional[str],
-        svcnames: FrozenSet[str],
-        containers: Mapping[str, str],
-        units: Mapping[str, Owner],
-    ) -> Optional[Tuple[str, bool, Optional[str]]]:
+    def _mark(self, process: Process, lock: Optional[str]) -> Optional[_Mark]:
         """Return a process's service and resource, and whether it belongs to a stop action."""
         lines = bytes_of(f"/proc/{process.pid}/environ").split(b"\0")
         told = self._marks.told(process.pid, lines, self._top)
@@ -153,27 +163,34 @@ class ServiceProcesses:
             return lock, process.name.startswith(f"{STOP_ACTION}:"), None
         is_another_roots = any(line.startswith(_ROOT) for line in lines)
         lasting = None if is_another_roots else self._marks.of(process.pid)
-        if lasting is not None:
-            return lasting.svcname, lasting.by_stop, lasting.rid
-        if not self._has_scopes and not containers and not units:
-            return None
-        group = bytes_of(f"/proc/{process.pid}/cgroup").decode(errors="replace")
-        owner = next((found for line in group.splitlines() if (found := owner_of(line, units))), None)
-        if owner is not None:
-            return owner.svcname, False, owner.rid
-        if _OF_USERS in group:
-            return None
-        scope = _SCOPE.search(group) if self._has_scopes else None
-        if scope is not None:
-            return next((name for name in svcnames if scope_part(name) == scope.group(1)), "?"), False, ""
-        svcname = service_of_group(group, containers)
-        return (svcname, False, "") if svcname else None
+        return None if lasting is None else (lasting.svcname, lasting.by_stop, lasting.rid)
 
-    def _containers(self, svcnames: FrozenSet[str]) -> Dict[str, str]:
-        found: Dict[str, str] = {}
-        for svcname in svcnames if self._runtime else ():
-            found.update(dict.fromkeys(names_in(str(container_notes(self._runtime, svcname))), svcname))
-        return found
+    def _by_group(
+        self,
+        pid: int,
+        svcnames: FrozenSet[str],
+        containers: Mapping[str, str],
+        units: Mapping[str, str],
+        with_scopes: bool,
+    ) -> Optional[_Mark]:
+        """Return a process's service by its control group."""
+        group = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
+        owner = next((found for line in group.splitlines() if (found := owner_of(line, units))), "")
+        if not owner and _OF_USERS not in group:
+            scope = _SCOPE.search(group) if self._has_scopes and with_scopes else None
+            if scope is not None:
+                return next((name for name in svcnames if scope_part(name) == scope.group(1)), "?"), False, ""
+            owner = service_of_group(group, containers)
+        return (owner, False, None) if owner else None
+
+    def _noted_containers(self, svcnames: FrozenSet[str]) -> Iterator[Tuple[str, str]]:
+        """Yield the containers that drivers have started, such as those of a private docker daemon."""
+        # Release 0.2.0 also noted containers by guessing: with a rid as content, or for a whole script.
+        for name in svcnames if self._runtime else ():
+            folder = container_notes(self._runtime, name)
+            for note in () if WHOLE_SCRIPT in self._declared.get(name, ()) else names_in(folder):
+                if b"#" not in bytes_of(folder / note):
+                    yield note, name
 
     def _lock_holders(self, processes: Processes) -> Dict[int, str]:
         """Map pids to the services whose lock they hold, taken by them or by a possibly dead ancestor."""

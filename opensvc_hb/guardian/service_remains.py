@@ -1,26 +1,24 @@
-"""What is left of a service here, and is everything that it started visible to the guardian?
+"""What is left of a service here, and can the guardian see all of it?
 
-If a launcher has left a process, its processes are assumed to be all that it started. If it has left none, it
-started something through another program, or nothing at all; then only a successful stop is proof. The same
-holds if a control group appeared with the service and still exists.
-
-The launchers' processes are looked up while the service still runs: once, when the lease has not
-been renewed for long, or the daemon begins to end the service.
+The guardian sees mounts, addresses, disks, units, virtual machines and tagged processes through the kernel.
+It sees declared containers once their engine has answered. It sees the program of a start script only if a
+process with the script's tag was alive when the lease began to expire: otherwise somebody else started it.
+For everything else only a successful stop is proof.
 
 Runs in: the guardian process.
 """
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Callable, Dict, FrozenSet, Iterator, Mapping, NamedTuple, Tuple
 
-from opensvc_hb.guardian.processes import Members, ServiceProcess, ServiceProcesses
+from opensvc_hb.guardian.container_query import ContainerQuery
+from opensvc_hb.guardian.processes import Members, ServiceProcesses
 from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.start_footprint import Brought, read_all
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.ownership import CONTAINER_KINDS, Holding, HoldingKind
 
-Declared = Mapping[str, Tuple[Holding, ...]]  # by svcname: what it may hold, as its file says today
-_UNKNOWN = Holding(HoldingKind.LAUNCHER, "")  # in place of what a service has where nobody says what that is
+Declared = Mapping[str, Tuple[Holding, ...]]  # by svcname
+_UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)
 
 
 class InstanceSight(NamedTuple):
@@ -34,26 +32,63 @@ class InstanceSight(NamedTuple):
 
 
 class Eyes:
-    """Looks for what is left of services."""
+    """Looks for what is left of services, and kills their processes."""
 
-    def __init__(self, processes: ServiceProcesses, holdings: NodeHoldings, runtime: str) -> None:
+    def __init__(
+        self,
+        processes: ServiceProcesses,
+        holdings: NodeHoldings,
+        containers: ContainerQuery,
+        is_started: Callable[[str], bool],  # tells whether a service was started here
+        clock: Callable[[], float],
+    ) -> None:
         self._processes = processes
         self._holdings = holdings
-        self._runtime = runtime
-        self._records: Optional[Mapping[str, Brought]] = None
-        self._lived = False
-        # By svcname: the resources that had processes while it ran.
-        self._began: Dict[str, FrozenSet[str]] = {}
+        self._containers = containers
+        self._is_started = is_started
+        self._clock = clock
+        self._declared: Declared = {}
+        self._began: Dict[str, FrozenSet[str]] = {}  # by svcname: the resources that had processes
+        self._killed_at: Dict[str, float] = {}
+
+    def aim(self, svcnames: FrozenSet[str], declared: Declared, asks: bool) -> None:
+        """Look up what belongs to these services; a unit stays if a service that goes on pulls it in.
+
+        With `asks`, the engines are asked again for the containers.
+        """
+        shared = {
+            thing
+            for name, things in declared.items()
+            if name not in svcnames and any(each.kind is HoldingKind.PULLED_UNIT for each in things)
+            for thing in (things if self._is_started(name) else ())
+            if thing.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
+        }
+        self._declared = {
+            name: tuple(thing for thing in declared.get(name) or _UNKNOWN if thing not in shared)
+            for name in svcnames
+        }
+        wanted = [it for things in self._declared.values() for it in things if it.kind in CONTAINER_KINDS]
+        self._containers.ask(wanted if asks else ())
+        ids = {thing: [each.id for each in found] for thing, found in self._containers.answer.items()}
+        self._processes.know(self._declared, ids)
 
     def learn(self, svcnames: FrozenSet[str]) -> None:
-        """For services that are not known yet, find out which resources have started processes."""
+        """For services that are not known yet, find out which resources have processes."""
         new = svcnames - self._began.keys()
         if new:
             self._began.update(dict.fromkeys(new, frozenset()))
-            self.note(self._processes.find(new))
+            self._note(self._processes.find(new))
 
-    def note(self, found: Members) -> None:
-        """Record the resources that these processes, running or just killed, belong to."""
+    def kill(self, svcnames: FrozenSet[str], with_stops: bool = True) -> Members:
+        """Kill the processes of these services, and return them."""
+        found = self._processes.end(svcnames, with_stops)
+        self._note(found)
+        for svcname, members in found.items():
+            if not all(member.stops for member in members):
+                self._killed_at[svcname] = self._clock()
+        return found
+
+    def _note(self, found: Members) -> None:
         for svcname, members in found.items():
             rids = {member.rid for member in members if not member.stops and member.rid is not None}
             self._began[svcname] = self._began.get(svcname, frozenset()) | rids
@@ -61,55 +96,36 @@ class Eyes:
     def forget_others(self, svcnames: FrozenSet[str]) -> None:
         """Forget all services except these."""
         self._began = {name: began for name, began in self._began.items() if name in svcnames}
-        self._records = None
 
-    def look(self, svcnames: FrozenSet[str], declared: Declared) -> Dict[str, InstanceSight]:
+    def look(self, svcnames: FrozenSet[str], since: float) -> Dict[str, InstanceSight]:
+        """Return what is left of these services; an engine's answer from before `since` does not count."""
         found = self._processes.find(svcnames)
-        lives = any(found.values())
-        # a start may have gone on until it was killed
-        if self._records is None or (self._lived and not lives):
-            self._records = read_all(self._runtime) if self._runtime else {}
-        self._lived = lives
-        wanted = {name: self._may_hold(name, self._records, declared.get(name, ())) for name in svcnames}
-        asked = dict.fromkeys(thing for things in wanted.values() for thing in things)
-        kinds = {kind for kind in HoldingKind if kind.endangers} | {HoldingKind.GROUP}
-        held = frozenset(self._holdings.still_held(thing for thing in asked if thing.kind in kinds))
-        return {name: self._sight(name, wanted[name], held, found.get(name, ())) for name in svcnames}
+        asked = dict.fromkeys(it for name in svcnames for it in self._of(name) if it.kind.endangers)
+        held = frozenset(self._holdings.still_held(asked))
+        sights = {}
+        for name in svcnames:
+            members = found.get(name, ())
+            living = [member for member in members if not member.stops]
+            things = (*(thing for thing in self._of(name) if thing in held), *living)
+            unseen = tuple(self._unseen(name, max(since, self._killed_at.get(name, since))))
+            sights[name] = InstanceSight(things, unseen, bool(living), len(living) < len(members))
+        return sights
 
-    def _may_hold(
-        self, svcname: str, records: Mapping[str, Brought], declared: Tuple[Holding, ...]
-    ) -> Tuple[Holding, ...]:
-        """Return the objects that a service may own, according to its file and its last start.
+    def _of(self, svcname: str) -> Tuple[Holding, ...]:
+        return self._declared.get(svcname, _UNKNOWN)
 
-        Objects that appeared during the start but belong to another service are excluded.
-        """
-        record = records.get(svcname, Brought())
-        others = {
-            thing
-            for name, its in records.items()
-            if name not in self._began and record.appeared
-            for part in its
-            for thing in part
-        }
-        came = (thing for thing in record.appeared if thing not in others)
-        return tuple(dict.fromkeys((*record.declared, *came, *declared))) or (_UNKNOWN,)
-
-    def _sight(
-        self,
-        svcname: str,
-        wanted: Tuple[Holding, ...],
-        held: FrozenSet[Holding],
-        found: Sequence[ServiceProcess],
-    ) -> InstanceSight:
-        living = [member for member in found if not member.stops]
+    def _unseen(self, svcname: str, since: float) -> Iterator[str]:
         began = self._began.get(svcname, frozenset())
-        unseen = [
-            f"perhaps what others began for {thing.name or 'its script'}"
-            for thing in wanted
-            if thing.kind is HoldingKind.LAUNCHER and not began & ({thing.name, ""} if thing.name else began)
-        ]
-        unseen += [
-            f"perhaps {thing}" for thing in wanted if thing.kind is HoldingKind.GROUP and thing in held
-        ]
-        things = [thing for thing in wanted if thing in held and thing.kind.endangers]
-        return InstanceSight((*things, *living), tuple(unseen), bool(living), len(living) < len(found))
+        for thing in self._of(svcname):
+            if thing.kind is HoldingKind.UNSEEN:
+                yield f"perhaps what was started through {thing.name}"
+            elif thing.kind is HoldingKind.LAUNCHER and not began & (
+                {thing.name, ""} if thing.name else began
+            ):
+                yield f"perhaps what others began for {thing.name or 'its script'}"
+            elif thing.kind in CONTAINER_KINDS:
+                found = self._containers.answer.get(thing)
+                if found is None or self._containers.asked_at < since:  # a client may have made another one
+                    yield f"perhaps {thing}, whose engine has not answered"
+                elif any(each.restarts for each in found):
+                    yield f"{thing}, which its engine restarts"

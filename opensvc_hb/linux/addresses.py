@@ -12,7 +12,7 @@ import ipaddress
 import socket
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Iterable, Iterator, Optional, Tuple, Union
+from typing import Iterator, Optional, Tuple, Union
 
 from opensvc_hb.linux import netlink
 from opensvc_hb.linux.kernel_files import names_in
@@ -141,14 +141,6 @@ def _held(body: bytes, interface: str) -> Optional[InterfaceAddress]:
         label=known.get(netlink.IFA_LABEL, b"").rstrip(b"\0").decode(errors="replace"),
         expires=not flags & IFA_F_PERMANENT,
     )
-
-
-def lasting(bodies: Iterable[bytes]) -> Iterator[Tuple[int, Address]]:
-    """Yield the interface index and address of each permanent address in netlink messages."""
-    for body in bodies:
-        family, index, _length, flags, known = netlink.address_in(body)
-        if family in (socket.AF_INET, socket.AF_INET6) and flags & IFA_F_PERMANENT:
-            yield index, ipaddress.ip_address(known.get(netlink.IFA_LOCAL) or known[netlink.IFA_ADDRESS])
 
 
 @dataclass(frozen=True)

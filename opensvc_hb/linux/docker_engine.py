@@ -8,7 +8,8 @@ from __future__ import annotations
 import re
 import signal
 from dataclasses import dataclass, field
-from typing import Any, Callable, Mapping, Optional, Sequence, Tuple
+from datetime import datetime
+from typing import Any, Callable, List, Mapping, Optional, Sequence, Tuple
 from urllib.parse import quote
 
 from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
@@ -40,6 +41,8 @@ class Container:
     own_volumes: Mapping[str, str] = field(default_factory=dict)
     command: Tuple[str, ...] = ()  # the arguments after the image, or the image's own
     stop_signal: str = "SIGTERM"
+    finished_at: float = 0.0  # when it last ended, by the wall clock
+    engine: str = "docker"  # or podman, which describes a container in the same format
 
     @property
     def short_id(self) -> str:
@@ -48,6 +51,10 @@ class Container:
     @property
     def is_alive(self) -> bool:
         return self.state in ("running", "paused", "restarting", "removing")
+
+    @property
+    def has_failed(self) -> bool:
+        return not self.is_alive and (self.exit_code != 0 or self.state in ("dead", "created"))
 
     @property
     def may_have_been_told(self) -> bool:
@@ -109,14 +116,25 @@ class Engine:
             for listed in talk.ask("GET", "/containers/json?all=1") or ()
         )
         with answers_of_docker():
-            containers = tuple(_container(each) for each in told if each is not None)
+            containers = tuple(container_of(each) for each in told if each is not None)
             return View(containers, tuple(_image(listed) for listed in talk.ask("GET", "/images/json") or ()))
+
+    def select(self, is_wanted: Callable[[str, Mapping[str, str]], bool]) -> List[Container]:
+        """Return the containers that `is_wanted` chooses by name and labels, the youngest first."""
+        talk = self._talk(self._look_limit_s)
+        with answers_of_docker():
+            told = [
+                talk.ask("GET", f"/containers/{listed['Id']}/json")
+                for listed in talk.ask("GET", "/containers/json?all=1") or ()
+                if any(is_wanted(name[1:], listed.get("Labels") or {}) for name in listed["Names"] or ())
+            ]
+            return [container_of(each) for each in told if each is not None]
 
     def inspect(self, container_id: str) -> Optional[Container]:
         talk = self._talk(self._look_limit_s)
         told = talk.ask("GET", f"/containers/{container_id}/json")
         with answers_of_docker():
-            return None if told is None else _container(told)
+            return None if told is None else container_of(told)
 
     def start(self, container_id: str) -> None:
         self._talk(START_LIMIT_S).ask("POST", f"/containers/{container_id}/start")
@@ -170,11 +188,11 @@ def starts_by_itself(container: Container) -> Tuple[str, ...]:
     """Return why the node's daemon would start a container at a boot, with the remedy."""
     if container.restart_policy == "no":
         return ()
-    why = f"docker itself starts {container.name} again (--restart={container.restart_policy})"
-    return (f"{why}: docker update --restart=no {container.name}",)
+    why = f"{container.engine} itself starts {container.name} again (--restart={container.restart_policy})"
+    return (f"{why}: {container.engine} update --restart=no {container.name}",)
 
 
-def _container(told: Mapping[str, Any]) -> Container:
+def container_of(told: Mapping[str, Any]) -> Container:
     state = told.get("State") or {}
     config = told.get("Config") or {}
     policy = ((told.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
@@ -194,6 +212,17 @@ def _container(told: Mapping[str, Any]) -> Container:
         },
         command=tuple(config.get("Cmd") or ()),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
+        finished_at=_time_of(str(state.get("FinishedAt") or "")),
+    )
+
+
+def _time_of(text: str) -> float:
+    """Convert a time of RFC 3339, with any fraction of a second, to seconds since 1970; 0 for none."""
+    parts = re.fullmatch(r"(2.{18})(\.\d+)?(Z|[+-].{5})", text)
+    if parts is None:
+        return 0.0
+    return datetime.fromisoformat(parts[1] + parts[3].replace("Z", "+00:00")).timestamp() + float(
+        parts[2] or 0
     )
 
 

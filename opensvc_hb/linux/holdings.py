@@ -13,13 +13,13 @@ import ipaddress
 import os
 import re
 from pathlib import Path
-from typing import Callable, Dict, FrozenSet, Iterable, List, Optional, Sequence, Tuple
+from typing import Callable, Dict, FrozenSet, Iterable, List, Optional, Tuple
 
 from opensvc_hb.linux.addresses import Snapshot, all_notes, read_network
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.mounts import unescaped
 from opensvc_hb.linux.unit_groups import units_of, units_with_processes
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.ownership import UNIT_HOLDINGS, Holding, HoldingKind
 
 # What the node holds of one kind, as comparable texts; None when that cannot be read.
 Names = Optional[FrozenSet[str]]
@@ -27,15 +27,7 @@ Names = Optional[FrozenSet[str]]
 _ANSWER_S = 0.1
 SHOWN_MAX = 6  # more things than these are counted, not named
 
-# Daemons that others wake when they are asked for something: what they run has groups of its own.
-_SERVE_ALL = frozenset(
-    f"{name}.service"
-    for name in ("containerd", "docker", "libvirtd", "systemd-machined", "virtlockd", "virtlogd", "virtqemud")
-)
 _ARRAY = "md-uuid-"
-_ID_LENGTH = 64  # of a container, as docker names its group where systemd does not manage it
-# Where they make groups. What a login began is in another place.
-PARENTS = ("system.slice", "machine.slice", "docker", "machine")
 
 
 class NodeHoldings:
@@ -67,9 +59,9 @@ class NodeHoldings:
             HoldingKind.REPLICATED_DISK: lambda: primaries(str(self._sys), str(self._dev)),
             HoldingKind.ARRAY: self._arrays,
             HoldingKind.LOOP_FILE: self._loop_files,
-            HoldingKind.GROUP: groups,
-            HoldingKind.UNIT: lambda: units_with_processes(units_of(wanted), f"{self._sys}/fs/cgroup"),
-            HoldingKind.LAUNCHER: frozenset,
+            **dict.fromkeys(
+                UNIT_HOLDINGS, lambda: units_with_processes(units_of(wanted), f"{self._sys}/fs/cgroup")
+            ),
         }
         read: Dict[HoldingKind, Names] = {}
         held: List[Holding] = []
@@ -184,30 +176,6 @@ def primaries(sys: str, dev: str) -> Names:
         links = [f"{name}/{volume}" for volume in names_in(str(by_name / name))] or [name]
         names.update((os.path.basename(os.path.realpath(by_name / link)), name) for link in links)  # noqa: PTH119
     return frozenset(names[device] for device in written) if written <= names.keys() else None
-
-
-def groups(parents: Sequence[str] = PARENTS) -> FrozenSet[str]:
-    """Return the control groups that systemd, docker and libvirt have made; they remove empty ones."""
-    top = "/sys/fs/cgroup"
-    names = names_in(top)
-    if "systemd" in names:  # its own hierarchy, in the first version of control groups
-        names += [f"systemd/{name}" for name in names_in(f"{top}/systemd")]
-    places = [f"{top}/{name}" for name in names if name.removeprefix("systemd/") in parents]
-    found = []
-    for place in places:
-        for name in names_in(place):
-            if name.endswith(".slice") or name.startswith("user@"):  # of a template's instances; a manager
-                places.append(f"{place}/{name}")
-            elif _is_begun(name):
-                found.append(f"{place}/{name}")
-    return frozenset(found)
-
-
-def _is_begun(name: str) -> bool:
-    """Tell whether a control group is a unit or container, other than ours or a shared daemon's."""
-    if name in _SERVE_ALL or name.startswith("opensvc"):
-        return False
-    return name.endswith((".service", ".scope")) or len(name) == _ID_LENGTH
 
 
 def describe(holdings: Iterable[object]) -> str:

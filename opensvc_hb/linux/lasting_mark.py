@@ -23,7 +23,7 @@ from typing import Callable, Dict, FrozenSet, Iterable, List, NamedTuple, Option
 
 from opensvc_hb.linux.ending import is_ours
 from opensvc_hb.linux.kernel_files import command_line, names_in
-from opensvc_hb.linux.processes import Process, list_processes, look_at, ticks_now, with_ancestors
+from opensvc_hb.linux.processes import Process, Processes, list_processes, look_at, ticks_now, with_ancestors
 from opensvc_hb.ownership import (
     ACTION_MARK,
     RESOURCE_MARK,
@@ -43,6 +43,7 @@ _FIRST, _PAIRS = 10_000, 20_000
 _TRIES = 200
 REAPED_WITHIN_S = 0.5  # a process 1 that does its work takes moments
 _USUAL = 50_000
+_NODE_HELPERS = ("aardvark-dns", "tmux: server", "rpc.statd")  # started by their first user, used by all
 
 
 class Mark(NamedTuple):
@@ -111,14 +112,6 @@ def hand_down(pid: int) -> None:
     """Mark a new child explicitly if this process is real-time, and so has no timer slack to inherit."""
     if _own and os.sched_getscheduler(0) not in (os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE):
         _write(str(pid), _own)
-
-
-def mark(runtime: str, svcname: str, rid: str, pid: int) -> None:
-    """Mark a process that another program has started for a resource."""
-    folder, owner = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
-    drawn = _drawn_for(folder, owner, _read_drawn(f"{folder}/{_OWNER}{owner}"))
-    if drawn is not None:
-        _write(str(pid), drawn.number)
 
 
 def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[], bool] = bool) -> None:
@@ -295,14 +288,23 @@ class Marks:
 def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[Process, ...]:
     """Return the living processes that a start created, even daemonised ones, sorted by pid.
 
-    Excluded are processes that another daemon runs (`delegated`), our own programs, and our ancestors.
+    Excluded are the node's helpers, our own programs, and our ancestors.
     """
     marks = Marks(runtime)
     marks.learn()
-    found = [each for each in list_processes().values() if each.lives and marks.is_of(each.pid, svcname, rid)]
-    spared = with_ancestors(os.getpid()) if found else frozenset()
+    processes = list_processes()
+    found = [each for each in processes.values() if each.lives and marks.is_of(each.pid, svcname, rid)]
+    spared = with_ancestors(os.getpid()) | node_helpers(processes) if found else frozenset()
     found = [each for each in found if each.pid not in spared and not _is_ours(each.pid)]
     return tuple(sorted(found, key=lambda each: each.pid))
+
+
+def node_helpers(processes: Processes) -> FrozenSet[int]:
+    """Return the helpers that serve the whole node, with their descendants; they inherit any tag."""
+    found = [pid for pid, each in processes.items() if each.name in _NODE_HELPERS]
+    for parent in found:  # it grows
+        found += [pid for pid, each in processes.items() if each.parent == parent and pid not in found]
+    return frozenset(found)
 
 
 def is_unreaped(runtime: str, svcname: str, rid: str) -> bool:

@@ -1,4 +1,4 @@
-"""Which files does a virtual machine of libvirt's need, next to its definition?
+"""Which files does a virtual machine of libvirt's need, next to its definition, and which is its process?
 
 Its disks; the boot entries of UEFI, and the keys of its TPM. It may not boot without the entries, and cannot
 open an encrypted disk without the keys. If these two are missing, libvirt makes new ones, and says nothing:
@@ -11,13 +11,28 @@ machine's UUID.
 from __future__ import annotations
 
 import re
-from typing import Iterator, List
+from typing import Iterator, List, Tuple
+
+from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.processes import Process, look_at
 
 _NVRAM = re.compile(r"<nvram\b[^>]*>\s*(?:<source\b[^>]*\bfile=['\"]([^'\"]+)|([^<\s][^<]*))")
 _TPM = re.compile(r"<backend\b[^>]*\btype=['\"]emulator['\"]")
 _DISK = re.compile(r"<disk\b.*?</disk>", re.DOTALL)
 _FILE = re.compile(r"<source\b[^>]*\bfile=['\"]([^'\"]+)")
 _UUID = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
+
+
+def machine_processes(name: str, top: str = "") -> Tuple[Process, ...]:
+    """Return a machine's qemu process, if it runs; not every machine has a control group of its own."""
+    pid = text_of(f"{top}/run/libvirt/qemu/{name}.pid")
+    words = command_line(int(pid)) if pid.isdigit() else []
+    found = (
+        look_at(int(pid))
+        if any(name == word or word.split(",")[0] == f"guest={name}" for word in words)
+        else None
+    )
+    return (found,) if found is not None and found.lives else ()
 
 
 def firmware_files(definition: str) -> Iterator[str]:

@@ -28,7 +28,6 @@ _FLAGS = struct.Struct("=I")
 # struct ifa_cacheinfo: preferred, valid, and two moments that the kernel sets.
 _LIFETIMES = struct.Struct("=IIII")
 _FOR_EVER = 0xFFFFFFFF
-_CHANGES = 0x1 | 0x10 | 0x100  # RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 _RECEIVE_BYTES = 1 << 16  # more than the kernel puts into one datagram of a listing
 _TYPE_MASK = 0x3FFF  # without the bits that say how an attribute is nested
 ANSWER_WITHIN_S = 10.0  # the kernel answers at once; this bounds what cannot happen
@@ -69,14 +68,6 @@ def address_in(body: bytes) -> Tuple[int, int, int, int, Attributes]:
 
 def raw_addresses(within_s: float = ANSWER_WITHIN_S) -> List[bytes]:
     return _listing(GET_ADDRESS, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s)
-
-
-def changes() -> socket.socket:
-    """Return a socket that becomes readable when an interface or address changes."""
-    end = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE)
-    end.setblocking(False)
-    end.bind((0, _CHANGES))
-    return end
 
 
 def add_address(

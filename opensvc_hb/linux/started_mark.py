@@ -2,7 +2,7 @@
 
 Some services cannot tell whether they are up: their launchers have no check. For those, and only for those,
 the last whole start or stop decides. The mark is a file in `run/opensvc` that names the boot in which it was
-made.
+made. The guardian replaces the mark with one that says that it has ended the service.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from opensvc_hb.paths import Root
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 FIRST_PROCESS = Path("/proc/1/stat")
+_ENDED = "ended "
 _LONGEST = 256  # bytes that are read of a mark
 
 
@@ -51,13 +52,29 @@ def remove_mark(root: Root, svcname: str) -> None:
     run_file.remove(_path(root, svcname))
 
 
+def set_ended(root: Root, svcname: str) -> None:
+    """Record that the guardian has shown the service gone, although no stop has succeeded."""
+    remove_mark(root, svcname)
+    with contextlib.suppress(OSError):  # then the service's own checks decide
+        run_file.add(_path(root, svcname), f"{_ENDED}{this_life()}\n".encode("ascii"))
+
+
+def has_ended(root: Root, svcname: str) -> bool:
+    """Tell whether the guardian has ended the service; its checks may then read stale lock files."""
+    return _says(root, svcname, _ENDED)
+
+
 def is_marked(root: Root, svcname: str) -> bool:
+    return _says(root, svcname, "")
+
+
+def _says(root: Root, svcname: str, prefix: str) -> bool:
     try:
         descriptor = os.open(_path(root, svcname), os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return False
     try:
-        return os.read(descriptor, _LONGEST).strip() == this_life().encode("ascii")
+        return os.read(descriptor, _LONGEST).strip() == f"{prefix}{this_life()}".encode("ascii")
     except OSError:
         return False
     finally:

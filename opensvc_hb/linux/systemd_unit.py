@@ -117,9 +117,9 @@ def unit_name(text: str) -> str:
 def names_of(name: str, folders: Sequence[str] = _FOLDERS) -> Tuple[str, ...]:
     """Return a unit's name and that of the unit it triggers; for an Accept=yes socket, the template."""
     stem, _, kind = name.rpartition(".")
-    if kind == "service":
+    if kind in ("service", "target"):
         return (name,)
-    said = {key.strip(): value.strip() for key, value in _properties(text_of(name, folders)).items()}
+    said = {key.strip(): value.strip() for key, value in properties_in(text_of(name, folders)).items()}
     prefix, _, instance = stem.partition("@")
     if said.get("Accept", "").lower() in ("yes", "true", "on", "1"):
         return (name, f"{prefix}@.service")
@@ -153,22 +153,14 @@ def _files_of(name: str, folders: Sequence[str]) -> List[str]:
     return [path for path in paths if os.path.lexists(path)]  # a link to nothing is one, too
 
 
-def asking(run: Run, user: int) -> Run:
-    """Wrap `run` so that systemctl addresses this user's own systemd; for user 0 return `run` itself."""
-    if not user:
-        return run
-    as_user = ["setpriv", f"--reuid={user}", "--clear-groups", "env", f"XDG_RUNTIME_DIR=/run/user/{user}"]
-    return lambda argv, limit_s: run([*as_user, argv[0], "--user", *argv[1:]], limit_s)
-
-
 class Unit(ExternallyManaged):
-    """A unit of the system's, or of a user's own systemd."""
+    """A unit of the system's."""
 
     def __init__(self, name: str, run: Run) -> None:
-        self.name, user = unit_groups.split(name)
-        self._manager = name[len(self.name) :]
-        self._run = asking(run, user)
+        self.name = name
+        self._run = run
         self._type = ""
+        self.is_active = False  # as it was last asked: it is active, or starting or stopping
         self.was_stopped = False  # as it was last asked: somebody has had it stopped, and it has not failed
         self.names = names_of(self.name)  # its own, and that of what it starts
 
@@ -179,25 +171,24 @@ class Unit(ExternallyManaged):
             return ManagerReply(ReportedState.UNKNOWN, str(error))
 
     def processes(self) -> Tuple[Process, ...]:
-        units = (f"{name}{self._manager}" for name in self.names)
-        return tuple(process for unit in units for process in unit_groups.processes_of(unit))
+        return tuple(process for unit in self.names for process in unit_groups.processes_of(unit))
 
-    def shown(self, name: str = "") -> Mapping[str, str]:
-        """Return the properties of this unit, or of the unit `name`; raises HbError after retries."""
+    def shown(self) -> Mapping[str, str]:
+        """Return the properties of this unit; raises HbError after retries."""
         for pause_s in _ASK_AGAIN_S:
             try:
-                return self._shown(name)
+                return self._shown()
             except NotDoneError:
                 time.sleep(pause_s)
-        return self._shown(name)
+        return self._shown()
 
-    def _shown(self, name: str = "") -> Mapping[str, str]:
-        ended = self._run(question(name or self.name), ASK_LIMIT_S)
-        found = _properties(ended.stdout)
+    def _shown(self) -> Mapping[str, str]:
+        ended = self._run(question(self.name), ASK_LIMIT_S)
+        found = properties_in(ended.stdout)
         if ended.status != 0 or not found.get("ActiveState"):
             raise NotDoneError(f"systemd does not answer: {_words(ended) or f'exit status {ended.status}'}")
-        if not name:
-            self._type, self.was_stopped = found.get("Type", ""), was_stopped(found)
+        self._type, self.was_stopped = found.get("Type", ""), was_stopped(found)
+        self.is_active = found["ActiveState"] not in ("inactive", "failed")
         return found
 
     def must_be_loadable(self) -> Mapping[str, str]:
@@ -314,13 +305,13 @@ def seconds_of(text: str) -> float:
     return sum(float(number) * _SECONDS.get(unit, 0.0) for number, unit in _SPAN.findall(text))
 
 
-def _properties(text: str) -> Dict[str, str]:
+def properties_in(text: str) -> Dict[str, str]:
     return dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
 
 
 def units_in(text: str) -> Dict[str, Dict[str, str]]:
     """Parse the output of `systemctl show` into the properties of each unit, by `Id`."""
-    units = (_properties(block) for block in text.split("\n\n"))
+    units = (properties_in(block) for block in text.split("\n\n"))
     return {unit.get("Id", ""): unit for unit in units}
 
 

@@ -1,8 +1,9 @@
 """How is a service's unit kept from being started outside the cluster? By a drop-in file.
 
 The drop-ins are in /etc, because the boot comes before our daemon. With one, a unit starts only while a
-service has permitted it (`unit_groups`). systemd does not restart the unit, because the cluster counts
-restarts, and at shutdown leaves its stop to us.
+service has permitted it (`unit_groups`). At shutdown systemd leaves its stop to us. systemd does not
+restart a unit that a section names, because the cluster counts restarts; a unit that is only pulled in keeps
+its own `Restart=`.
 A blocked start reports success: otherwise the upgrade of the unit's package would fail and stay half done.
 Drop-ins take effect after a daemon-reload, during which systemd does not answer. So that is done once for all
 units when the services' files are read, and by a start only if it was missed. Runs in: the runner's worker
@@ -13,38 +14,47 @@ from __future__ import annotations
 
 import contextlib
 from pathlib import Path
-from typing import Callable, Dict, Mapping, Sequence
+from typing import Callable, Dict, Mapping, Optional, Sequence
 
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux import unit_groups
 from opensvc_hb.linux.external_manager import NotDoneError
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.systemd_unit import HANDOVER, ORDER_LIMIT_S, Run
+from opensvc_hb.ownership import Holding, HoldingKind
 
 PLACE = Path("/etc/systemd/system")
 NAME = "zz-opensvc-hb.conf"  # sorts after all others, even `override.conf`: the last one counts
 _HEAD = "# Made by opensvc-hb for the service "
+_ROLES = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
 _TEXT = """\
-{head}{svcname}, which has this unit: the cluster alone starts it.
+{head}{svcname}, which {role}: the cluster alone starts it.
 # By hand: hbmgr on {svcname}; where its daemon does not run: svcmgr -s {svcname} --cluster start
-# These lines go when the service's file names the unit no more.
+# These lines go when the service's file names the unit no more{unless}.
 [Unit]
 Before={behind}
-ConditionPathExists={note}
+ConditionPathExists={permit}
 """
-_OF_SERVICE = """
-[Service]
-Restart=no
-ManagedOOMPreference=omit
-"""
+# systemd 254 and later do not test the conditions of [Unit] at an automatic restart.
+_OF_SERVICE = {
+    HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\n",
+    HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\n",
+}
+
+
+def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[HoldingKind]:
+    """Tell by its drop-in whether a service names a unit or only pulls it in; None without a drop-in."""
+    head = text_of((place or PLACE) / f"{unit}.d" / NAME).partition("\n")[0]
+    return next((kind for kind, role in _ROLES.items() if f"which {role}:" in head), None)
 
 
 class DropIns:
     """The drop-in files that we add to units."""
 
-    def __init__(self, runtime: str, run: Run, place: Path = PLACE) -> None:
+    def __init__(self, runtime: str, run: Run, place: Optional[Path] = None) -> None:
         self._runtime = runtime
         self._run = run
-        self._place = place
+        self._place = place or PLACE
 
     def path_of(self, unit: str) -> Path:
         return self._place / f"{unit}.d" / NAME
@@ -58,36 +68,50 @@ class DropIns:
                 found[path.parent.name[:-2]] = head[len(_HEAD) :] if head.startswith(_HEAD) else ""
         return found
 
-    def keep(self, wanted: Mapping[str, str], is_known: Callable[[str], bool]) -> None:
+    def keep(self, wanted: Mapping[Holding, str], is_known: Callable[[str], bool]) -> None:
         """Write drop-ins for the units in `wanted`, and remove all others; raises HbError, OSError.
 
         Args:
-            is_known: tells whether `wanted` has all units of a service. If its file cannot be read, its
-                units stay as they are; so does a unit that runs by its start.
+            wanted: the service of each unit.
+            is_known: tells whether `wanted` has all units of a service. If not, its units stay as they
+                are; so does a named unit that runs by a start.
         """
-        has_changed = [self._write(unit, svcname) for unit, svcname in sorted(wanted.items())]
-        owned = unit_groups.owners(self._runtime)
+        has_changed = [self._write(unit, svcname) for unit, svcname in wanted.items()]
+        names = {unit.name for unit in wanted}
         for unit, svcname in self.here().items():
-            if unit not in wanted and unit not in owned and is_known(svcname):
+            is_named = kind_of_drop_in(unit, self._place) is HoldingKind.UNIT
+            runs = is_named and unit_groups.is_permitted(self._runtime, unit)
+            if unit not in names and not runs and is_known(svcname):
                 self.path_of(unit).unlink()
                 with contextlib.suppress(OSError):  # others have lines there, too
                     self.path_of(unit).parent.rmdir()
                 has_changed.append(True)
         if any(has_changed):
-            self._reload()
+            self.reload()
 
-    def ensure(self, units: Sequence[str], svcname: str, found: Mapping[str, str]) -> None:
-        """Before a start, write the units' drop-ins and reload if needed; `found` describes the first."""
-        has_changed = [self._write(unit, svcname) for unit in units]
-        is_read = str(self.path_of(units[0])) in found.get("DropInPaths", "").split()
-        if any(has_changed) or not is_read or found.get("NeedDaemonReload") == "yes":
-            self._reload()
+    def ensure(self, holdings: Sequence[Holding], svcname: str, found: Mapping[str, str]) -> None:
+        """Before a start, write the missing drop-ins and reload if needed; `found` is of the first unit."""
+        units = [each for each in holdings if each.kind in _ROLES]
+        missing = [each for each in units if kind_of_drop_in(each.name, self._place) is not each.kind]
+        is_read = str(self.path_of(units[0].name)) in found.get("DropInPaths", "").split()
+        if [self._write(unit, svcname) for unit in missing] or not is_read:
+            self.reload()
 
-    def _write(self, unit: str, svcname: str) -> bool:
+    def _write(self, holding: Holding, svcname: str) -> bool:
         """Write the unit's drop-in; tell whether it has changed."""
-        note = unit_groups.note_path(self._runtime, unit)
-        text = _TEXT.format(head=_HEAD, svcname=svcname, behind=HANDOVER, note=note.replace("%", "%%"))
-        data = (text + (_OF_SERVICE if unit.endswith(".service") else "")).encode()
+        unit, is_named = holding.name, holding.kind is HoldingKind.UNIT
+        data = (
+            (_TEXT + (_OF_SERVICE[holding.kind] if unit.endswith(".service") else ""))
+            .format(
+                head=_HEAD,
+                svcname=svcname,
+                role=_ROLES[holding.kind],
+                unless="" if is_named else ", or lists it in node_units",
+                behind=HANDOVER,
+                permit=unit_groups.permit_path(self._runtime, unit).replace("%", "%%"),
+            )
+            .encode()
+        )
         path = self.path_of(unit)
         with contextlib.suppress(OSError):
             if path.read_bytes() == data:
@@ -96,7 +120,7 @@ class DropIns:
         replace_file(path, data, 0o644)
         return True
 
-    def _reload(self) -> None:
+    def reload(self) -> None:
         ended = self._run(["systemctl", "daemon-reload"], 6 * ORDER_LIMIT_S)
         if ended.status != 0:
             raise NotDoneError(f"systemctl daemon-reload: {' '.join(ended.stderr.split())}")

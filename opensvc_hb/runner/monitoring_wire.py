@@ -56,7 +56,7 @@ def reports_of(document: Mapping[str, Any]) -> Tuple[ResourceReport, ...]:
     unknown = document.get("unknown", ())
     found = []
     for rid, resource in document.get("resources", {}).items():
-        if not resource.get("monitor") or resource.get("disable"):
+        if not (resource.get("monitor") or rid in document.get("restarted", ())) or resource.get("disable"):
             continue
         answer = _ANSWERS.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
         detail = first_message(str(resource.get("log", "")))

@@ -27,7 +27,6 @@ from dataclasses import dataclass
 from typing import Any, NoReturn, Optional, Sequence
 
 from opensvc_hb.core.states import CHANGING, ActionVerb
-from opensvc_hb.linux import start_footprint
 from opensvc_hb.linux.cgroups import Groups
 from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.processes import look_at, ticks_now
@@ -64,7 +63,6 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
     status = 1
     try:
         _become_ordinary(descriptors, settings)
-        start_footprint.watch()
         rest = Baseline(Leftovers(os.getpid(), settings.ancestors))
         process = look_at(os.getpid())
         assert process is not None, "it runs"

@@ -72,15 +72,21 @@ APPLICATIONS = {
 }
 """For each service its section, and how the command lines of its processes begin."""
 LAUNCHER = """#!/bin/sh
-case $1 in start) systemctl start aid && systemd-run --quiet /srv/work run ;; esac
+case $1 in
+start) systemctl start aid && systemd-run --quiet --unit run /srv/work run ;;
+stop) systemctl stop run || [ $? = 5 ] ;;
+esac
 """
-"""Has systemd begun two units, and ends neither."""
+"""Has systemd start two units. A section declares the first; the second is left to this stop."""
 GUEST = """#!/bin/sh
-case $1 in start) virsh start mail ;; stop) virsh shutdown mail ;; esac
+case $1 in
+start) virsh domstate mail | grep -q running || virsh start mail ;;
+stop) virsh shutdown mail ;;
+esac
 """
 """As many do it: the machine is only asked to end. This one has no system that could obey."""
 OWN = """#!/bin/sh
-case $1 in start) su app -c 'XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user start own' ;; esac
+su app -c "XDG_RUNTIME_DIR=/run/user/$(id -u app) systemctl --user $1 own"
 """
 """A user's own systemd runs it."""
 ANSWER = "while :; do exec 3<>/dev/tcp/127.0.0.1/7777 && cat <&3; sleep 0.5; done"
@@ -96,7 +102,7 @@ UNITS = {
     "dockrun.service": DOCKER_RUN.format(name="dockrun", options="--name dockrun", says="dockrun"),
     "byunit.service": DOCKER_RUN.format(name="%n", options="--name %n", says="byunit"),
     "byvalue.service": DOCKER_RUN.format(name="${NAME}", options="--name ${NAME}", says="byvalue"),
-    "nameless.service": DOCKER_RUN.format(name="none", options="", says="nameless"),
+    "nameless.service": DOCKER_RUN.format(name="none", options="", says="nameless").replace("deaf", "work"),
     "stack.service": """[Unit]
 Requires=docker.service
 After=docker.service
@@ -126,10 +132,9 @@ ExecStart=/usr/bin/podman run -d --rm --network host localhost/work:1 /bin/work 
     "aid.service": "[Service]\nExecStart=/srv/work aid",
 }
 DELEGATED = {
-    **{
-        name: (f"[app#1]\nunit = {name}", f"/bin/sh /bin/deaf {name}")
-        for name in ("dockrun", "byunit", "byvalue", "nameless")
-    },
+    **{name: (f"[app#1]\nunit = {name}", f"/bin/sh /bin/deaf {name}") for name in ("dockrun", "byunit")},
+    "byvalue": ("[app#1]\nunit = byvalue\ncontainers = value", "/bin/sh /bin/deaf byvalue"),
+    "nameless": ("[app#1]\nunit = nameless\nuntracked = docker", "/bin/sh /bin/work nameless"),
     "stack": ("[app#1]\nunit = stack", r"/bin/sh /bin/work db", r"/bin/sh /bin/deaf web"),
     "podrun": ("[app#1]\nunit = podrun", r"/bin/sh /bin/work podrun"),
     "timer": ("[app#1]\nunit = tick.timer", r"/bin/sh /srv/work tock"),
@@ -141,17 +146,25 @@ DELEGATED = {
         *(f"/bin/sh /srv/work {each}$" for each in ("bound", "bind", "held")),
     ),
     "script": (
-        "[app#1]\nscript = /srv/launch\nstart = 1\nstop = 1",
+        "[app#1]\nscript = /srv/launch\nstart = 1\nstop = 1\nuntracked = systemd-run\n"
+        "[app#2]\nunit = aid\nstart = 0",
         "/bin/sh /srv/work aid",
         "/bin/sh /srv/work run",
     ),
-    "own": ("[app#1]\nscript = /srv/own\nstart = 1\nstop = 1", "/bin/sh /srv/work own"),
+    "own": (
+        "[app#1]\nscript = /srv/own\nstart = 1\nstop = 1\nuntracked = systemctl",
+        "/bin/sh /srv/work own",
+    ),
     "guest": (
-        "stop_timeout = 15\n\n[app#1]\nscript = /srv/guest\nstart = 1\nstop = 1",
+        "stop_timeout = 15\n[container#1]\ntype = kvm\nname = mail\n"
+        "[app#1]\nscript = /srv/guest\nstart = 1\nstop = 1",
         r"\S+qemu-system\S+ -name guest=mail",
     ),
 }
-"""The same of what docker, podman and systemd begin on behalf of a unit or a script."""
+"""The same of what docker, podman and systemd begin on behalf of a unit or a script.
+
+Where systemd does not report that, the file has the line that `hbmgr check` asks for.
+"""
 STACK = """services:
   db: {image: 'work:1', command: /bin/work db, restart: always}
   web: {image: 'work:1', command: /bin/deaf web, depends_on: [db]}
@@ -243,13 +256,13 @@ class Watch(threading.Thread):
 class Site:
     """Both nodes with a shared disk, and what there is to do to them."""
 
-    def __init__(self, workdir: Path, applications: Applications) -> None:
+    def __init__(self, workdir: Path, applications: Applications, files: Mapping[str, str] = FILES) -> None:
         self.applications = applications
         first = CleanSystem(workdir / "n1", SUITE, NEEDS)
         subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
         write_image(first.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
         services = {f"etc/opensvc/{name}.env": SERVICE.format(said[0]) for name, said in applications.items()}
-        for place, text in {**FILES, **services}.items():
+        for place, text in {**files, **services}.items():
             (first.root / place).parent.mkdir(parents=True, exist_ok=True)
             (first.root / place).write_text(text)
         first.run(INSTALL)
@@ -277,6 +290,13 @@ class Site:
             self.nodes[0].run(f"hbmgr on {name}", 200.0)
         self.watch.start()
         self.all_run_on(self.nodes[0], "start")
+
+    def install(self, source: Path) -> None:
+        """Build the packages of a source tree, and install them on both nodes."""
+        for node in self.nodes[::-1]:
+            packages = node.system.root / "packages"
+            subprocess.run([source / "packaging/build-deb", packages], check=True)
+            node.run("dpkg --install /packages/*.deb", 300.0)
 
     def switch_all(self, node: SystemdNode) -> None:
         """Switch everything at once."""
@@ -332,11 +352,17 @@ def site(workdir, needs_root, request):
 
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [DELEGATED], indirect=True, ids=["delegated"])
-def test_what_others_begin_for_a_service_runs_on_one_node(site):
+@pytest.mark.parametrize("started_by", ["today", "66a4db5f"])
+def test_what_others_begin_for_a_service_runs_on_one_node(site, started_by, tmp_path):
     """It is no process of the unit or the script that has asked for it, and moves with the service."""
     n1, n2 = site.nodes
     site.boot(n1, n2)
+    if started_by != "today":
+        site.install(released.unpack(tmp_path / "release", started_by))
     site.start_all()
+    if started_by != "today":
+        site.install(released.TOP)
+        site.all_run_on(n1, "upgrade")
     site.switch_all(n1)
     site.all_run_on(n2, "switch")
     # They were started at the same time: none may have taken the container of another one for its own.

@@ -160,7 +160,7 @@ def docker(content, _folder):
     """Judge what a docker daemon tells of a container and an image."""
     with docker_engine.answers_of_docker():
         told = json.loads(content)
-        return docker_engine._container(told), docker_engine._image(told)
+        return docker_engine.container_of(told), docker_engine._image(told)
 
 
 WRONG = (ConfigurationError, ConfigurationErrors)

@@ -64,6 +64,7 @@ class FakeContainer:
         self.mounts = mounts
         self.command = command
         self.exit_code = 0
+        self.finished_at = "0001-01-01T00:00:00Z"
         self.stop_signal = None
         self.signals = []
 
@@ -72,7 +73,7 @@ class FakeContainer:
             "Id": self.id,
             "Name": f"/{self.name}",
             "Image": f"sha256:{self.image_digits}",
-            "State": {"Status": self.state, "ExitCode": self.exit_code},
+            "State": {"Status": self.state, "ExitCode": self.exit_code, "FinishedAt": self.finished_at},
             "Config": {
                 "StopTimeout": self.stop_timeout,
                 "Labels": self.labels,
@@ -166,7 +167,9 @@ class FakeEngine:
         if path == "/_ping":
             return 200, "OK"
         if path == "/containers/json":
-            return 200, [{"Id": container.id} for container in self.containers]
+            return 200, [
+                {"Id": it.id, "Names": [f"/{it.name}"], "Labels": it.labels} for it in self.containers
+            ]
         if path == "/images/json":
             return 200, [
                 {"Id": f"sha256:{digits}", "RepoTags": list(tags) or None, "RepoDigests": None}

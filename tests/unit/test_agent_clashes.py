@@ -171,3 +171,40 @@ def test_a_time_limit_that_is_none_leaves_the_service_in_our_care(site):
     services, (line,) = declared(site)
     assert services == {"web": False}
     assert "start_timeout" in line
+
+
+COMPOSE = "[container#1]\ntype = compose\nfile = /srv/{0}.yaml\nproject = {0}\n"
+PODMAN = "[container#1]\ntype = podman\nimage = work\nname = {}\n"
+MACHINE = "[container#1]\ntype = kvm\nname = {}\n"
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "role"),
+    [
+        (COMPOSE, COMPOSE, "compose project"),
+        (COMPOSE, APP + "containers = compose:{}\n", "compose project"),
+        (PODMAN, APP + "containers = {}\n", "container"),
+        (MACHINE, MACHINE, "virtual machine"),
+    ],
+)
+def test_a_project_a_container_or_a_machine_has_one_owner(site, one, other, role):
+    """After one switch it would run on both nodes. A service with another one is no conflict."""
+    site.service("shop", BASE + HEARTBEAT + one.format("shop"))
+    site.service("wiki", BASE + HEARTBEAT + one.format("wiki"))
+    keep_ran(site, "shop", "wiki")
+    site.service("webshop", BASE + HEARTBEAT + other.format("shop"))
+    services, (line,) = declared(site)
+    assert services == {"shop": True, "wiki": True, "webshop": False}
+    assert f"'shop' is the {role} of shop, too" in line
+    assert clash_of(site.loader, site.loader.service("webshop")) == line
+
+
+def test_a_mount_point_in_the_file_system_of_another_service_is_a_conflict(site):
+    """A switch of the outer service would take the inner one's data away. A longer name is no conflict."""
+    for name in ("web", "web2"):
+        site.service(name, BASE + HEARTBEAT + FS.format(name))
+    keep_ran(site, "web", "web2")
+    site.service("db", BASE + HEARTBEAT + FS.format("web/db"))
+    services, (line,) = declared(site)
+    assert services == {"web": True, "web2": True, "db": False}
+    assert "fs#1.mnt: '/srv/web/db' lies in /srv/web, which web unmounts when it stops" in line

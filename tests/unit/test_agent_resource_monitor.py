@@ -259,3 +259,11 @@ def test_a_restart_ends_the_program_that_its_check_has_lost(site):
         assert running == [int(pids.read_text().split()[1])]
     finally:
         adapter.stop("svc")
+
+
+def test_containers_whose_restart_policy_is_removed_are_restarted_without_monitor(site):
+    """But their service does not move, because nobody has asked for that. Other resources are not watched."""
+    app = "[app#{}]\nscript = /srv/launcher\nstart = 1\n"
+    site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\n" + app.format(2))
+    (declared,) = EmbeddedAgent(site.root, "n1", site.loader).declare().services
+    assert declared.monitoring.resources == (Monitored("app#1", 5, moves=False),)

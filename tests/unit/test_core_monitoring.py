@@ -549,3 +549,15 @@ def test_the_wait_for_a_package_manager_has_a_limit():
     assert actions(effects) == [ActionVerb.RESTART]
     state, _ = finish(state)
     assert actions(tell(state, UPGRADING)[1]) == [ActionVerb.STOP]
+
+
+def test_a_resource_without_monitor_is_restarted_but_never_moves_its_service():
+    """The cluster only stands in for the restart policy of its containers."""
+    config = watched_config()
+    monitoring = Monitoring((Monitored("app#1", 1, moves=False),))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
+    state, effects = tell(running_node(config), DOWN)
+    assert actions(effects) == [ActionVerb.RESTART]
+    state, effects = tell(finish(state)[0], DOWN, DOWN, DOWN)
+    assert actions(effects) == []
+    assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M6"]

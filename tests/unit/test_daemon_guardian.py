@@ -22,7 +22,7 @@ from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianKeeper
 from opensvc_hb.linux import lasting_mark
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import is_marked, set_mark
+from opensvc_hb.linux.started_mark import has_ended, is_marked, set_mark
 from opensvc_hb.ownership import Holding, HoldingKind
 
 pytestmark = pytest.mark.patient
@@ -131,12 +131,14 @@ def test_what_has_ended_without_a_stop_that_ended_well_is_told(site):
     process = site.stubborn()
     set_mark(site.root, "svc1")
     site.stop("exit 1")
+    site.held = {"svc1": (Holding(HoldingKind.LAUNCHER, "app#1"),)}
     daemon = site.daemon()
     daemon.order(due(KILL_SHARE))
     told = daemon.event("finds nothing left")
     assert (told.services, told.alarm, process.wait()) == (("svc1",), False, -signal.SIGKILL)
     assert told.what == "the guardian finds nothing left of svc1"
     assert not is_marked(site.root, "svc1"), "it decides where no check does"
+    assert has_ended(site.root, "svc1"), "a later daemon must not believe a stale lock file"
 
 
 def test_a_stop_action_that_hangs_is_killed_before_the_next_one_begins(site):

@@ -98,7 +98,7 @@ def test_what_a_service_may_hold_is_declared_with_it(site):
     site.service("c", BASE + HEARTBEAT + "[vg#1]\ntype = nosuch\n")
     declared = EmbeddedAgent(site.root, "n1", site.loader).declare()
     groups = {d.svcname: [str(holding) for holding in d.holds] for d in declared.services}
-    assert groups == {"a": ["volume group vg1", "volume group vg4"], "b": [], "c": []}
+    assert groups == {"a": ["volume group vg1", "volume group vg4"], "b": ["work of vg#1"], "c": []}
     assert any("what is still active here is unknown: AttributeError" in line for line in site.said)
 
 

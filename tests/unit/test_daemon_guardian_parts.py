@@ -34,13 +34,13 @@ from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.effects import Performer
 from opensvc_hb.daemon.event_loop import Monitor
 from opensvc_hb.guardian import client, wire
+from opensvc_hb.guardian import processes as processes_module
 from opensvc_hb.guardian import stops as guardian_stops
 from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, Learned, Reached
 from opensvc_hb.guardian.processes import ServiceProcesses, flock_takers, service_of_group
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
 from opensvc_hb.guardian.server import ACCEPT_PAUSE_S, Door
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianKeeper
-from opensvc_hb.linux import delegated
 from opensvc_hb.linux.addresses import (
     InterfaceAddress,
     Snapshot,
@@ -50,6 +50,7 @@ from opensvc_hb.linux.addresses import (
     write_note,
 )
 from opensvc_hb.linux.holdings import NodeHoldings, describe
+from opensvc_hb.linux.machine_files import machine_processes
 from opensvc_hb.linux.processes import Process
 from opensvc_hb.ownership import Holding, HoldingKind, container_notes, marks_of, unmarked
 from opensvc_hb.paths import Root
@@ -204,7 +205,8 @@ def test_the_kernel_lists_the_addresses_of_this_node():
 
 def test_a_loop_device_alone_is_no_danger_and_many_things_are_counted():
     """A node is not reset for an image file that nobody has mounted."""
-    others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.MACHINE, HoldingKind.LAUNCHER]
+    others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.MACHINE]
+    others += [HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
     assert [kind for kind in HoldingKind if not kind.endangers] == [HoldingKind.LOOP_FILE, *others]
     assert describe("abcdefghi") == "a, b, c, d, e, f and 3 more"
     assert str(Holding(HoldingKind.MOUNT_POINT, "/srv/web")) == "mount point /srv/web"
@@ -289,18 +291,21 @@ def test_a_control_group_tells_the_container_whoever_manages_it(group):
     assert service_of_group("0::/\n", containers) == ""
 
 
-def test_a_virtual_machine_that_a_start_has_begun_is_the_services(tmp_path, monkeypatch):
+def test_a_virtual_machine_that_is_declared_is_the_services(tmp_path, monkeypatch):
     """Libvirt has started it: it has no mark of ours, and need not have a control group of its own."""
-    monkeypatch.setattr(delegated, "_MACHINE_PIDS", str(tmp_path))
-    notes = container_notes(str(tmp_path), "svc1")
-    notes.mkdir()
-    (notes / "machine mail").write_text("app#1")
+    monkeypatch.setattr(
+        processes_module, "machine_processes", lambda it: machine_processes(it, str(tmp_path))
+    )
+    (tmp_path / "run/libvirt/qemu").mkdir(parents=True)
     argv = [sys.executable, "-c", "import time; print(flush=True); time.sleep(600)", "guest=mail,debug=on"]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, env={}) as guest:
         try:
             assert guest.stdout.readline()
-            (tmp_path / "mail.pid").write_text(str(guest.pid))
+            (tmp_path / "run/libvirt/qemu/mail.pid").write_text(str(guest.pid))
             processes = ServiceProcesses("/other", "/other/locks", has_scopes=False, runtime=str(tmp_path))
+            processes.know({"svc1": [Holding(HoldingKind.MACHINE, "other")]}, {})
+            assert processes.end(frozenset({"svc1"})) == {}
+            processes.know({"svc1": [Holding(HoldingKind.MACHINE, "mail")]}, {})
             ended = processes.end(frozenset({"svc1"}))
             assert [member.process.pid for member in ended["svc1"]] == [guest.pid]
             assert guest.wait(60) == -signal.SIGKILL
@@ -312,11 +317,13 @@ def test_containers_are_known_by_the_notes_of_the_services_asked_about(tmp_path)
     """A file each, named by the container's id; a service without a note has none."""
     notes = container_notes(str(tmp_path), "svc1")
     processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, runtime=str(tmp_path))
-    assert processes._containers(frozenset({"svc1"})) == {}
+    assert dict(processes._noted_containers(frozenset({"svc1"}))) == {}
     notes.mkdir()
     (notes / ("5" * 64)).touch()
-    assert processes._containers(frozenset({"svc1", "svc2"})) == {"5" * 64: "svc1"}
-    assert processes._containers(frozenset({"svc2"})) == {}
+    assert dict(processes._noted_containers(frozenset({"svc1", "svc2"}))) == {"5" * 64: "svc1"}
+    assert dict(processes._noted_containers(frozenset({"svc2"}))) == {}
+    (notes / ("6" * 64)).write_text("app#1")
+    assert dict(processes._noted_containers(frozenset({"svc1"}))) == {"5" * 64: "svc1"}, "a guess of 0.2.0"
 
 
 def test_a_process_of_ours_has_no_marks_whoever_started_us():

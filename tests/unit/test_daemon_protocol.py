@@ -154,7 +154,7 @@ class SaidServices:
     def __init__(self, declared):
         self.declared = declared
 
-    def declare(self, callback, _limit_s):
+    def declare(self, callback, _limit_s, _at_once):
         """Answer at once."""
         callback(Declared(self.declared, ()))
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from driver_loader import Recorder, context, converted, driver, module
 from fake_engine import FakeContainer, FakeEngine, short_directory
 
-from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.core.health import answer_of_down
 from opensvc_hb.core.states import ProbeStatus
 from opensvc_hb.core.watching import WatchedResource, answered
-from opensvc_hb.linux import external_manager
+from opensvc_hb.linux import containers, external_manager
+from opensvc_hb.linux.processes import look_at
 
 COMPOSE = "docker-compose --project-name svc1-1 --file"
 OWN = {"com.docker.compose.project": "svc1-1"}
@@ -88,11 +91,9 @@ def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):
     )
     resource.start()
     assert resource.activated
-    noted = sorted(path.name for path in (file.parent / "run/svc1.containers").iterdir())
-    assert noted == sorted(engine.named(name).id for name in ("web", "db"))
+    assert resource.holds() == (Holding(HoldingKind.PROJECT, "svc1-1"),)
     resource.stop()
     assert [each.state for each in engine.containers] == ["exited", "exited", "running"]
-    assert list((file.parent / "run/svc1.containers").iterdir()) == []
 
 
 @pytest.mark.parametrize("says", ["([web])", "(web)", "([web db])"])
@@ -120,8 +121,8 @@ def test_the_container_of_a_service_that_was_renamed_goes(shop, says):
 
 
 def test_what_runs_already_is_taken_as_well(shop):
-    """Else the guardian would not find it, or the docker daemon start it again."""
-    engine, make, file = shop
+    """Else the docker daemon would start it again. A new deployment brings the policy back."""
+    engine, make, _ = shop
     for each in engine.containers:
         each.state = "running"
     resource = make()
@@ -129,8 +130,12 @@ def test_what_runs_already_is_taken_as_well(shop):
     resource.start()
     assert not resource.activated
     assert resource.dangers() == ()
-    noted = {path.name for path in (file.parent / "run/svc1.containers").iterdir()}
-    assert noted == {engine.named(name).id for name in ("web", "db")}
+    for each in engine.containers:
+        each.policy = "always"
+    assert make().status() is Status.UP
+    assert {each.policy for each in engine.containers} == {"always"}, "a query changes nothing"
+    make().protect()
+    assert [each.policy for each in engine.containers] == ["no", "no", "always"]
 
 
 def test_a_stop_needs_no_file(shop):
@@ -153,12 +158,22 @@ def test_a_container_is_told_to_end_by_the_signal_of_its_image(shop):
     assert engine.named("web").signals == ["SIGRTMIN+3"]
 
 
-def test_a_daemon_that_is_gone_runs_nothing(shop, monkeypatch):
-    """Unless processes of its containers are left."""
+def test_without_its_daemon_dockers_files_tell_what_still_runs(shop, monkeypatch, tmp_path):
+    """Another project's container is not ours; a container that nobody can name makes the answer unknown."""
     engine, make, _ = shop
     resource = make()
     resource.socket = f"{engine.path}.gone"
-    assert resource.status() is Status.DOWN
     monkeypatch.setattr(external_manager, "_SETTLES_IN_S", ())
-    monkeypatch.setattr(type(resource.thing), "processes", lambda _: (object(),))
-    assert resource.status() is Status.WARN
+    monkeypatch.setattr(containers, "_RUNNING", str(tmp_path / "moby"))
+    monkeypatch.setattr(containers, "_SETTINGS", str(tmp_path / "daemon.json"))
+    monkeypatch.setattr(containers, "processes_of", lambda ids: (look_at(1),) if ids else ())
+    (tmp_path / "daemon.json").write_text(json.dumps({"data-root": str(tmp_path)}))
+    assert (resource.status(), resource.held()) == (Status.DOWN, ())
+    (tmp_path / "moby/1").mkdir(parents=True)
+    with pytest.raises(ActionError, match="not known"):
+        resource.held()
+    (tmp_path / "containers/1").mkdir(parents=True)
+    for labels, status in (({"com.docker.compose.project": "else"}, Status.DOWN), (OWN, Status.WARN)):
+        kept = {"Name": "/web", "Config": {"Labels": labels}}
+        (tmp_path / "containers/1/config.v2.json").write_text(json.dumps(kept))
+        assert (resource.status(), bool(resource.held())) == (status, labels is OWN)

@@ -8,6 +8,7 @@ from driver_loader import DRIVERS, Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
 from opensvc_hb.linux.systemd_unit import question
+from opensvc_hb.linux.unit_graph import query
 
 OURS = ("app", "container", "disk", "fs", "ip", "share")
 NAMES = sorted(
@@ -51,7 +52,10 @@ CANNOT_START = sorted(set(NAMES) - {"fs.tmpfs"})
 
 NO_UNIT = "Id=nowhere.service\nLoadState=not-found\nActiveState=inactive\nSubState=dead\n"
 ANSWERS = {
-    "app.unit": {" ".join(question("nowhere.service")): (0, NO_UNIT, "")},
+    "app.unit": {
+        " ".join(question("nowhere.service")): (0, NO_UNIT, ""),
+        " ".join(query(["nowhere.service"])): (0, NO_UNIT, ""),
+    },
     "container.kvm": {
         "virsh --connect qemu:///system domstate nowhere --reason": (
             1,

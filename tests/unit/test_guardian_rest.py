@@ -52,6 +52,9 @@ class OneProcessor:
         self.was_killed = True
         return self.find(svcnames)
 
+    def know(self, _declared, _ids):
+        """It has no units and no containers."""
+
     def spare(self, pid):
         pass
 
@@ -108,6 +111,7 @@ def guard(folder, processor, order, happens, held=()):
             said,
             lambda ended: Stops(folder, selector, ended, processor.clock),
             "release",
+            lambda _svcname: False,
             lambda _svcname: None,
         )
         loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)

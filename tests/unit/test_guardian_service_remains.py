@@ -2,38 +2,53 @@
 
 from __future__ import annotations
 
-import pytest
+import selectors
+import time
+from types import SimpleNamespace
 
+import pytest
+from waiting import LIMIT_S
+
+from opensvc_hb.guardian.container_query import ContainerQuery, Found
 from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.service_remains import Eyes
-from opensvc_hb.linux import start_footprint
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.processes import look_at
-from opensvc_hb.linux.start_footprint import Brought
 from opensvc_hb.ownership import Holding, HoldingKind
 
 LAUNCHER = Holding(HoldingKind.LAUNCHER, "app#1")
 ROOT, ELSEWHERE = Holding(HoldingKind.MOUNT_POINT, "/"), Holding(HoldingKind.MOUNT_POINT, "/nowhere")
+SHOP, COMMON = Holding(HoldingKind.PROJECT, "shop"), Holding(HoldingKind.PULLED_UNIT, "common.service")
 WEB = frozenset({"web"})
+KILLED_AT = 100.0
 
 
 class Processes:
-    """Those of the service web, for a while."""
+    """Those of the service web, until they are killed."""
 
     def __init__(self, *rids):
         self.rids = rids
+
+    def know(self, declared, ids):
+        self.declared, self.ids = declared, ids
 
     def find(self, svcnames):
         members = tuple(ServiceProcess(look_at(1), "web", stops=False, rid=rid) for rid in self.rids)
         return {"web": members} if "web" in svcnames and members else {}
 
+    def end(self, svcnames, _with_stops):
+        found, self.rids = self.find(svcnames), ()
+        return found
 
-def unseen_of(tmp_path, processes, declared=()):
-    """What may be here of the service when its processes have ended."""
-    eyes = Eyes(processes, NodeHoldings(), str(tmp_path))
+
+def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=None, started=()):
+    """Return what is seen of the service when its processes were killed."""
+    query = SimpleNamespace(ask=lambda _declared: None, answer=answer or {}, asked_at=asked_at)
+    eyes = Eyes(processes, NodeHoldings(), query, started.__contains__, lambda: KILLED_AT)
+    eyes.aim(WEB, {"web": declared, **(others or {})}, asks=True)
     eyes.learn(WEB)
-    processes.rids = ()
-    return eyes.look(WEB, {"web": declared})["web"]
+    eyes.kill(WEB)
+    return eyes.look(WEB, since=0.0)["web"]
 
 
 @pytest.mark.parametrize(
@@ -46,27 +61,54 @@ def unseen_of(tmp_path, processes, declared=()):
         ([""], ()),
     ],
 )
-def test_a_launcher_of_which_no_process_was_seen_has_others_begin_something(tmp_path, rids, unseen):
-    """Systemd, say; one whose program was seen is taken to have begun no more.
-
-    An action that was under way (None) is no such program, nor is what it was about to execute.
-    """
-    start_footprint.write(str(tmp_path), "web", Brought((LAUNCHER,)))
-    assert unseen_of(tmp_path, Processes(*rids)).unseen == unseen
+def test_a_launcher_of_which_no_process_was_seen_has_others_begin_something(rids, unseen):
+    """An action that was under way (None) is no program of the launcher."""
+    assert after_kill(Processes(*rids), LAUNCHER).unseen == unseen
 
 
-def test_what_nobody_knows_has_not_gone_unseen(tmp_path):
-    """An instance that an earlier release has started, and of which no file tells anything."""
-    assert unseen_of(tmp_path, Processes()).unseen
-    assert not unseen_of(tmp_path, Processes("app#1")).unseen
-    assert not unseen_of(tmp_path, Processes(), (ELSEWHERE,)).unseen
+def test_unknown_is_not_nothing():
+    """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
+    assert after_kill(Processes("app#1")).unseen
+    assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unseen
+    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False)
+    assert after_kill(Processes(), ROOT).things == (ROOT,)
 
 
-def test_the_record_of_the_start_comes_before_the_file(tmp_path):
-    """What the file said then, what a launcher mounted; not what another service has on record, too."""
-    start_footprint.write(str(tmp_path), "web", Brought((ROOT,), ()))
-    assert unseen_of(tmp_path, Processes("app#1"), (ELSEWHERE,)).things == (ROOT,)
-    start_footprint.write(str(tmp_path), "web", Brought((), (ROOT,)))
-    assert unseen_of(tmp_path, Processes("app#1")).things == (ROOT,)
-    start_footprint.write(str(tmp_path), "db", Brought((ROOT,), ()))
-    assert unseen_of(tmp_path, Processes("app#1")).things == ()
+@pytest.mark.parametrize(
+    ("answer", "asked_at", "unseen"),
+    [
+        ({SHOP: [Found("a", False)]}, KILLED_AT, ""),
+        ({}, KILLED_AT, "has not answered"),
+        ({SHOP: [Found("a", False)]}, KILLED_AT - 0.1, "has not answered"),
+        ({SHOP: [Found("a", True)]}, KILLED_AT, "its engine restarts"),
+    ],
+)
+def test_containers_have_gone_only_by_an_answer_after_the_kill(answer, asked_at, unseen):
+    """Until the kill a client may have made another container."""
+    processes = Processes(None)
+    found = "".join(after_kill(processes, SHOP, answer=answer, asked_at=asked_at).unseen)
+    assert unseen in found if unseen else found == ""
+    assert processes.ids == {thing: ["a"] for thing in answer}
+
+
+@pytest.mark.parametrize(("started", "own"), [((), (ELSEWHERE, COMMON)), (("db",), (ELSEWHERE,))])
+def test_a_unit_stays_for_a_service_that_goes_on(started, own):
+    """That service is in maintenance mode, and needs no lease."""
+    processes = Processes()
+    after_kill(processes, ELSEWHERE, COMMON, others={"db": (COMMON,)}, started=started)
+    assert processes.declared == {"web": own}
+
+
+def test_an_engine_that_fails_leaves_only_its_own_containers_unknown():
+    """The child asks for each declaration in turn."""
+
+    def find(declared):
+        return {SHOP: [Found("a", False)]}[declared]
+
+    with selectors.DefaultSelector() as selector:
+        query = ContainerQuery(selector, time.monotonic, find)
+        query.ask([Holding(HoldingKind.CONTAINER, "podman:web"), SHOP])
+        while selector.get_map():
+            ((key, _),) = selector.select(LIMIT_S)
+            key.data()
+    assert query.answer == {SHOP: [Found("a", False)]}

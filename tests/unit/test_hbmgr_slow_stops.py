@@ -7,8 +7,7 @@ from opensvc_hb.core.config import Config, Service
 from opensvc_hb.core.effects import Journal
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.daemon.journal import JOURNAL_NAME, JournalWriter
-from opensvc_hb.linux import start_footprint
-from opensvc_hb.linux.start_footprint import Brought
+from opensvc_hb.linux.started_mark import set_mark
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
 
@@ -22,6 +21,7 @@ MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
         pytest.param((LAUNCHER,), (8.1, 2.0), 37, id="slow, and nobody sees what runs"),
         pytest.param((LAUNCHER,), (2.1,), None, id="quick enough for a timeout of 10 s"),
         pytest.param((LAUNCHER,), (), None, id="never stopped here"),
+        pytest.param((MOUNT, Holding(HoldingKind.UNSEEN, "su")), (8.1,), 37, id="untracked work"),
         pytest.param((MOUNT,), (8.1,), None, id="all that it holds is seen"),
     ],
 )
@@ -29,13 +29,13 @@ def test_a_stop_that_takes_too_long_is_told_before(tmp_path, held, took_s, timeo
     """With the timeout for which it would be quick enough."""
     place = Root(tmp_path)
     place.run.mkdir(parents=True)
-    start_footprint.write(str(place.run), "web.example.com", Brought(held))
+    set_mark(place, "web.example.com")
     journal = JournalWriter(place.log / JOURNAL_NAME, "n1")
     for seconds in took_s:
         facts = Facts(part="stop", after="done", seconds=seconds)
         journal.write(Journal("web", "action", "", f"stop done in {seconds} s", "", facts=facts))
     service = Service("web", "web.example.com", ("n1", "n2"))
-    notes = slow_stops(place, Config("n1", ("n1", "n2"), (), {"web": service}))
+    notes = slow_stops(place, Config("n1", ("n1", "n2"), (), {"web": service}), {service.svcname: held})
     assert len(notes) == (timeout_s is not None)
     for note in notes:
         assert "its longest stop took 8.1 s" in note

@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import signal
 import subprocess
 import sys
 import threading
@@ -14,7 +13,6 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
-from waiting import LIMIT_S
 
 from opensvc_hb.agent.adapter import NodeAdapter
 from opensvc_hb.agent.command import TimedOutError
@@ -29,7 +27,6 @@ from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.alarms.node import ailing
 from opensvc_hb.daemon.node_agent import NodeAgent
 from opensvc_hb.installed_agent import find_agent
-from opensvc_hb.linux import delegated
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.locks import lock_now
 from opensvc_hb.ownership import Holding, HoldingKind
@@ -138,6 +135,8 @@ def test_a_service_is_declared_by_its_file_alone(tmp_path):
     (declared,) = NodeAdapter(site.root, "n1").declare().services
     assert (declared.name, declared.nodes, declared.start_limit_s) == ("web", ("n1", "n2"), 600 + PING_S)
     assert declared.holds == (
+        Holding(HoldingKind.LAUNCHER, ""),
+        Holding(HoldingKind.UNSEEN, "the installed agent"),
         Holding(HoldingKind.ADDRESS, "192.0.2.10"),
         Holding(HoldingKind.MOUNT_POINT, "/srv/web"),
         Holding(HoldingKind.VOLUME_GROUP, "data"),
@@ -271,54 +270,62 @@ def test_a_launcher_that_failed_to_stop_is_asked_whether_it_is_up(tmp_path, says
     assert site.adapter.start("web") == 0
     site.complaint = "09:21:23,019 app#1      ERROR   there were errors during app stop"
     site.says[str(script)] = says
-    assert site.adapter.stop("web") == 0
+    assert site.adapter.stop("web") == 1
     assert site.adapter.held("web").avail is avail
 
 
-def test_a_container_that_a_launcher_has_others_run_ends_with_the_service(tmp_path, monkeypatch):
-    """The agent forgets it, and ends with 0."""
-    site = Site(tmp_path, "1.8")
-    site.write()
-    group = tmp_path / f"crio-{'a' * 64}.scope"
-    begun = []
-
-    def act(*_):
-        if not begun:
-            begun.append(subprocess.Popen(["sleep", "1000"]))
-            group.mkdir()
-            (group / "cgroup.procs").write_text(f"{begun[0].pid}\n")
-        return ScriptEnd(0)
-
-    site.adapter._run = act
-    monkeypatch.setattr(delegated, "groups", lambda _parents: frozenset([str(group)] if begun else []))
-    monkeypatch.setattr(delegated, "_others_begin", lambda *_: False)
-    assert site.adapter.start("web") == 0
-    assert "container aaaaaaaaaaaa" in site.adapter.held("web").because
-    assert site.adapter.stop("web") == 0
-    assert begun[0].wait(LIMIT_S) == -signal.SIGTERM
-    assert site.adapter.held("web").avail is Avail.DOWN
-
-
-@pytest.mark.parametrize(
-    ("before", "more", "is_left"),
-    [((), "", True), (("/srv/web",), "", False), ((), "always_on = n1", False)],
-    ids=["mounted by the start", "mounted before", "standby"],
-)
-def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(
-    tmp_path, monkeypatch, before, more, is_left
-):
+@pytest.mark.parametrize(("more", "is_left"), [("", True), ("always_on = n1", False)], ids=["own", "standby"])
+def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(tmp_path, monkeypatch, more, is_left):
     """Agents 1.5 and 1.6 do not recognise a device by its link: they neither report nor end its mount."""
     site = Site(tmp_path, "1.5")
     site.write(more)
-    mounted = set(before)
+    mounted = {"/srv/web", "/srv/backup"}
     monkeypatch.setattr(NodeHoldings, "_mount_points", lambda _self: frozenset(mounted))
-    assert site.adapter.start("web") == 0
-    mounted.add("/srv/web")
     assert site.adapter.stop("web") == 0
     expected = (Avail.MIXED, True) if is_left else (Avail.DOWN, False)
     for look in (site.adapter.examine("web", was_started=False), site.adapter.held("web")):
-        assert (look.avail, look.because == "its start has left mount point /srv/web") == expected
-    mounted.clear()
+        assert (look.avail, look.because == "still here: mount point /srv/web") == expected
+    mounted.remove("/srv/web")
+    assert site.adapter.held("web").avail is Avail.DOWN
+
+
+def test_the_agent_resolves_what_a_service_holds(tmp_path):
+    """References, a volume's own file, a host name and containers; and only a stop proves their end."""
+    site = Site(tmp_path, "2.1")
+    (site.root.etc / "vol").mkdir()
+    (site.root.etc / "vol/web-vol-1.conf").write_text("[DEFAULT]\nnodes = n1 n2\n[fs#1]\nmnt = /srv/{fqdn}\n")
+    (site.root.etc / "web.conf").write_text(
+        "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\n[volume#1]\n[fs#1]\nmnt = /srv/{fqdn}\n"
+        "[ip#1]\nipname = localhost\n[container#1]\ntype = docker\n"
+    )
+
+    def ask(argv, *_rest):
+        assert argv[2:] == ["get", "--kw", "fs#1.mnt", "--eval"]
+        return CommandResult(tuple(argv), 0, f"/srv/of-{argv[1]}\n", "")
+
+    site.adapter._ask = ask
+    (declared,) = site.adapter.declare().services
+    assert set(map(str, declared.holds)) >= {
+        "mount point /srv/of-web",
+        "mount point /srv/of-vol/web-vol-1",
+        "address 127.0.0.1",
+        "container docker:web.container.1",
+        "work of the installed agent",
+    }
+
+
+@pytest.mark.parametrize(("status", "complaint"), [(-9, ""), (1, ""), (0, "09:21:23 ERROR app#1 it failed")])
+def test_a_killed_or_failed_stop_at_the_end_of_the_lease_has_not_ended_the_service(
+    tmp_path, status, complaint
+):
+    """The agent's status says down, but nobody knows all that the agent has started."""
+    site = Site(tmp_path, "1.8")
+    site.write()
+    site.exit_status, site.complaint = status, complaint
+    assert site.adapter.stop("web", at_once=True) != 0
+    assert site.adapter.held("web").avail is Avail.MIXED
+    site.exit_status, site.complaint = 0, ""
+    assert site.adapter.stop("web", at_once=True) == 0
     assert site.adapter.held("web").avail is Avail.DOWN
 
 

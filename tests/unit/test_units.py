@@ -12,10 +12,10 @@ from types import SimpleNamespace
 import pytest
 from agent_site import BASE, Site
 from driver_loader import Recorder, context, converted, driver, module
+from fake_systemd import FakeSystemd
 from waiting import LIMIT_S
 
 from opensvc_hb.agent.drivers import DriverFinder
-from opensvc_hb.agent.entrusting import better_than
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.cli import unit_launcher
 from opensvc_hb.core.states import ProbeStatus as Answers
@@ -34,8 +34,10 @@ from opensvc_hb.linux.systemd_unit import (
     was_stopped,
 )
 from opensvc_hb.linux.unit_drop_ins import DropIns
-from opensvc_hb.linux.unit_groups import Owner, unit_of_group
+from opensvc_hb.linux.unit_graph import UnitGraph
+from opensvc_hb.linux.unit_groups import unit_of_group
 from opensvc_hb.linux.unit_order import circle
+from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.runner.monitoring_wire import reports_of
 
 
@@ -167,9 +169,9 @@ def test_a_service_may_have_all_instances_of_a_template(tmp_path):
     (group / "cgroup.procs").write_text(f"{os.getpid()}\n")
     (found,) = unit_groups.processes_of("accept@.service", str(tmp_path))
     assert found.pid == os.getpid()
-    owned = {"accept@.service": Owner("web", "app#1")}
-    assert unit_groups.owner_of(f"0::/system.slice/{group.name}", owned) == Owner("web", "app#1")
-    assert unit_groups.owner_of("0::/system.slice/other@3.service", owned) is None
+    owned = {"accept@.service": "web"}
+    assert unit_groups.owner_of(f"0::/system.slice/{group.name}", owned) == "web"
+    assert unit_groups.owner_of("0::/system.slice/other@3.service", owned) == ""
 
 
 def test_spans_of_time():
@@ -182,8 +184,7 @@ def test_the_group_of_a_unit_is_told_by_its_path():
     slices = "0::/system.slice/system-postgresql.slice"
     assert unit_of_group(f"{slices}/postgresql@15-main.service/x") == "postgresql@15-main.service"
     assert (
-        unit_of_group("0::/user.slice/user-0.slice/user@0.service/app.slice/db.service")
-        == "db.service of user@0.service"
+        unit_of_group("0::/user.slice/user-0.slice/user@0.service/app.slice/db.service") == "user@0.service"
     )
     assert unit_of_group("0::/system.slice/_memory.service") == "memory.service"
     assert unit_of_group("0::/") == unit_of_group("") == ""
@@ -199,20 +200,6 @@ def test_the_files_of_a_unit_tell_whether_it_is_here(tmp_path):
 
 
 # -- whose it is ---------------------------------------------------------------------------------
-
-
-def test_a_withdrawn_note_still_names_the_owner(tmp_path):
-    """The unit starts no more, and the guardian knows whom to end."""
-    run, web = str(tmp_path), Owner("web", "app#1")
-    unit_groups.permit(run, "nginx.service", web)
-    assert (tmp_path / "units/nginx.service").exists()
-    unit_groups.withdraw(run, "nginx.service")
-    assert not (tmp_path / "units/nginx.service").exists()
-    assert unit_groups.owners(run) == {"nginx.service": web}
-    unit_groups.permit(run, "nginx.service", web)
-    assert unit_groups.owners(run) == {"nginx.service": web}
-    unit_groups.forget(run, "nginx.service")
-    assert unit_groups.owners(run) == {}
 
 
 class Systemctl:
@@ -233,8 +220,10 @@ def test_lines_for_units_come_and_go_with_the_services(tmp_path):
     systemctl = Systemctl()
     drop_ins = DropIns(str(run), systemctl, place)
     wanted = {"nginx.service": "web", "db.service": "db", "db.timer": "db"}
-    drop_ins.keep(wanted, lambda _: True)
-    drop_ins.keep(wanted, lambda _: True)
+    for _ in range(2):
+        drop_ins.keep(
+            {Holding(HoldingKind.UNIT, unit): name for unit, name in wanted.items()}, lambda _: True
+        )
     assert (drop_ins.here(), systemctl.reloads) == (wanted, 1)
     text = drop_ins.path_of("nginx.service").read_text()
     assert f"ConditionPathExists={run}/units/nginx.service\n" in text
@@ -242,10 +231,10 @@ def test_lines_for_units_come_and_go_with_the_services(tmp_path):
     assert "Restart=no" not in drop_ins.path_of("db.timer").read_text()
     drop_ins.keep({}, lambda svcname: svcname != "web")
     assert (drop_ins.here(), systemctl.reloads) == ({"nginx.service": "web"}, 2)
-    unit_groups.permit(str(run), "nginx.service", Owner("web", "app#1"))
+    unit_groups.permit(str(run), "nginx.service", "web")
     drop_ins.keep({}, lambda _: True)
     assert drop_ins.here(), "it runs by a start of the service"
-    unit_groups.forget(str(run), "nginx.service")
+    unit_groups.withdraw(str(run), ["nginx.service"])
     drop_ins.keep({}, lambda _: True)
     assert list(place.iterdir()) == []
 
@@ -408,9 +397,7 @@ def test_a_timer_goes_by_what_other_nodes_have_run(tmp_path, ago_s, age_s):
     stamp.touch()
     now = stamp.stat().st_mtime
     os.utime(stamp, (now - 9000.0, now - 9000.0))
-    systemctl = Recorder(
-        [(" ".join(question("backup.timer")), (0, "Id=backup.timer\nActiveState=inactive\n", ""))]
-    )
+    systemctl = FakeSystemd(tmp_path, {"backup.timer": {"Triggers": "backup.service"}, "backup.service": {}})
     told = {"elsewhere_until": None if ago_s is None else now - ago_s}
     lent = context(tmp_path, systemctl, ask_daemon=lambda _: told)
     kind = type("Timer", (unit,), {"stamps": tmp_path})
@@ -431,6 +418,7 @@ def test_a_unit_that_runs_and_does_not_answer_is_down_and_started_anew(tmp_path,
     transcript += [(show, (0, RUNS, ""))]
     lent = context(tmp_path, Recorder(transcript), default=lambda _: None)
     resource = unit("app#1", converted(unit, unit="nowhere", check="/bin/true"), lent)
+    resource.belongings.graph = UnitGraph(FakeSystemd(tmp_path, {"nowhere.service": {}}).run)
     assert [resource.status(), resource.status()] == [Status.UP, Status.DOWN]
     assert "connection refused" in resource.messages[0]
     done = []
@@ -491,7 +479,7 @@ def test_a_unit_that_somebody_stops_has_not_failed(tmp_path, monkeypatch, manage
     lent = context(tmp_path, systemctl, runtime=str(tmp_path))
     resource = unit("app#1", converted(unit, unit="nowhere"), lent)
     if is_ours:
-        unit_groups.permit(str(tmp_path), "nowhere.service", Owner("svc1", "app#1"))
+        unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
     shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
     [told] = reports_of({"resources": {"app#1": shown}})
@@ -507,7 +495,7 @@ def test_an_installed_agent_hears_no_down_while_a_package_manager_is_at_work(tmp
         "nowhere.service", lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=STOPPED, stderr="")
     )
     assert unit_launcher._status(unit) == unit_launcher.DOWN
-    unit_groups.permit(str(tmp_path / "run/opensvc"), "nowhere.service", Owner("svc1", ""))
+    unit_groups.permit(str(tmp_path / "run/opensvc"), "nowhere.service", "svc1")
     assert unit_launcher._status(unit) == unit_launcher.UNSURE
 
 
@@ -536,47 +524,6 @@ def test_a_link_to_our_command_is_the_launcher_of_the_unit_it_is_named_after(tmp
 
     note = tmp_path / "run/opensvc/units/nowhere.service"
     assert [call(verb) for verb in ("status", "start", "status")] == [1, 0, 0]
-    assert note.read_text() == "web \n"
+    assert note.read_text() == "web\n"
     assert [call(verb) for verb in ("stop", "status", "dance")] == [0, 1, 2]
     assert not note.exists()
-
-
-@pytest.mark.parametrize(
-    ("line", "better"),
-    [
-        ("start) systemctl start nginx ;;", "unit = nginx "),
-        ("  systemctl --quiet restart 'postgresql@15-main.service'", "unit = postgresql@15-main.service "),
-        ('systemctl $1 "$unit"', "unit = NAME "),
-        ('service nginx "$1"', "unit = nginx "),
-        ("docker ${1} web", "type = docker"),
-        ('virsh "$1" mail', "type = kvm"),
-        ("service apache2 start", "unit = apache2 "),
-        ("podman run --rm web", "type = podman"),
-        ("podman kube play web.yaml", "unit = NAME"),
-        ("docker compose --file /srv/web.yaml up --detach", "type = compose"),
-        ("docker-compose up -d", "type = compose"),
-        ("docker compose ps | grep up", ""),
-        ("virsh -c qemu:///system start mail", "type = kvm"),
-        ("virsh domstate mail", ""),
-        ("/usr/bin/docker start web", "type = docker"),
-        ("# systemctl start nginx", ""),
-        ("systemctl is-active nginx", ""),
-        ("exec /opt/app/bin/service start", ""),
-    ],
-)
-def test_a_launcher_that_has_others_run_something(line, better):
-    """The resource that does it better is named; a comment, or a question, is none of that."""
-    said = better_than(f"#!/bin/sh\n{line}\n")
-    assert better in said if better else said == ""
-
-
-def test_whoever_validates_the_file_is_told(tmp_path):
-    """With the line that names the launcher."""
-    site = Site(tmp_path)
-    script = tmp_path / "web"
-    script.write_text("#!/bin/sh\nsystemctl start nginx\n")
-    script.chmod(0o755)
-    site.service("svc", f"{BASE}[app#1]\nscript = {script}\nstart = 1\n")
-    errors, notices = site.loader.validate("svc")
-    assert errors == []
-    assert [notice.where for notice in notices if "unit = nginx" in notice.what] == ["app#1.script"]

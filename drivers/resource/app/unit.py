@@ -12,14 +12,24 @@ import os
 from pathlib import Path
 from typing import ClassVar, Iterator, Mapping, Tuple, Union
 
-from opensvc_hb.agent.resource import Concern, Holding, HoldingKind, Kind, Status, scoped, seconds
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Concern,
+    Holding,
+    HoldingKind,
+    Kind,
+    Status,
+    scoped,
+    seconds,
+)
 from opensvc_hb.linux import unit_groups
-from opensvc_hb.linux.delegated import Delegated, text_of_unit
+from opensvc_hb.linux.belongings import Belongings
 from opensvc_hb.linux.package_manager import at_work
 from opensvc_hb.linux.systemd_unit import ASK_ALL_S, Unit, cannot_load, lacks_file, seconds_of, unit_name
 from opensvc_hb.linux.unit_drop_ins import DropIns
 
 from .._external_manager import CHECK, ExternallyManagedResource
+from ._belongings import KEYWORDS, belongings_of, dangers_of, held_of, of_service, with_containers
 from ._positions import POSITIONS, start_key, stop_key
 
 # A node under a root directory of its own shares its systemd with others, and says nothing to it for good.
@@ -59,8 +69,10 @@ class UnitApp(ExternallyManagedResource):
             "start_timeout and stop_timeout. The unit's own limits also apply.",
             convert=seconds,
         ),
+        *KEYWORDS,
     )
 
+    _was_up = False  # at the beginning of the stop
     stamps: ClassVar[Path] = Path("/var/lib/systemd/timers")
 
     @functools.cached_property
@@ -81,37 +93,36 @@ class UnitApp(ExternallyManagedResource):
         is_ours = unit_groups.is_permitted(self.context.runtime, self.thing.name)
         if status is Status.DOWN and self.thing.was_stopped and is_ours:
             self.say_stopped(at_work())
-        if status is Status.UP and is_ours:
-            self._others.adopt(self.context.info)
         return status
 
-    def prepare(self) -> None:
-        """Permit the unit to start, and install the drop-ins that block starts outside the cluster."""
-        found = self.thing.must_be_loadable()
-        if self._is_guarded:
-            self._drop_ins.ensure(self.thing.names, self.context.svcname, found)
-        owner = unit_groups.Owner(self.context.svcname, self.rid)
-        for name in self.thing.names:
-            unit_groups.permit(self.context.runtime, name, owner)
-        if self.thing.name.endswith(".timer"):
-            self._count_others_runs()
-        if found.get("ActiveState") != "active":
-            self._others.look()
-
-    def start(self) -> None:
-        super().start()
-        if self.activated:
-            self._others.note(self.thing.processes, self.context.info)
-
-    def held(self) -> Tuple[str, ...]:
-        return (*super().held(), *self._others.held())
+    def _checked(self, status: Status) -> Status:
+        if status is Status.UP and not self.is_elsewhere:
+            status = with_containers(self, self.belongings, must_run=not self.thing.processes())
+        return super()._checked(status)
 
     @functools.cached_property
-    def _others(self) -> Delegated:
-        """The containers and units that other daemons run for this unit, as after a `docker run`."""
-        name, run = self.thing.name, self.context.run
-        owner = unit_groups.Owner(self.context.svcname, self.rid)
-        return Delegated(self.context.runtime, owner, run, lambda: text_of_unit(name), self.thing.names)
+    def belongings(self) -> Belongings:
+        return belongings_of(self, self.thing.names)
+
+    def prepare(self) -> None:
+        """Permit the units to start, and install the drop-ins that block starts outside the cluster."""
+        found = self.thing.must_be_loadable()
+        self.belongings.prepare(self.context.svcname, found, self._is_guarded)
+        if self.thing.name.endswith(".timer"):
+            self._count_others_runs()
+
+    def start(self) -> None:
+        try:
+            super().start()
+        except ActionError:
+            with contextlib.suppress(ActionError):  # a permit would keep a shared unit running for this one
+                if unit_groups.is_permitted(self.context.runtime, self.thing.name):
+                    self.belongings.withdraw()
+            raise
+        self.protect()
+
+    def held(self) -> Tuple[str, ...]:
+        return (*super().held(), *held_of(self, self.belongings))
 
     def _count_others_runs(self) -> None:
         """Advance the timer's stamp, so that systemd does not repeat another node's runs here."""
@@ -124,14 +135,13 @@ class UnitApp(ExternallyManagedResource):
 
     def before_stop(self) -> None:
         """Forbid any further start of the unit."""
-        for name in self.thing.names:
-            unit_groups.withdraw(self.context.runtime, name)
+        unit_groups.withdraw(self.context.runtime, self.thing.names)
+        self._was_up = self.thing.is_active or bool(self.thing.processes())
 
     def ended(self) -> None:
-        """Remove the record of the unit's owner, and stop what other daemons run for the unit."""
-        for name in self.thing.names:
-            unit_groups.forget(self.context.runtime, name)
-        self._others.end(self._stops_until(), self.context.warning)
+        self.belongings.stop(self._stops_until(), self.context.info)
+        if self._was_up or self.stop_by is None:
+            self.belongings.must_have_ended(self.thing, self.stop_by is None, of_service(self))
 
     def holds(self) -> Tuple[Holding, ...]:
         return tuple(Holding(HoldingKind.UNIT, name) for name in self.thing.names)
@@ -140,13 +150,18 @@ class UnitApp(ExternallyManagedResource):
         return lacks_file(self.thing.name)
 
     def dangers(self) -> Tuple[str, ...]:
+        return (*self._strays(), *dangers_of(self, self.belongings))
+
+    def _strays(self) -> Iterator[str]:
         name = self.thing.name
         if not self.is_elsewhere or unit_groups.is_permitted(self.context.runtime, name):
-            return ()
+            return
         if self.thing.processes():
-            return (f"{name} runs on this node, and its service does not: systemctl stop {name}",)
-        found = ", ".join(self._others.held())
-        return (f"{found} of {name} runs on this node, and its service does not: stop it",) if found else ()
+            yield f"{name} runs on this node, and its service does not: systemctl stop {name}"
+            return
+        with contextlib.suppress(ActionError):  # the status reports a manager that does not answer
+            for found in self.belongings.held():
+                yield f"{found} of {name} runs on this node, and its service does not: stop it"
 
     def concerns(self) -> Tuple[str, ...]:
         found = self.thing.shown()
@@ -161,7 +176,7 @@ class UnitApp(ExternallyManagedResource):
             yield f"others than the cluster may start {name}: hbmgr reload"
         for other in found.get("TriggeredBy", "").split():
             yield f"{other} starts {name}, too: systemctl disable --now {other}"
-        if found.get("RemainAfterExit") == "yes":
+        if found.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
         own_s, ours_s = seconds_of(found.get("TimeoutStopUSec", "")), self._limit_s("stop_timeout")
         if own_s > ours_s:

@@ -16,7 +16,6 @@ from opensvc_hb.agent.resource import ResourceContext, container_notes
 from opensvc_hb.linux.docker_api import is_listening, socket_path_excess
 
 _SOCKET = "docker.sock"
-SYSTEM_SOCKET = "/var/run/docker.sock"
 _LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # of those that the daemon makes below its exec root
 
 

@@ -16,28 +16,25 @@ from typing import ClassVar, Sequence, Tuple
 from opensvc_hb.agent.resource import (
     ActionError,
     Concern,
+    Holding,
+    HoldingKind,
     Kind,
     ResourceContext,
     Status,
     absolute_path,
-    container_notes,
     scoped,
     seconds,
 )
+from opensvc_hb.linux.containers import SYSTEM_SOCKET, Containers
 from opensvc_hb.linux.docker_api import EngineDownError
-from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Container, Engine, starts_by_itself
-from opensvc_hb.linux.external_manager import ExternallyManaged, ManagerReply, NotDoneError, ReportedState
+from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Engine, starts_by_itself
+from opensvc_hb.linux.external_manager import NotDoneError
 from opensvc_hb.linux.package_manager import at_work
-from opensvc_hb.linux.processes import Process
 
 from .._commands import must
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import absence
-from ._places import SYSTEM_SOCKET, forget_container, note_container, noted_containers
-from ._processes import EngineProcesses
 
-# Labels: whose a container is, and whether somebody has run it by hand.
-PROJECT, ONE_OFF = "com.docker.compose.project", "com.docker.compose.oneoff"
 FILES = "com.docker.compose.project.config_files"  # label: the file that it was made by, or several of them
 STOP_GRACE_S = 10
 ORDER_LIMIT_S = 60.0
@@ -52,55 +49,21 @@ def project_name(text: str) -> str:
     return text
 
 
-class Project(ExternallyManaged):
+class Project(Containers):
     """The containers of a project."""
 
-    has_parts = True
-
     def __init__(self, name: str, file: str, context: ResourceContext, socket: str) -> None:
+        super().__init__([Holding(HoldingKind.PROJECT, name)], context.run, socket)
         self.name = name
         self._file = file
         self._context = context
-        self._engine = Engine(socket)
-        self._notes = container_notes(context.runtime, context.svcname)
-        # As it was last asked: all that has ended may have been told to, or the docker daemon is gone.
-        self.was_told = False
-
-    def containers(self) -> Tuple[Container, ...]:
-        """Return the project's containers, the youngest first."""
-        found = (each for each in self._engine.look().containers if each.labels.get(PROJECT) == self.name)
-        return tuple(each for each in found if each.labels.get(ONE_OFF, "").lower() != "true")
-
-    def ask(self) -> ManagerReply:
-        """Report up if a container runs and none has failed; some may have finished normally."""
-        self.was_told = True
-        try:
-            found = self.containers()
-            self.was_told = all(each.is_alive or each.may_have_been_told for each in found)
-        except EngineDownError as error:
-            return ManagerReply(ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, str(error))
-        except ActionError as error:
-            return ManagerReply(ReportedState.UNKNOWN, str(error))
-        living = [each for each in found if each.is_alive]
-        ended = [f"{each.name} is {each.state} ({each.exit_code})" for each in found if _has_failed(each)]
-        if living and not ended:
-            return ManagerReply(ReportedState.UP)
-        return ManagerReply(ReportedState.DOWN, ", ".join(ended) if living else "")
-
-    def processes(self) -> Tuple[Process, ...]:
-        """Return the containers' processes, even if the docker daemon is gone."""
-        try:
-            ids = frozenset(each.id for each in self.containers())
-        except ActionError:
-            ids = noted_containers(self._notes)
-        return tuple(found.process for found in EngineProcesses("", "", ids).find()) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
         """Create the missing containers, then start all containers."""
         for how in ("--no-start", "--detach"):
             told = must(self._context, (*self._compose(), "up", how), limit_s)
             self._remove(_ORPHANS.findall(told.stderr))
-            self.take()
+            self.take_policies()
 
     def _remove(self, orphans: Sequence[str]) -> None:
         """Remove containers whose service has left the file: a renamed one needs their address or port.
@@ -108,29 +71,12 @@ class Project(ExternallyManaged):
         Containers from another file of the same project are kept.
         """
         names = re.split(r"[\s,]+", " ".join(orphans))
-        for container in self.containers() if orphans else ():
+        for container in self.found() if orphans else ():
             if container.name in names and container.labels.get(FILES, self._file) == self._file:
                 self._context.info(f"docker rm {container.name}: {self._file} has its service no more")
                 if container.is_alive:
-                    self._engine.stop(container, STOP_GRACE_S)
-                self._engine.remove(container.id)
-                forget_container(self._notes, container.id)
-
-    def take(self) -> None:
-        """Remove the restart policies, and record the containers, so that the guardian can end them."""
-        for container in self.containers():
-            self._engine.take_policy(container)
-            note_container(self._notes, container.id)
-
-    def order_stop(self) -> None:
-        """Send each container its stop signal; `docker stop` would kill it after 10 s."""
-        for container in self.containers():
-            if container.is_alive:
-                self._engine.tell_to_end(container)
-
-    def forget(self) -> None:
-        for container in self.containers():
-            forget_container(self._notes, container.id)
+                    self._docker.stop(container, STOP_GRACE_S)
+                self._docker.remove(container.id)
 
     def _compose(self) -> Sequence[str]:
         return (*self.program, "--project-name", self.name, "--file", self._file)
@@ -150,7 +96,7 @@ class Project(ExternallyManaged):
 class ComposeProject(ExternallyManagedResource):
     """The containers of a compose file: up while one runs and none has failed.
 
-    They are stopped and kept, with their volumes. Restart policies of the file have no effect.
+    They are stopped and kept, with their volumes. The cluster restarts them, instead of the restart policies.
     """
 
     group = "container"
@@ -197,7 +143,9 @@ class ComposeProject(ExternallyManagedResource):
     def status(self) -> Status:
         """Return the status; containers that a package upgrade has stopped do not count as failed."""
         status = super().status()
-        manager = at_work() if status is Status.DOWN and self.thing.was_told and not self.is_elsewhere else ""
+        manager = (
+            at_work() if status is Status.DOWN and self.thing.was_stopped and not self.is_elsewhere else ""
+        )
         if manager:
             self.say_stopped(manager)
         return status
@@ -210,31 +158,31 @@ class ComposeProject(ExternallyManagedResource):
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
         super().start()
-        if not self.activated:
-            self.thing.take()
+        self.protect()
 
-    def ended(self) -> None:
-        with contextlib.suppress(EngineDownError):  # nor is there anything that could run
-            self.thing.forget()
+    def protect(self) -> None:
+        """Remove the restart policies, which a new deployment brings back."""
+        self.thing.take_policies()
+
+    before_stop = protect
+
+    def holds(self) -> Tuple[Holding, ...]:
+        return (Holding(HoldingKind.PROJECT, self.thing.name),)
 
     def dangers(self) -> Tuple[str, ...]:
         """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
-            return tuple(text for each in self.thing.containers() for text in starts_by_itself(each))
+            return tuple(text for each in self.thing.found() for text in starts_by_itself(each))
         return ()
 
     def concerns(self) -> Tuple[str, ...]:
         absent = absence(self.context, str(self.options["file"]))
         found = [*self._check_concerns(), *([Concern(absent, "file", prevents=True)] if absent else ())]
         try:
-            self.thing.containers()
+            Engine(self.socket).greet()
         except EngineDownError:
             text = "docker daemon of this node is not running: systemctl enable --now docker"
             found.append(Concern(text, prevents=True))
         except ActionError as error:
             found.append(Concern(str(error)))
         return tuple(found)
-
-
-def _has_failed(container: Container) -> bool:
-    return not container.is_alive and (container.exit_code != 0 or container.state in ("dead", "created"))

@@ -23,6 +23,8 @@ from opensvc_hb.agent.resource import (
     ActionError,
     CommandResult,
     Concern,
+    Holding,
+    HoldingKind,
     Kind,
     ResourceContext,
     container_notes,
@@ -36,9 +38,8 @@ from opensvc_hb.linux.external_manager import (
     NotDoneError,
     ReportedState,
 )
-from opensvc_hb.linux.lasting_mark import mark
-from opensvc_hb.linux.machine_files import disk_files, firmware_files
-from opensvc_hb.linux.processes import Process, look_at
+from opensvc_hb.linux.machine_files import disk_files, firmware_files, machine_processes
+from opensvc_hb.linux.processes import Process
 
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import absence
@@ -72,7 +73,7 @@ class Machine(ExternallyManaged):
     def __init__(self, name: str, context: ResourceContext, top: Path = Path("/")) -> None:
         self.name = name
         self._context = context
-        self._pid_file = top / f"run/libvirt/qemu/{name}.pid"
+        self._top = str(top)
         self.definition = top / f"etc/libvirt/qemu/{name}.xml"
         self.boots_with_node = top / f"etc/libvirt/qemu/autostart/{name}.xml"
         self.saved = top / f"var/lib/libvirt/qemu/save/{name}.save"
@@ -136,14 +137,7 @@ class Machine(ExternallyManaged):
             self._note.unlink(missing_ok=True)
 
     def processes(self) -> Tuple[Process, ...]:
-        """Return the machine's qemu process, if it runs."""
-        with contextlib.suppress(OSError, ValueError):
-            pid = int(self._pid_file.read_text())
-            words = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
-            found = look_at(pid)
-            if found is not None and found.lives and any(_names(word, self.name) for word in words):
-                return (found,)
-        return ()
+        return machine_processes(self.name, self._top)
 
     def order_start(self, limit_s: float) -> None:
         told = self.virsh("start", self.called, "--force-boot", limit_s=limit_s)
@@ -220,12 +214,13 @@ class KvmMachine(ExternallyManagedResource):
             self.context.warning(f"{machine.name} has a managed save, which is not resumed: {machine.saved}")
 
     def start(self) -> None:
-        """Start the machine, mark its process as the service's, and save a copy of its definition."""
+        """Start the machine, and save a copy of its definition."""
         super().start()
         self.thing.note(is_here=True)
-        for process in self.thing.processes():
-            mark(self.context.runtime, self.context.svcname, self.rid, process.pid)
         self._keep_copy()
+
+    def holds(self) -> Tuple[Holding, ...]:
+        return (Holding(HoldingKind.MACHINE, self.thing.name),)
 
     def ended(self) -> None:
         self.thing.note(is_here=False)
@@ -290,8 +285,3 @@ class KvmMachine(ExternallyManagedResource):
         absent = (self.lacks(), *(absence(self.context, path) for path in disk_files(self._definition())))
         found.extend(Concern(text, "name", prevents=True) for text in absent if text)
         return tuple(found)
-
-
-def _names(word: str, name: str) -> bool:
-    """Tell whether a qemu argument, such as `guest=NAME,debug-threads=on`, names this machine."""
-    return word == name or word.partition(",")[0] == f"guest={name}"

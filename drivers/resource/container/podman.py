@@ -21,6 +21,8 @@ from typing import Any, FrozenSet, Iterator, Mapping, Sequence, Tuple
 from opensvc_hb.agent.resource import (
     ActionError,
     Concern,
+    Holding,
+    HoldingKind,
     Kind,
     ResourceContext,
     arguments,
@@ -337,6 +339,9 @@ class PodmanContainer(ExternallyManagedResource):
         self.thing.note()
         if self.thing.restarts:
             raise CannotStartError(self.thing.restarts)
+
+    def holds(self) -> Tuple[Holding, ...]:
+        return (Holding(HoldingKind.CONTAINER, f"podman:{self.container_name}"),)
 
     def ended(self) -> None:
         self.thing.forget()

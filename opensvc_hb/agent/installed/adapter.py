@@ -24,34 +24,36 @@ from opensvc_hb.agent.command import run as run_tool
 from opensvc_hb.agent.declared import Declaration, Declarations, declared, file_mark, limit_s, written_at
 from opensvc_hb.agent.drivers import FAULTS, fault_text
 from opensvc_hb.agent.foreign_script import ScriptEnd, run_program
+from opensvc_hb.agent.holdings import LOOK_UP_S, within_limit
 from opensvc_hb.agent.installed import commands
-from opensvc_hb.agent.installed.sections import holdings_of, value_of
+from opensvc_hb.agent.installed.sections import applications_of, holdings_of, value_of
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.marking import marked
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.service_file.names import cluster_nodes, list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.agent.unsectioned import Unsectioned
 from opensvc_hb.core.health import ProbeResult, health_of, named, parts_of
 from opensvc_hb.core.states import Avail
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, Configuration, read
 from opensvc_hb.installed_agent import SLOW, Family, InstalledAgent, find_agent
-from opensvc_hb.linux import start_footprint, started_mark
-from opensvc_hb.linux.delegated import Delegated, text_of_script
-from opensvc_hb.linux.external_manager import MOMENTS_S, NotDoneError
-from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.lasting_mark import started_by
+from opensvc_hb.linux import run_file, started_mark
+from opensvc_hb.linux.belongings import Belongings
+from opensvc_hb.linux.external_manager import MOMENTS_S
 from opensvc_hb.linux.locks import is_held_by_ours, lock_now
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.unit_groups import Owner, adopt, units_of
-from opensvc_hb.ownership import HoldingKind
+from opensvc_hb.ownership import NOT_LOOKED_UP, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.paths import Root
 
 PING_S = 4.0  # agents look for so long, 3.1 s as measured, whether anybody has an address before they take it
 READY_S = 30.0  # behind the end of a start a resource has so long to be up
 STATUS_S = 50.0  # an agent that hangs is told before the runner gives up, after 60 s
 LAUNCHER_S = 8.0
+LAUNCHER_STOP_S = 60.0  # for the containers that a script's own stop has left
+# Only a stop that succeeds proves that the agent has ended a service.
+_THROUGH_AGENT = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
 DISKS_BEFORE_TWO = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
 NOT_RUNNING = (1, 3)  # exit statuses of a launcher's `status` that say down
 
@@ -84,7 +86,7 @@ class InstalledAdapter:
 
     # -- which services ------------------------------------------------------------------
 
-    def declare(self) -> Declarations:
+    def declare(self, look_up_s: float = LOOK_UP_S) -> Declarations:
         """Return this node's heartbeat services; on AgentGone the daemon keeps its known services."""
         self._must_be_there()
         found: Dict[str, Declaration] = {}
@@ -114,6 +116,9 @@ class InstalledAdapter:
             unread = self._unread(reading) or one.obstacle
             errors.extend(filter(None, (unread, self._started_at_boot(reading), *self._ignored(reading))))
             found[one.name] = replace(self._measured(one, reading), obstacle=unread)
+        tasks = {name: functools.partial(self.look_up, one.svcname) for name, one in found.items()}
+        for name, each in within_limit(tasks, look_up_s).items():
+            found[name] = replace(found[name], holds=each.holdings)
         return Declarations(tuple(sorted(found.values(), key=lambda one: one.svcname)), tuple(errors))
 
     def declare_as(self, svcname: str, name: str, nodes: Tuple[str, ...]) -> Declaration:
@@ -150,7 +155,7 @@ class InstalledAdapter:
         entry = file.lookup(DEFAULT, "nodes")
         if entry is None or not set("{*$") & set(entry.value):
             return ResolvedConfig(file, svcname, self._node, cluster_nodes(self._root))
-        argv = commands.evaluated(self._agent, svcname, "nodes")
+        argv = commands.evaluated(self._agent, svcname, DEFAULT, "nodes")
         answer = self._ask(argv, STATUS_S, {commands.CALLER: "1"})
         words = answer.stdout.replace("[", " ").replace("]", " ").replace(",", " ").replace("'", " ")
         sections = {name: dict(entries) for name, entries in file.sections.items()}
@@ -196,9 +201,34 @@ class InstalledAdapter:
 
     def _measured(self, one: Declaration, reading: ResolvedConfig) -> Declaration:
         """Add the service's holdings to a declaration, and time for address checks to its start limit."""
-        holds = tuple(dict.fromkeys(holdings_of(reading)))
+        names = (name for _, each in applications_of(reading) for name in each.units)
+        units = (Holding(HoldingKind.UNIT, name) for name in names)
+        holds = tuple(dict.fromkeys((*_THROUGH_AGENT, NOT_LOOKED_UP, *units, *holdings_of(reading))))
         addresses = sum(section.partition("#")[0] == "ip" for section in reading.file.sections)
         return replace(one, holds=holds, start_limit_s=one.start_limit_s + PING_S * addresses)
+
+    def look_up(self, svcname: str) -> Unsectioned:
+        """Return what a service holds, with the values that only the agent can resolve; raises HbError."""
+
+        def evaluated(path: str, section: str, keyword: str) -> str:
+            argv = commands.evaluated(self._agent, path, section, keyword)
+            answer = self._ask(argv, STATUS_S, {commands.CALLER: "1"})
+            return answer.stdout.strip() if answer.status == 0 else ""
+
+        try:
+            reading = self._reading(svcname)
+        except HbError:  # reported elsewhere; the agent may read it
+            return Unsectioned((*_THROUGH_AGENT, NOT_LOOKED_UP), {})
+        in_file = dict.fromkeys((*_THROUGH_AGENT, *holdings_of(reading, evaluated)))
+        return Unsectioned.of(tuple(in_file), self._applications(svcname))
+
+    def _applications(self, svcname: str) -> Dict[str, Belongings]:
+        ask = functools.partial(self._ask, environment={})
+        try:
+            reading = self._reading(svcname)
+        except HbError:  # reported elsewhere
+            return {}
+        return {rid: Belongings(each, str(self._root.run), ask) for rid, each in applications_of(reading)}
 
     # -- start and stop ------------------------------------------------------------------
 
@@ -212,58 +242,36 @@ class InstalledAdapter:
         if not may_begin():
             return 1
         started_mark.remove_mark(self._root, svcname)
-        others, log = self._others(svcname), ServiceLog(svcname)
-        others.look()
-        self._record_footprint(svcname)
+        run_file.remove(self._unproven(svcname))
         status = self._act(svcname, "start")
-        others.note(lambda: started_by(str(self._root.run), svcname), log.info)
         if status == 0:
             started_mark.set_mark(self._root, svcname)
         return status
 
-    def _record_footprint(self, svcname: str) -> None:
-        """Record the mounts, addresses and volume groups that the start is about to create.
-
-        The agent's "down" is no proof: 1.5 and 1.6 say so of a mounted file system whose `dev` is a link.
-        """
-        runtime = str(self._root.run)
-        with contextlib.suppress(HbError):  # the agent reports an invalid file
-            in_file = holdings_of(self._reading(svcname), only_stopped=True)
-            own = [thing for thing in in_file if thing.kind is not HoldingKind.UNIT]
-            there = NodeHoldings(runtime=runtime).still_held(own)
-            new = (
-                *start_footprint.read(runtime, svcname).appeared,
-                *(one for one in own if one not in there),
-            )
-            start_footprint.write(runtime, svcname, start_footprint.Brought((), tuple(dict.fromkeys(new))))
-
-    def _others(self, svcname: str) -> Delegated:
-        owner = Owner(svcname, "")
-        ask = functools.partial(self._ask, environment={})
-        return Delegated(str(self._root.run), owner, ask, lambda: self._said_by_launchers(svcname))
-
-    def _said_by_launchers(self, svcname: str) -> str:
-        try:
-            reading = self._reading(svcname)
-        except HbError:
-            return ""
-        scripts = (value_of(reading, section, "script") for section in reading.file.sections)
-        folder = self._root.etc / f"{svcname}.d"
-        return "\n".join(text_of_script(str(folder / script)) for script in scripts if script)
-
     def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
-        """Stop the service as with --cluster, even if the agent has frozen it; `at_once` is ignored."""
+        """Stop the service as with --cluster, even if the agent has frozen it."""
+        if at_once:
+            with contextlib.suppress(OSError):  # the guardian does not rely on it
+                run_file.add(self._unproven(svcname), b"")
         with self._thawed(svcname):
             status = self._act(svcname, "stop")
         log = ServiceLog(svcname)
         try:
-            self._others(svcname).end(boottime() + MOMENTS_S, log.warning)
-        except NotDoneError as error:
+            for each in self._applications(svcname).values():
+                if not each.units:  # a unit's launcher has done that
+                    each.stop(boottime() + (MOMENTS_S if at_once else LAUNCHER_STOP_S), log.warning)
+        except HbError as error:
             log.error(str(error))
             return status or 1
-        if status == 0 and not self._complaints:
-            started_mark.remove_mark(self._root, svcname)
-        return status
+        if status != 0 or self._complaints:  # agent 1.5 exits with 0 after a launcher has failed
+            return status or 1
+        started_mark.remove_mark(self._root, svcname)
+        run_file.remove(self._unproven(svcname))
+        return 0
+
+    def _unproven(self, svcname: str) -> str:
+        """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
+        return f"{self._root.run}/{svcname}.unproven"
 
     @contextlib.contextmanager
     def _thawed(self, svcname: str) -> Iterator[None]:
@@ -339,11 +347,10 @@ class InstalledAdapter:
         _wait_for(self._agent.action_lock(svcname))
         is_marked = started_mark.is_marked(self._root, svcname)
         look = self._look(svcname, is_marked)
-        if look.avail is not Avail.DOWN:
-            with contextlib.suppress(HbError):  # an invalid file is reported elsewhere
-                adopt(str(self._root.run), svcname, units_of(holdings_of(self._reading(svcname))))
-        else:
-            start_footprint.forget(str(self._root.run), svcname)
+        for each in self._applications(svcname).values() if look.avail is not Avail.DOWN else ():
+            each.adopt(svcname)
+        if look.avail is Avail.DOWN and os.access(self._unproven(svcname), os.F_OK):
+            return ProbeResult(Avail.MIXED, "no stop through the agent has succeeded since the lease ended")
         if look.avail is not Avail.DOWN or not is_marked:
             return look
         try:
@@ -383,22 +390,25 @@ class InstalledAdapter:
 
     def _look(self, svcname: str, is_marked: bool, awaits: bool = False) -> ProbeResult:
         try:
-            document = self.status(svcname)
+            document, found = self._status(svcname), self.look_up(svcname)
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return ProbeResult(Avail.UNKNOWN, str(error))
+        document = found.completed(document, self._root, svcname)
         health = health_of(parts_of(document), is_marked)
         late = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
-        left = start_footprint.things_here(str(self._root.run), svcname) if health.avail is Avail.DOWN else ()
-        if left:
-            return ProbeResult(Avail.MIXED, f"its start has left {', '.join(map(str, left))}", late, document)
-        return ProbeResult(health.avail, named(health.ailing), late, document)
+        # The agent's "down" is no proof: 1.5 and 1.6 say so of a mounted file system whose `dev` is a link.
+        look = found.left() if health.avail is Avail.DOWN else ProbeResult(health.avail)
+        return ProbeResult(look.avail, look.because or named(health.ailing), late, document)
 
     def gather(self, svcnames: Sequence[str]) -> None:
         """Do nothing: each service needs its own call of the agent."""
 
     def status(self, svcname: str) -> Dict[str, Any]:
         """Return the agent's refreshed status, in the shape of our own document; raises HbError."""
+        return self.look_up(svcname).completed(self._status(svcname), self._root, svcname)
+
+    def _status(self, svcname: str) -> Dict[str, Any]:
         self._must_be_there()
         argv = commands.status_question(self._agent, svcname)
         try:

@@ -42,11 +42,18 @@ def status_question(agent: InstalledAgent, svcname: str) -> List[str]:
     return [command, "-s", svcname, "json", "status", *refreshed]
 
 
-def evaluated(agent: InstalledAgent, svcname: str, keyword: str) -> List[str]:
-    """Return the command line that prints a keyword of [DEFAULT] with its references resolved."""
+def evaluated(agent: InstalledAgent, path: str, section: str, keyword: str) -> List[str]:
+    """Return the command line that prints a keyword of a service or volume with its references resolved."""
     if agent.family is Family.TWO:
-        return [str(agent.command), svcname, "get", "--kw", keyword, "--eval"]
-    return [str(agent.command), "-s", svcname, "get", "--param", f"DEFAULT.{keyword}", "--eval"]
+        return [
+            str(agent.command),
+            path,
+            "get",
+            "--kw",
+            f"{section}.{keyword}".removeprefix("DEFAULT."),
+            "--eval",
+        ]
+    return [str(agent.command), "-s", path, "get", "--param", f"{section}.{keyword}", "--eval"]
 
 
 def ending(agent: InstalledAgent) -> str:

@@ -1,25 +1,29 @@
-"""What can be read literally from a service's file that an installed agent interprets? Pure."""
+"""What does a service hold, by a file that an installed agent interprets?"""
 
 from __future__ import annotations
 
-import ipaddress
+import contextlib
 import os
+import socket
 from pathlib import Path
-from typing import Iterator, Tuple
+from typing import Callable, Iterator, List, Optional, Tuple
 
 from opensvc_hb.agent.installed.commands import is_later
 from opensvc_hb.agent.service_file.keywords import scoped
 from opensvc_hb.agent.service_file.names import list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
+from opensvc_hb.agent.service_file.sections import WORDS
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, read
 from opensvc_hb.installed_agent import InstalledAgent
+from opensvc_hb.linux.belongings import Application
 from opensvc_hb.linux.systemd_unit import names_of
 from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
 from opensvc_hb.paths import Root
 from opensvc_hb.values import Kind
 
-_VOLUME_GROUPS = {"vg": "vgname", "disk": "name"}
+Evaluated = Callable[[str, str, str], str]  # asks the agent: the service or volume, a section, a keyword
+_PRIVATE_ENGINE = ("docker_data_dir", "container_data_dir")
 _STAYS_UP = ("always_on", "standby", "disable", "disable_on")
 _NO = ("", "false", "no", "off", "0")
 HEARTBEAT = "openha"
@@ -47,31 +51,62 @@ def value_of(reading: ResolvedConfig, section: str, keyword: str) -> str:
         return ""
 
 
-def holdings_of(reading: ResolvedConfig, only_stopped: bool = False) -> Iterator[Holding]:
-    """Yield the mounts, addresses, units and volume groups that the file names literally.
+def holdings_of(
+    reading: ResolvedConfig, evaluated: Optional[Evaluated] = None, path: str = ""
+) -> Iterator[Holding]:
+    """Yield the mounts, addresses, volume groups and containers that a stop of the service releases.
 
-    `only_stopped` leaves out the sections that a stop may leave up.
+    Without `evaluated` nobody is asked: references that we cannot resolve, and host names, are left out.
     """
 
-    def value(section: str, keyword: str) -> str:
-        return value_of(reading, section, keyword)
+    def value(section: str, *keywords: str) -> str:
+        for keyword in keywords:
+            text, entry = value_of(reading, section, keyword), reading.entry(section, scoped(keyword, ""))
+            if evaluated is not None and entry is not None and (not text or "{" in text) and entry.value:
+                text = evaluated(path or reading.svcname, section, keyword)
+            if text:
+                return text
+        return ""
 
+    for section in _stopped_sections(reading):
+        family, _, number = section.partition("#")
+        kind = value_of(reading, section, "type").lower()
+        if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
+            yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
+        elif family == "ip":
+            addresses = _addresses(value(section, "ipname"), resolves=evaluated is not None)
+            yield from (Holding(HoldingKind.ADDRESS, each) for each in addresses)
+        elif family == "vg" or (family == "disk" and kind in ("lvm", "vg")):
+            yield from (
+                Holding(HoldingKind.VOLUME_GROUP, it) for it in value(section, "vgname", "name").split()
+            )
+        elif family == "volume" and evaluated is not None:
+            name = value(section, "name") or f"{reading.svcname}-vol-{number}"
+            with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
+                file = read(Path(reading.file.path).parent / "vol" / f"{name}.conf", words=WORDS)
+                volume = ResolvedConfig(file, name, reading.node)
+                if value_of(volume, DEFAULT, "topology") != "flex":  # that may be up on every node
+                    yield from holdings_of(volume, evaluated, f"vol/{name}")
+        elif family == "container" and kind == "kvm":
+            yield Holding(HoldingKind.MACHINE, value(section, "name") or reading.svcname)
+        elif family == "container" and kind in ("docker", "podman") and not value(DEFAULT, *_PRIVATE_ENGINE):
+            name = value(section, "name") or f"{reading.svcname}.container.{number}"
+            yield Holding(HoldingKind.CONTAINER, f"{kind}:{name}")
+
+
+def applications_of(reading: ResolvedConfig) -> Iterator[Tuple[str, Application]]:
+    """Yield the start scripts, and the units that links to `hbmgr` stand for, each with its rid."""
     folder = Path(reading.file.path).with_suffix(".d")
-    for section in reading.file.sections:
-        family = section.partition("#")[0]
-        if only_stopped and _may_stay_up(reading, section):
-            continue
-        if family == "fs" and value(section, "mnt").startswith("/"):
-            yield Holding(HoldingKind.MOUNT_POINT, value(section, "mnt").rstrip("/") or "/")
-        elif family == "ip" and _is_address(value(section, "ipname")):
-            yield Holding(HoldingKind.ADDRESS, value(section, "ipname"))
-        elif family == "app":
-            for unit in _units_of(str(folder / value(section, "script"))):
-                yield Holding(HoldingKind.UNIT, unit)
-        elif family in _VOLUME_GROUPS and (family == "vg" or value(section, "type").lower() in ("lvm", "vg")):
-            name = value(section, "vgname") or value(section, _VOLUME_GROUPS[family])
-            if name:
-                yield Holding(HoldingKind.VOLUME_GROUP, name)
+    for section in _stopped_sections(reading):
+        script, start = (value_of(reading, section, keyword) for keyword in ("script", "start"))
+        command = (str(folder / script), "start") if script else tuple(start.split()) if "/" in start else ()
+        if section.partition("#")[0] == "app" and command:
+            units = _units_of(command[0])
+            yield section, Application(units, () if units else command, has_section=False)
+
+
+def _stopped_sections(reading: ResolvedConfig) -> List[str]:
+    return [section for section in reading.file.sections if not _may_stay_up(reading, section)]
 
 
 def _may_stay_up(reading: ResolvedConfig, section: str) -> bool:
@@ -86,9 +121,10 @@ def _units_of(place: str) -> Tuple[str, ...]:
     return names_of(name) if is_ours else ()
 
 
-def _is_address(text: str) -> bool:
+def _addresses(text: str, resolves: bool) -> List[str]:
+    """Return the addresses of a literal address or, if `resolves`, of a host name."""
     try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
+        found = socket.getaddrinfo(text, None, flags=0 if resolves else socket.AI_NUMERICHOST) if text else []
+    except (OSError, UnicodeError):
+        return []
+    return sorted({str(each[4][0]) for each in found})

@@ -9,14 +9,22 @@ hand.
 
 from __future__ import annotations
 
+from pathlib import PurePath
 from typing import Dict, Iterator, List, NamedTuple, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.service_file.conflicts import PlaceReader, unique_values
 from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.ini import Configuration
+from opensvc_hb.ownership import HoldingKind, identity_of
 from opensvc_hb.service_history import NEVER_RAN, Standing
 
-SCRIPT = "the launcher"
+SCRIPT, MOUNT_POINT = "the launcher", "the mount point"
+# By kind: the role, and the keyword that names it in a section of its own.
+_MANAGED = {
+    HoldingKind.CONTAINER: ("the container", "name"),
+    HoldingKind.PROJECT: ("the compose project", "project"),
+    HoldingKind.MACHINE: ("the virtual machine", "name"),
+}
 
 
 class SoleUse(NamedTuple):
@@ -45,6 +53,7 @@ class Clash(NamedTuple):
 
     text: str
     refused: Tuple[str, ...]
+    is_copy: bool = True  # False if the two only have nested mount points
 
 
 def claimant(
@@ -80,6 +89,31 @@ def claimant(
     return Claimant(svcname, tuple(claims), hb_name is not None or is_booted, standing)
 
 
+def container_claims(file: Configuration, service: Service) -> Iterator[SoleUse]:
+    """Yield the claims on containers, compose projects and virtual machines; asks systemd about units."""
+    for member in service.of_group("container", "app"):
+        if member.disable or member.standby:
+            continue
+        belongings = member.resource.belongings
+        for thing in member.resource.holds() if belongings is None else belongings.own_containers:
+            if thing.kind in _MANAGED:
+                role, keyword = _MANAGED[thing.kind]
+                if belongings is not None:
+                    keyword = "containers" if thing in member.resource.options["containers"] else "unit"
+                yield SoleUse(
+                    role, identity_of(thing).name, PlaceReader(file, service).text(member.rid, keyword)
+                )
+
+
+def may_clash(values: Sequence[str], claims: Sequence[SoleUse]) -> bool:
+    """Tell whether a file with these values may conflict with these claims; saves building the service."""
+    roles, wanted = {claim.role for claim in claims}, {claim.value for claim in claims}
+    return any(role in roles for role, _ in _MANAGED.values()) or any(
+        value in wanted or set("{\"'#;") & set(value) or (MOUNT_POINT in roles and value.startswith("/"))
+        for value in values
+    )
+
+
 def clashes(claimants: Sequence[Claimant]) -> Tuple[Clash, ...]:
     claimants = sorted(claimants, key=lambda one: one.rank, reverse=True)
     owners: Dict[Tuple[str, str], List[int]] = {}
@@ -94,7 +128,21 @@ def clashes(claimants: Sequence[Claimant]) -> Tuple[Clash, ...]:
         for other in places[1:]:
             if role != SCRIPT or not _are_told_apart(claimants[places[0]], claimants[other]):
                 pairs[places[0], other] = None
-    return tuple(_found(claimants[one], claimants[other]) for one, other in pairs)
+    found = [_found(claimants[one], claimants[other]) for one, other in pairs]
+    for at, inner in enumerate(claimants):
+        for claim in (claim for claim in inner.claims if claim.role == MOUNT_POINT):
+            above = [
+                (str(path), owners.get((MOUNT_POINT, str(path)))) for path in PurePath(claim.value).parents
+            ]
+            path, places = next(((path, places) for path, places in above if places), ("", [at]))
+            if at not in places:
+                outer = claimants[places[0]]
+                what = f"lies in {path}, which {outer.svcname} unmounts when it stops"
+                first, second = (outer, inner) if places[0] < at else (inner, outer)
+                found.append(
+                    _refusal(f"{claim.place}: '{claim.value}' {what}", first, second)._replace(is_copy=False)
+                )
+    return tuple(found)
 
 
 def _found(one: Claimant, other: Claimant) -> Clash:
@@ -105,6 +153,10 @@ def _found(one: Claimant, other: Claimant) -> Clash:
     mine, its = shared[0]
     more = f", and {len(shared) - 1} more" if len(shared) > 1 else ""
     text = f"{its.place}: '{its.value}' is {its.role} of {one.svcname}, too ({mine.place}){more}"
+    return _refusal(text, one, other)
+
+
+def _refusal(text: str, one: Claimant, other: Claimant) -> Clash:
     if one.rank > other.rank:
         goes_on = f"{one.svcname} goes on as ever; {other.svcname} is not started again"
         return Clash(f"{text}: {goes_on} before its file is changed or removed", (other.svcname,))
@@ -129,4 +181,5 @@ _TELLING = (
     "the file",
     "the volume group",
     "the pool",
+    *(role for role, _ in _MANAGED.values()),
 )

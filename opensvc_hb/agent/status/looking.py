@@ -5,18 +5,21 @@ Runs in: a worker of the daemon's runner.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from typing import Any, Dict
 
 from opensvc_hb.agent.drivers import FAULTS
+from opensvc_hb.agent.holdings import all_holds_of, protect
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.resource_monitor import is_in_hand
+from opensvc_hb.agent.resource_monitor import is_in_hand, restarted_members
 from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.status.probe_threads import answer_in_threads
 from opensvc_hb.linux.started_mark import is_marked
+from opensvc_hb.ownership import compared
 
 
 def look_at(loader: Loader, svcname: str) -> Dict[str, Any]:
@@ -25,14 +28,24 @@ def look_at(loader: Loader, svcname: str) -> Dict[str, Any]:
     root = loader.root
     service = (loader.running if is_marked(root, svcname) else loader.service)(svcname)
     in_hand = is_in_hand(root, svcname)
+    if not in_hand and is_marked(root, svcname):
+        protect(service)
     status = evaluate(loader, service, ask=answer_in_threads)
     in_hand = in_hand or is_in_hand(root, svcname)
-    document = {**status_document(status, began_s), "in_hand": in_hand}
+    document = {**status_document(status, began_s), "in_hand": in_hand, **for_daemon(service)}
     if not in_hand and status.totals.avail not in (Status.UP, Status.WARN):
         document["lacks"] = _lacks(loader, service)
     elif not in_hand and is_marked(root, svcname):
         _remind(loader, service)
     return document
+
+
+def for_daemon(service: Service) -> Dict[str, Any]:
+    """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
+    with contextlib.suppress(*FAULTS):  # the driver boundary; the status reports a silent manager
+        restarted = [member.rid for member in restarted_members(service)]
+        return {"holds": compared(all_holds_of(service)), "restarted": restarted}
+    return {}
 
 
 def _remind(loader: Loader, service: Service) -> None:

@@ -20,7 +20,6 @@ from opensvc_hb.agent.progress import Progress
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.sequences import START, STOP, Options
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
-from opensvc_hb.agent.start_records import News, holds_of
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.linux.started_mark import is_marked
 
@@ -85,20 +84,15 @@ def renew(
             log.error(f"{what}: nothing was done; to have it stopped and started again: {command}")
             return 1
     again = tuple(rid for rid, _was, _becomes in found.others)
-    known = () if options.dry_run else holds_of(service, with_standby=True)
-    news = None if options.dry_run else News(loader.root, service.name, known)
     for verb, of, rids in ((STOP, started, (*found.gone, *again)), (START, service, (*found.new, *again))):
         if rids and not _act(loader, of, verb, rids, options.dry_run, progress):
             log.error(f"'{verb}' of {', '.join(rids)} failed: the file is not sent before that is fixed")
-            if news is not None:
-                news.write((*holds_of(started), *holds_of(service)), known)
             return 1
     if options.dry_run and (found.new or found.gone or again):
         log.info("then its files are sent")
         return 0
-    if news is not None:
+    if not options.dry_run:
         as_started.keep(loader.root, service.name, Path(service.path))
-        news.write(holds_of(service), known)
     return None
 
 

@@ -12,7 +12,7 @@ import logging
 import queue
 import threading
 from dataclasses import replace
-from typing import Callable, NamedTuple, Optional, Sequence, Tuple
+from typing import Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
 
 from opensvc_hb import service_history
 from opensvc_hb.core.config import Config
@@ -29,6 +29,7 @@ from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.links.base import Links
 from opensvc_hb.linux.wakeup import TimedQueue
+from opensvc_hb.ownership import compared
 from opensvc_hb.paths import Root
 from opensvc_hb.printable import one_for_each_file
 from opensvc_hb.runner.client import DeclareAnswer, NotEvaluated, Runner
@@ -41,10 +42,10 @@ DECLARE_RETRY_S = 10.0
 LINKS_CLOSE_S = 2.0
 
 
-def declare_now(runner: Runner) -> DeclareAnswer:
+def declare_now(runner: Runner, at_once: bool = False) -> DeclareAnswer:
     """Ask the agent which services register themselves, and wait for the answer."""
     answers: TimedQueue[DeclareAnswer] = TimedQueue()
-    runner.declare(answers.put, DECLARE_WAIT_S)
+    runner.declare(answers.put, DECLARE_WAIT_S, at_once)
     try:
         return answers.get(timeout=DECLARE_WAIT_S + 5)
     except queue.Empty:
@@ -122,6 +123,7 @@ class Configuration:
         self._has_run = has_run
         self._who_lacks = who_lacks
         self._has_read_again = False
+        self._compared: Dict[str, Tuple[List[str], List[str]]] = {}  # of the statuses thread
         self._requests: TimedQueue[Optional[_Request]] = TimedQueue()
         self._thread = threading.Thread(target=self._run, name="configuration", daemon=True)
 
@@ -138,6 +140,16 @@ class Configuration:
         # `is_final`: take what the files say although protection is lost, or services are forgotten.
         # `forget`: these services, by name in the heartbeat, were removed, and are not waited for.
         self._requests.put(_Request(done, is_final, forget))
+
+    def compare_holdings(self, svcname: str, found: List[str]) -> None:
+        """Reload if a status has found other holdings than the guardian knows; for the statuses thread."""
+        pair = (found, compared(self._loaded.held.get(svcname, ())))
+        # If one reload has not removed a difference, a second one would not.
+        if pair[0] != pair[1] and self._compared.get(svcname) != pair and self._requests.empty():
+            self._compared[svcname] = pair
+            self.reload()
+        elif pair[0] == pair[1]:
+            self._compared.pop(svcname, None)
 
     def is_behind(self) -> bool:
         """Tell whether a service's file has changed since it was last read."""

@@ -13,11 +13,13 @@ import subprocess
 from pathlib import Path
 from typing import Any, Callable, Dict, Iterator, List, Mapping, Optional, Sequence, Tuple
 
+from opensvc_hb.agent.declare import clash_of
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.preflight import concerns_of_text
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.service_file.change import BadNameError, RefusedTextError, create_file, must_be_new
 from opensvc_hb.agent.service_file.names import SUFFIXES, is_service_name
+from opensvc_hb.agent.service_file.sections import WORDS
 from opensvc_hb.cli.hbmgr.add.plan import keywords_of
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, question
 from opensvc_hb.cli.hbmgr.setup.discovery import addresses_here, holds
@@ -25,8 +27,10 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.core.history import UP
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
+from opensvc_hb.ini import parse
 from opensvc_hb.installed_agent import Family, choose
 from opensvc_hb.links.machine import LASTING, device_facts
+from opensvc_hb.linux.belongings import UNDECLARED
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.linux.machine_files import disk_files
 from opensvc_hb.linux.mounts import parse_mountinfo
@@ -174,10 +178,15 @@ def judge(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     # `write` has the daemon reload
     warnings = [each.text for each in found if not (each.prevents or each.text.endswith(": hbmgr reload"))]
     application = _application(loader, request)
-    if application is not None and request["starts"] and "podman" not in application.types:
-        dangers = application.dangers() or ("\n",)
-        warnings += [line for line in errors if line.endswith(dangers)]
-        errors = [line for line in errors if not line.endswith(dangers)]
+    is_removed = application is not None and request["starts"] and "podman" not in application.types
+    # Undeclared work prevents no start; it is an alarm until its line is written.
+    dangers = application.dangers() if application is not None else ()
+    mild = tuple(text for text in dangers if is_removed or UNDECLARED in text)
+    warnings += [line for line in errors if line.endswith(mild)]
+    errors = [line for line in errors if not line.endswith(mild)]
+    service = loader.judge_text(name, path, request["text"]).service
+    clash = clash_of(loader, service, parse(request["text"], str(path), WORDS)) if service is not None else ""
+    errors += [clash.rpartition(": ")[0]] if clash else []
     if application is not None and request["definition"]:
         if not request["starts"]:
             errors = [line for line in errors if not line.endswith(application.lacks() or "\n")]

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass, field
 from typing import Any, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
-from opensvc_hb.agent.declared import Declarations
+from opensvc_hb.agent.declared import Declaration, Declarations
 from opensvc_hb.agent.service_file.names import strange_files
 from opensvc_hb.cli.hbmgr.agent_driver import is_ours
 from opensvc_hb.cli.hbmgr.check.exposure import exposures
@@ -32,6 +33,7 @@ from opensvc_hb.fencing.device import can_be_asked
 from opensvc_hb.fencing.tried import Tried, used_first
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
 from opensvc_hb.installed_agent import Driver, choose
+from opensvc_hb.ownership import WHOLE_SCRIPT
 from opensvc_hb.paths import Root
 from opensvc_hb.printable import one_for_each_file
 from opensvc_hb.services_table import ServiceLine, services_path
@@ -113,7 +115,7 @@ class _Check:
         self._notes += map(str, strange_files(self._place))
         return files
 
-    def _judge(self, files: ClusterFiles, services: Tuple[Service, ...]) -> None:
+    def _judge(self, files: ClusterFiles, services: Tuple[Declaration, ...]) -> None:
         """Check the configuration as a whole and, if requested, this machine against it."""
         self._errors += left_out(files, services)
         config = compose(self._node, files, services)
@@ -122,7 +124,8 @@ class _Check:
         if not self._with_machine:
             return
         self._notes += pause_notes(config)
-        self._notes += slow_stops(self._place, config)
+        self._notes += slow_stops(self._place, config, {one.svcname: one.holds for one in services})
+        self._obstacles += undeclared(self._place, self._node, services)
         self._notes += fitting(self._place, config)
         self._notes += last_moves(self._place, config.services)
         device = fed_watchdog(files.settings)
@@ -251,6 +254,16 @@ def missing_scripts(place: Root, lines: Sequence[ServiceLine], svcnames: Mapping
                 what = f"{script} {problem}"
                 found.append(str(ConfigurationError(str(services_path(place)), line.line, column, what)))
     return found
+
+
+def undeclared(place: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
+    """Yield the alarms of the start scripts and units that the embedded agent does not run."""
+    from opensvc_hb.agent.adapter import NodeAdapter
+
+    for one in (one for one in services if WHOLE_SCRIPT in one.holds):
+        with contextlib.suppress(HbError):  # the agent's own problem is reported elsewhere
+            found = NodeAdapter(place, node).outside_sections(one.svcname)
+            yield from (f"{one.svcname}: {rid}: {text}" for rid, text in found.dangers())
 
 
 def declared_here(place: Root, node: str) -> Declarations:

@@ -8,46 +8,48 @@ ended; otherwise the node is reset.
 from __future__ import annotations
 
 import math
-from typing import Dict, List, Set
+from typing import Dict, List, Mapping, Sequence, Set
 
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.guardian import CUT_SHARE, STOP_SHARE
 from opensvc_hb.daemon.journal import JOURNAL_NAME, read_entries
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.lasting_mark import began_by
-from opensvc_hb.linux.start_footprint import Brought, read_all
-from opensvc_hb.ownership import HoldingKind
+from opensvc_hb.linux.started_mark import is_marked
+from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
 
 _TIME_SHARE = CUT_SHARE - STOP_SHARE  # of the timeout: so long a stop may take behind the end of a lease
 
 
-def slow_stops(place: Root, config: Config) -> List[str]:
+def slow_stops(place: Root, config: Config, holds: Mapping[str, Sequence[Holding]]) -> List[str]:
     """Return a line for each running service whose stop is so slow that this node would be reset."""
     # One that was never stopped here is not among them: nobody knows how long that takes.
-    records = read_all(str(place.run))
-    running = [service for service in config.services.values() if service.svcname in records]
+    running = [service for service in config.services.values() if is_marked(place, service.svcname)]
     began = began_by(str(place.run)) if running else {}
-    unseen = {each.name: _unseen(records[each.svcname], began.get(each.svcname, set())) for each in running}
+    unseen = {it.name: _unseen(holds.get(it.svcname, ()), began.get(it.svcname, set())) for it in running}
     took_s = longest_stops(place) if any(unseen.values()) else {}
     time_s = _TIME_SHARE * config.longest_timeout_s
     return [
         f"{name}: its longest stop took {took_s[name]:.1f} s. If the lease expires, a stop must "
-        f"succeed within {time_s:.1f} s, or this node is reset, because nobody sees what systemd "
-        f"or docker started for {what}. A timeout of {math.ceil(took_s[name] / _TIME_SHARE)} s "
+        f"succeed within {time_s:.1f} s, or this node is reset, because the guardian cannot see "
+        f"the work of {what}. A timeout of {math.ceil(took_s[name] / _TIME_SHARE)} s "
         "would be enough"
         for name, what in sorted(unseen.items())
         if what and took_s.get(name, 0.0) > time_s
     ]
 
 
-def _unseen(record: Brought, began: Set[str]) -> str:
-    """Return the start scripts whose programs the guardian cannot see; "" for none."""
-    launchers = [thing.name for thing in record.declared if thing.kind is HoldingKind.LAUNCHER]
-    groups = [thing for thing in record.appeared if thing.kind is HoldingKind.GROUP]
-    silent = [name or "its script" for name in launchers if name not in began]
-    return ", ".join(silent) or ", ".join(each.name for each in NodeHoldings().still_held(groups))
+def _unseen(holds: Sequence[Holding], began: Set[str]) -> str:
+    """Return the programs and start scripts whose work the guardian cannot see; "" for none."""
+    scripts = [
+        it
+        for it in holds
+        if it.kind is HoldingKind.LAUNCHER and not began & ({it.name} if it.name else began)
+    ]
+    return ", ".join(
+        it.name or "its script" for it in holds if it.kind is HoldingKind.UNSEEN or it in scripts
+    )
 
 
 def longest_stops(place: Root) -> Dict[str, float]:

@@ -1,0 +1,86 @@
+"""What do start scripts and units share? The keywords for what else belongs to them, and its status."""
+
+from __future__ import annotations
+
+from typing import Callable, Iterator, Tuple
+
+from opensvc_hb.agent.resource import ActionError, Holding, Kind, Resource, Status, scoped, words
+from opensvc_hb.linux.belongings import Application, Belongings, container_list, unit_list
+from opensvc_hb.linux.package_manager import at_work
+
+KEYWORDS = (
+    scoped(
+        "containers",
+        "Containers that the application starts, and that stop with it: NAME, docker:NAME, podman:NAME or "
+        "compose:PROJECT.",
+        convert=container_list,
+        default=(),
+        kind=Kind.WORDS,
+    ),
+    scoped(
+        "node_units",
+        "Units that the application needs, but that are the node's own: the cluster leaves them alone.",
+        convert=unit_list,
+        default=(),
+        kind=Kind.WORDS,
+    ),
+    scoped(
+        "untracked",
+        "Programs such as su or tmux, through which it starts work that only its own stop ends. If that stop "
+        "does not succeed in time on an isolated node, the node is reset.",
+        convert=words,
+        default=(),
+        kind=Kind.WORDS,
+    ),
+)
+
+
+def belongings_of(
+    resource: Resource, units: Tuple[str, ...] = (), command: Tuple[str, ...] = ()
+) -> Belongings:
+    options = {} if resource.takes_more else resource.options  # those are a resource agent's parameters
+    containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
+    return Belongings(
+        Application(units, command, containers, node_units, untracked),
+        resource.context.runtime,
+        resource.context.run,
+    )
+
+
+def with_containers(resource: Resource, belongings: Belongings, must_run: bool) -> Status:
+    """Return the status of an application that is up itself: down if one of its containers has crashed."""
+    try:
+        why, was_stopped = belongings.crashed(resource.context.svcname, must_run)
+    except ActionError as error:
+        resource.say(str(error))
+        return Status.WARN
+    if not why:
+        return Status.UP
+    resource.say(why)
+    if was_stopped and at_work():
+        resource.say_stopped(at_work())
+    return Status.DOWN
+
+
+def of_service(resource: Resource) -> Callable[[], Iterator[Holding]]:
+    """Return a function that yields the holdings of the resource's whole service."""
+
+    def holdings() -> Iterator[Holding]:
+        for other in resource.context.service_resources():
+            yield from other.holds()
+            yield from other.belongings.holdings if other.belongings is not None else ()
+
+    return holdings
+
+
+def dangers_of(resource: Resource, belongings: Belongings) -> Tuple[str, ...]:
+    """Return the alarms for undeclared work and restart policies; only a service that moves has any."""
+    moves = any(other.group == "hb" for other in resource.context.service_resources())
+    return belongings.dangers(of_service(resource)) if moves else ()
+
+
+def held_of(resource: Resource, belongings: Belongings) -> Tuple[str, ...]:
+    """Return what still runs for an application; untracked work may run until a stop has succeeded."""
+    may_run = resource.is_unstopped and not resource.is_elsewhere
+    unseen = belongings.unseen(of_service(resource)) if may_run else ()
+    return (*belongings.held(), *(f"perhaps the {thing}, as no stop has succeeded" for thing in unseen))

@@ -1,0 +1,185 @@
+"""Does a script or a command hand work to another manager? Only patterns can tell, so the result only warns.
+
+Nothing is stopped or changed because of a pattern. Source: sh(1), as far as simple commands go.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+from pathlib import Path
+from typing import Dict, Iterator, List, NamedTuple, Optional, Sequence, Tuple
+
+from opensvc_hb.linux.container_commands import container_command, variables_in
+from opensvc_hb.linux.unit_graph import is_of_node_by_name
+from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
+
+_START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # the latter: a launcher's own argument
+_OPTIONS = r"(?:-\S+ )*"
+_UNIT = "a section [app#N] with  unit = {0}  and  start = 0  (for a unit of the node's own: node_units = {0})"
+# By program: its arguments when it starts something, with the name of that; its kind; what declares it.
+_MANAGERS: Dict[str, Tuple[str, Optional[HoldingKind], str]] = {
+    "systemctl": (rf"{_OPTIONS}(?:{_START}|enable(?=.* --now)) {_OPTIONS}([^-].*)", HoldingKind.UNIT, _UNIT),
+    "service": (rf"(\S+) {_START}", HoldingKind.UNIT, _UNIT),
+    "virsh": (
+        rf"(?:.* )?(?:create|{_START}) {_OPTIONS}(\S+).*",
+        HoldingKind.MACHINE,
+        "a section [container#N] with  type = kvm  and  name = {}",
+    ),
+    "mount": (r".* (\S+)|([/$]\S+)", HoldingKind.MOUNT_POINT, "a section [fs#N] with  mnt = {}"),
+    "ip": (
+        rf"{_OPTIONS}a\w* (?:add|replace) (?:dev \S+ )?([^\s/]+).*",
+        HoldingKind.ADDRESS,
+        "a section [ip#N] with  ipname = {}",
+    ),
+    "ifconfig": (
+        r"\S+ (?:inet )?([\d$][^\s/]*).*",
+        HoldingKind.ADDRESS,
+        "a section [ip#N] with  ipname = {}",
+    ),
+    "tmux": (r"(?:.* )?new(?:-session|-window|w)?(?: .*)?", None, ""),
+    **dict.fromkeys(("systemd-run", "lxc-start", "at", "batch"), (".*", None, "")),
+    **dict.fromkeys(
+        ("supervisorctl", "machinectl", "monit", "pm2", "sv", "lxc", "incus", "nerdctl", "podman-compose"),
+        (rf"(?:.* )?(?:{_START}|run|up)(?: .*)?", None, ""),
+    ),
+}
+_ENGINES = ("docker", "docker.io", "docker-compose", "podman")
+# A login session takes a process out of its unit's control group. The tag of a start script survives that.
+_LOGIN = re.compile(r"su( .*)?|runuser( .*)? (-|-l|--login)( .*)?|sudo( .*)? (-i|--login)( .*)?")
+_SHELL = r"(?:ba|da|k|z)?sh"
+_WRAPPER = re.compile(
+    rf"{_SHELL}|su|sudo|runuser|setpriv|env|exec|eval|nohup|setsid|timeout|nice|ionice|chrt|flock|source|\."
+)
+_SKIPPED = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
+_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
+_QUOTED = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
+_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
+# The scripts of packages know when systemd runs them, and their other branches would only mislead.
+_OF_PACKAGES = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
+_SCRIPT_BYTES_MAX = 1 << 18
+_DEPTH_MAX = 5
+
+
+class HandOff(NamedTuple):
+    """Work that a command gives to another manager."""
+
+    source: str  # the script or unit that has the command
+    program: str
+    thing: Optional[Holding] = None  # what it starts, if the command names that literally
+    remedy: str = ""  # what to write so that the service owns it; "" if nothing can be declared
+
+
+class Reader:
+    """Follows the commands of one unit or start script, and the shell scripts that these call."""
+
+    def __init__(self, source: str, folder: str = "", variables: Optional[Dict[str, str]] = None) -> None:
+        self._source = source
+        self._is_unit = source.endswith(UNIT_KINDS)
+        self._folder = folder
+        self._variables = dict(variables or {})
+
+    def of_command(self, argv: Sequence[str], depth: int = 0) -> Iterator[HandOff]:
+        argv = [self._expanded(word) for word in argv]
+        if argv and " " in argv[0] and not argv[0].startswith("/"):  # such as $COMPOSE
+            argv[:1] = argv[0].split()
+        if not argv or depth > _DEPTH_MAX:
+            return
+        program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
+        if self._is_unit and _LOGIN.fullmatch(f"{program} {arguments}"):
+            yield HandOff(self._source, program, remedy="User=  in the unit, instead of the login")
+        if program == "cd" and arguments.startswith("/"):
+            self._folder = arguments
+        elif _WRAPPER.fullmatch(program):
+            at = next((at for at, word in enumerate(argv) if at and _is_command(word)), len(argv))
+            is_line = " " in "".join(argv[at : at + 1])
+            yield from self._of_text(argv[at], depth) if is_line else self.of_command(argv[at:], depth + 1)
+        elif program in _ENGINES:
+            yield from self._of_engine(argv)
+        elif program in _MANAGERS:
+            yield from self._of_manager(program, arguments)
+        elif (
+            argv[0].startswith("/etc/init.d/") and not self._is_unit and Path("/run/systemd/system").is_dir()
+        ):
+            yield from self._of_manager("service", f"{program} {arguments}")
+        elif argv[0].startswith("/") and not (_OF_PACKAGES.match(argv[0]) and (depth or self._is_unit)):
+            outer, self._source = self._source, argv[0]
+            yield from self._of_text(script_text(argv[0]), depth)
+            self._source = outer
+
+    def _of_text(self, text: str, depth: int) -> Iterator[HandOff]:
+        self._variables.update((name, self._expanded(value)) for name, value in variables_in(text).items())
+        for argv in _commands_in(text):
+            yield from self.of_command(argv, depth + 1)
+
+    def _expanded(self, word: str) -> str:
+        return _VARIABLE.sub(lambda found: self._variables.get(found[1] or found[2], found[0]), word)
+
+    def _of_engine(self, argv: Sequence[str]) -> Iterator[HandOff]:
+        words = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
+        found = container_command(words, self._folder, self._variables)
+        if found is None:
+            return
+        for thing in found.started:
+            word = f"compose:{thing.name.split()[0]}" if thing.kind is HoldingKind.PROJECT else thing.name
+            yield HandOff(self._source, found.engine, thing, f"containers = {word.replace('?', 'PROJECT')}")
+        if found.is_nameless:
+            also = "" if self._source.endswith(UNIT_KINDS) else f"  and  containers = {found.engine}:NAME"
+            yield HandOff(self._source, found.engine, remedy=f"--name NAME  after '{found.engine} run'{also}")
+        elif not found.started:
+            word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{found.engine}:NAME"
+            yield HandOff(self._source, found.engine, remedy=f"containers = {word}")
+
+    def _of_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
+        pattern, kind, remedy = _MANAGERS[program]
+        found = re.fullmatch(pattern, arguments)
+        if found is None or "remount" in arguments:
+            return
+        if kind is None or "--user" in arguments:
+            yield HandOff(self._source, program)
+            return
+        for name in (word for word in found[found.lastindex or 0].split() if not word.startswith("-")):
+            is_short = kind is HoldingKind.UNIT and not name.endswith((*UNIT_KINDS, ".target"))
+            thing = Holding(kind, f"{name}.service" if is_short else name.rstrip("/"))
+            if "$" in name:
+                yield HandOff(self._source, program)
+            elif kind is not HoldingKind.UNIT or not is_of_node_by_name(thing.name):
+                instead = "" if kind is HoldingKind.UNIT else "  in place of that command"
+                yield HandOff(self._source, program, thing, remedy.format(name) + instead)
+
+
+def _is_command(word: str) -> bool:
+    """Tell whether an argument of a wrapper such as `sudo` begins the wrapped command."""
+    return word.startswith("/") or " " in word or word in _MANAGERS or word in _ENGINES
+
+
+@functools.lru_cache(maxsize=64)
+def _commands_in(text: str) -> Tuple[Tuple[str, ...], ...]:
+    """Split a shell script into simple commands, without keywords, assignments and redirections."""
+    commands: List[List[str]] = [[]]
+    substituted: List[Tuple[str, ...]] = []
+    is_redirected = False
+    for token in _TOKEN.findall(re.sub(r"\\\r?\n|\d?>&[\d-]", " ", text)):
+        if token[0] in "#;&|()`\n":
+            commands.append([])
+            continue
+        word = _QUOTED.sub(lambda found: found[1] or found[2] or "", token)
+        substituted += _commands_in(word.partition("$(")[2]) if "$(" in word else ()
+        was_redirected, is_redirected = is_redirected, re.fullmatch(r"\d?[<>]+", token) is not None
+        is_argument = not was_redirected and not re.match(r"\d?[<>]", token)
+        if is_argument and (commands[-1] or not _SKIPPED.fullmatch(word)):
+            commands[-1].append(word)
+    return (*(tuple(argv) for argv in commands if argv), *substituted)
+
+
+def script_text(path: str) -> str:
+    """Return the text of a shell script; "" for any other file."""
+    try:
+        if os.path.isfile(path):  # noqa: PTH113  # to open a pipe would block
+            with open(path, encoding="utf-8", errors="replace") as file:  # noqa: PTH123
+                text = file.read(_SCRIPT_BYTES_MAX)
+            return text if re.match(rf"#!.*\b{_SHELL}\b", text) else ""
+    except OSError:
+        pass
+    return ""

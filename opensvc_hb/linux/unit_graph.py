@@ -1,0 +1,110 @@
+"""Which units does a service's unit pull in, and which of them are the node's own? systemd is asked.
+
+A unit that the boot starts anyway is the node's own. So are container engines, systemd's own units, and
+mounts. Every other unit that a service's unit pulls in belongs to that service, unless a service names it.
+Changes nothing. Runs in: the process of an action or a query.
+Source: systemd.unit(5), systemd.special(7).
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Callable, Collection, Dict, Iterable, Iterator, List, Mapping, Sequence
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.systemd_unit import ORDER_LIMIT_S, Run, properties_in
+from opensvc_hb.linux.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.ownership import UNIT_KINDS, HoldingKind
+
+_PULLS = ("Requires", "Wants", "BindsTo", "Upholds", "Triggers")
+_PULLED_BY = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy")
+_SHOWN = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths", "TriggeredBy")
+# The targets are listed only to save a query for most units: their documentation says the same.
+_OF_THE_NODE = re.compile(
+    r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
+    r"|systemd-(?!nspawn).*|(modprobe|user|user-runtime-dir)@.*)\.\w+|(sysinit|basic|network|network-online)\.target"
+)
+
+
+class UnitGraph:
+    """systemd's dependencies at one time. Each method raises ActionError if systemd does not answer."""
+
+    def __init__(self, run: Run, named: Collection[str] = ()) -> None:
+        self._run = run
+        self._named = named  # units that services name, and that may not have their drop-in yet
+        self._shown: Dict[str, Mapping[str, str]] = {}
+
+    def fetch(self, units: Iterable[str]) -> None:
+        """Query these units in one call."""
+        new = [unit for unit in dict.fromkeys(units) if unit not in self._shown]
+        if new:
+            ended = self._run(query(new), ORDER_LIMIT_S)
+            blocks = ended.stdout.strip().split("\n\n")
+            if ended.status != 0 or len(blocks) != len(new):
+                raise ActionError(f"systemd does not answer: {' '.join(ended.stderr.split())}")
+            self._shown.update(zip(new, map(properties_in, blocks)))
+
+    def listed(self, unit: str, *keys: str) -> List[str]:
+        """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
+        self.fetch([unit])
+        words = (word for key in keys for word in self._shown[unit].get(key, "").split())
+        return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in words]
+
+    def pulled_in(self, units: Sequence[str], node_units: Collection[str]) -> List[str]:
+        """Return the units that belong to a service because its `units` pull them in, the nearest first."""
+
+        def is_of_node(unit: str) -> bool:
+            return unit in node_units or is_of_node_by_name(unit) or self._is_special(unit)
+
+        def is_named(unit: str) -> bool:
+            return unit in units or self._is_named(unit)
+
+        def belongs(unit: str) -> bool:
+            if is_of_node(unit) or is_named(unit) or self.listed(unit, "LoadState") != ["loaded"]:
+                return False
+            # A service's unit may be enabled, but the boot does not start it.
+            starters = [unit, *(each for each in self.listed(unit, "TriggeredBy") if not is_named(each))]
+            return not any(map(is_of_node, self._walk(starters, _PULLED_BY, lambda it: not is_named(it))))
+
+        return list(self._walk(units, _PULLS, belongs))
+
+    def is_needed(self, unit: str, own: Collection[str], is_permitted: Callable[[str], bool]) -> bool:
+        """Tell whether a service that runs here pulls in a unit; the units in `own` do not count."""
+
+        def runs(other: str) -> bool:
+            if self._is_named(other):
+                return is_permitted(other) or self.listed(other, "ActiveState") == ["active"]
+            return is_permitted(other) and kind_of_drop_in(other) is None  # a service without a heartbeat
+
+        return any(map(runs, self._walk([unit], (*_PULLED_BY, "TriggeredBy"), lambda it: it not in own)))
+
+    def _walk(
+        self, units: Sequence[str], keys: Sequence[str], follows: Callable[[str], bool]
+    ) -> Iterator[str]:
+        """Yield the units that can be reached by these dependencies, level by level."""
+        known, level = set(units), list(units)
+        while level:
+            self.fetch(level)
+            found = dict.fromkeys(each for unit in level for each in self.listed(unit, *keys))
+            new = [each for each in found if each not in known]
+            known.update(new)
+            self.fetch(each for each in new if not is_of_node_by_name(each))
+            level = [each for each in new if follows(each)]
+            yield from level
+
+    def _is_named(self, unit: str) -> bool:
+        return unit in self._named or kind_of_drop_in(unit) is HoldingKind.UNIT
+
+    def _is_special(self, unit: str) -> bool:
+        """Tell whether a unit is one of systemd's own targets, or the target of the boot."""
+        words = " ".join(self.listed(unit, "Documentation", "Names")) if unit.endswith(".target") else ""
+        return "systemd.special" in words or "default.target" in words.split()
+
+
+def query(units: Iterable[str]) -> List[str]:
+    names = (unit.replace("@.", "@opensvc.") for unit in units)  # a template cannot be shown
+    return ["systemctl", "show", f"--property={','.join((*_SHOWN, *_PULLS, *_PULLED_BY))}", "--", *names]
+
+
+def is_of_node_by_name(unit: str) -> bool:
+    return not unit.endswith((*UNIT_KINDS, ".target")) or _OF_THE_NODE.fullmatch(unit) is not None

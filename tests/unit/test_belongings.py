@@ -1,0 +1,301 @@
+"""What belongs to an application: only what is declared. Next to each case stands a bystander."""
+
+from __future__ import annotations
+
+import functools
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from driver_loader import context, converted, driver
+from fake_engine import FakeContainer, FakeEngine, short_directory
+from fake_systemd import SPECIAL, FakeSystemd
+
+from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
+from opensvc_hb.linux import belongings, unit_drop_ins, unit_groups
+from opensvc_hb.linux.belongings import container_list
+from opensvc_hb.linux.containers import PROJECT, Containers
+from opensvc_hb.linux.unit_drop_ins import DropIns
+
+NODE = {
+    "multi-user.target": {**SPECIAL, "Wants": "redis.service monitor.service timers.target"},
+    "timers.target": {**SPECIAL, "Wants": "rotate.timer"},
+    "time-sync.target": {**SPECIAL, "Wants": "chrony-wait.service"},
+    "rotate.timer": {"Triggers": "rotate.service"},
+    "monitor.service": {"Requires": "collector.service"},
+    **{f"{name}.service": {} for name in ("redis", "rotate", "collector", "chrony-wait", "docker", "queue")},
+}
+
+
+def runs(line, more=""):
+    return {"text": f"[Service]\n{more}\nExecStart={line}\n"}
+
+
+class Node:
+    """A systemd and a docker daemon, both fakes, and the resources of services next to them."""
+
+    def __init__(self, top, engine):
+        self.top, self.engine = top, engine
+        self.runtime = str(top / "run")
+
+    def has(self, units, *containers):
+        self.systemd = FakeSystemd(self.top, {**NODE, **units})
+        self.engine.containers = [FakeContainer("redis", 15, policy="always"), *containers]
+
+    def app(self, unit="app", **written):
+        kind = driver("app.unit")
+        lent = context(self.top, self.systemd, runtime=self.runtime, svcname=unit, default=lambda _: None)
+        resource = kind("app#1", converted(kind, unit=unit, **written), lent)
+        resource.stop_by = float("inf")
+        return resource
+
+    def containers(self):
+        return {each.name: (each.state, each.policy) for each in self.engine.containers}
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    """A node with a redis of its own in docker, and another one as a unit."""
+    with short_directory() as folder:
+        engine = FakeEngine(folder / "docker.sock")
+        monkeypatch.setattr(belongings, "Containers", functools.partial(Containers, socket=str(engine.path)))
+        monkeypatch.setattr(unit_drop_ins, "PLACE", tmp_path / "etc")
+        yield Node(tmp_path, engine)
+        engine.close()
+
+
+# -- units ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("how", ["Requires", "Wants", "BindsTo", "Upholds"])
+def test_the_whole_graph_belongs_to_the_service(node, how):
+    """Also through a target, and although the service's own unit is enabled."""
+    boot = {**SPECIAL, "Wants": "app.service"}
+    units = {"app.service": {how: "workers.target"}, "workers.target": {"Wants": "queue.service"}}
+    node.has({**units, "multi-user.target": boot})
+    assert node.app().belongings.pulled_in == ["workers.target", "queue.service"]
+
+
+@pytest.mark.parametrize(
+    "unit",
+    [
+        pytest.param("redis.service", id="enabled"),
+        pytest.param("collector.service", id="required by an enabled one"),
+        pytest.param("rotate.service", id="of an enabled timer"),
+        pytest.param("time-sync.target", id="a target of systemd"),
+        pytest.param("docker.service", id="an engine"),
+        pytest.param("mnt-nas.mount", id="a mount"),
+        pytest.param("absent.service", id="not installed"),
+    ],
+)
+def test_the_nodes_own_units_stay(node, unit):
+    """The queue next to it is stopped."""
+    node.has({"app.service": {"Wants": f"{unit} queue.service"}})
+    node.app().start()
+    before = node.systemd.active
+    node.app().stop()
+    assert node.systemd.active == before - {"app.service", "queue.service"} != before
+
+
+def test_a_keyword_marks_a_unit_as_the_nodes_own(node):
+    """It gets no drop-in and no stop."""
+    node.has({"app.service": {"Requires": "queue.service"}})
+    assert node.app(node_units="queue").belongings.holdings == (Holding(HoldingKind.UNIT, "app.service"),)
+
+
+def test_a_unit_that_another_service_names_is_not_permitted_by_this_one(node):
+    """Otherwise a start of the application here would start the database next to the one on the peer."""
+    node.has({"app.service": {"Requires": "queue.service"}})
+    DropIns(node.runtime, node.systemd.run).keep({Holding(HoldingKind.UNIT, "queue.service"): "q"}, bool)
+    node.app().prepare()
+    assert [unit_groups.is_permitted(node.runtime, f"{it}.service") for it in ("app", "queue")] == [
+        True,
+        False,
+    ]
+
+
+def test_a_unit_that_two_services_need_stops_with_the_last_one(node):
+    """So does its container; the first stop succeeds, and holds nothing."""
+    needs = {"Requires": "common.service"}
+    common = runs("/usr/bin/docker run --name common work")
+    node.has({"e.service": needs, "f.service": needs, "common.service": common}, FakeContainer("common", 1))
+    node.app("e").start(), node.app("f").start()
+    node.app("e").stop()
+    assert (node.systemd.active, node.app("e").held()) == ({"f.service", "common.service"}, ())
+    assert node.containers()["common"] == ("running", "no")
+    node.app("f").stop()
+    assert (node.systemd.active, node.containers()["common"]) == (set(), ("exited", "no"))
+    assert not unit_groups.is_permitted(node.runtime, "common.service")
+
+
+def test_a_stop_needs_no_record_of_the_start(node):
+    """An earlier release has started it, or the unit was changed since."""
+    node.has({"app.service": {"Requires": "queue.service"}})
+    node.systemd.run(["systemctl", "start", "--", "app.service", "redis.service"], 1)
+    node.app().stop()
+    assert node.systemd.active == {"redis.service"}
+
+
+def test_a_unit_that_is_pulled_in_keeps_its_own_restart_but_needs_a_permit(node):
+    """Nobody else would restart it. Without the permit systemd would restart it after the guardian's kill."""
+    drop_ins = DropIns(node.runtime, FakeSystemd(node.top, {}).run)
+    drop_ins.keep({Holding(HoldingKind.PULLED_UNIT, "queue.service"): "app"}, bool)
+    text = drop_ins.path_of("queue.service").read_text()
+    assert f"ExecCondition=+test -e {node.runtime}/units/queue.service\n" in text
+    assert "Restart=" not in text
+    unit_groups.permit(node.runtime, "queue.service", "app")
+    drop_ins.keep({}, bool)
+    assert drop_ins.here() == {}, "it was enabled meanwhile, and is the node's own"
+
+
+def test_a_systemd_that_does_not_answer_is_not_nothing(node):
+    """The stop fails, so no other node starts the service."""
+    node.has({"app.service": {}})
+    resource = node.app()
+    resource.belongings.graph._run = lambda *_: (
+        FakeSystemd(node.top, {}).run(["systemctl", "x"], 1)._replace(status=1)
+    )
+    with pytest.raises(ActionError, match="systemd does not answer"):
+        resource.stop()
+
+
+# -- containers ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("line", "declared"),
+    [
+        ("/usr/bin/docker run --rm --name web --link redis work", "docker:web"),
+        ("-/usr/bin/docker container run -dit -p80:80 --name=%N work", "docker:app"),
+        ("docker run -e 'A=b --name redis' -itv /a:/b --name %n work", "docker:app.service"),
+        ("/usr/bin/podman run --replace -e X=${Y} \\\n  --name web ${IMAGE}", "podman:web"),
+        ("/usr/bin/docker run --memory-swap -1 --name web etcd --name redis", "docker:web"),
+        ("/usr/bin/docker compose -p shop -f /opt/shop.yaml up -d", "shop"),
+        ("/usr/bin/docker-compose --project-name=shop up", "shop"),
+        ("/usr/bin/docker run etcd --name redis", ""),
+        ("/usr/bin/docker run --name ${NAME} work", ""),
+        ("/usr/bin/docker -H tcp://elsewhere run --name redis work", ""),
+        ("/bin/sh -c 'docker run --name redis work'", ""),
+        ("/usr/bin/docker exec redis work", ""),
+        ("/usr/bin/docker start redis", ""),
+        ("/usr/bin/docker compose -p ${NAME} up", ""),
+        ("/usr/bin/docker run --name redis work\nExecStart=\nExecStart=/bin/work", ""),
+        ("/usr/bin/podman run --name redis work\nUser=app", ""),
+        ("/bin/work\nExecStartPre=/usr/bin/docker run --name redis work", ""),
+    ],
+)
+def test_only_a_literal_command_line_declares_a_container(node, line, declared):
+    """A word that is merely mentioned declares nothing."""
+    node.has({"app.service": runs(line)})
+    assert " ".join(thing.name for thing in node.app().belongings.own_containers) == declared
+
+
+@pytest.mark.parametrize(
+    ("files", "name"),
+    [
+        ({"compose.yaml": "services: {}"}, "myshop"),
+        ({"docker-compose.yml": "name: 'store'\r\nservices: {}"}, "store"),
+        ({"compose.yaml": "name: store", ".env": "COMPOSE_PROJECT_NAME=live"}, "live"),
+        ({"compose.yaml": "name: ${STAGE}"}, "?"),
+        pytest.param({}, "?", id="its file system is not mounted"),
+    ],
+)
+def test_a_project_without_a_name_is_that_of_its_folder(node, files, name):
+    """Its name is found as compose finds it."""
+    folder = node.top / "My.Shop"
+    folder.mkdir()
+    for file, text in files.items():
+        (folder / file).write_text(text)
+    node.has({"app.service": runs("/usr/bin/docker compose up -d", f"WorkingDirectory={folder}")})
+    assert node.app().belongings.own_containers == (Holding(HoldingKind.PROJECT, f"{name} from {folder}"),)
+
+
+def test_a_stop_ends_the_containers_of_its_own_file_only(node):
+    """Another file of the folder has the same project name; another project may use the same file."""
+
+    def labels(project, file):
+        return {PROJECT: project, f"{PROJECT}.working_dir": str(node.top), f"{PROJECT}.config_files": file}
+
+    (node.top / "shop.yaml").write_text("name: stacks")
+    node.has(
+        {"app.service": runs(f"/usr/bin/docker compose -f {node.top}/shop.yaml up -d")},
+        FakeContainer("shop", 1, policy="always", labels=labels("stacks", "shop.yaml")),
+        FakeContainer("wiki", 2, policy="always", labels=labels("stacks", "wiki.yaml")),
+        FakeContainer("trial", 3, policy="always", labels=labels("trial", "shop.yaml")),
+    )
+    before = node.containers()
+    node.app().stop()
+    assert node.containers() == {**before, "shop": ("exited", "no")}
+
+
+def test_the_keyword_declares_whichever_container_has_the_name_now(node):
+    """It was replaced since the start. A query changes nothing, and neither does a start elsewhere."""
+    node.has({"app.service": runs("/usr/bin/docker run --name ${NAME} work")}, FakeContainer("shop", 1))
+    node.app(containers="docker:shop").start()
+    node.engine.containers[1:] = [FakeContainer("shop", 2, policy="always"), FakeContainer("shop2", 3)]
+    before, resource = node.containers(), node.app(containers="docker:shop")
+    resource.status(), resource.held(), resource.concerns(), resource.belongings.dangers(tuple)
+    assert node.containers() == before
+    resource.protect()
+    assert node.containers() == {**before, "shop": ("running", "no")}
+    resource.stop()
+    assert node.containers() == {**before, "shop": ("exited", "no")}
+
+
+def test_a_faulty_word_of_the_keyword_is_refused():
+    """The message names the forms."""
+    assert [each.name for each in container_list("a, podman:b compose:c")] == ["a", "podman:b", "c"]
+    with pytest.raises(ValueError, match=r"'web\*' is not NAME, docker:NAME"):
+        container_list("web*")
+
+
+@pytest.mark.parametrize(
+    ("minutes", "code", "status"), [(1, 137, Status.DOWN), (1, 0, Status.UP), (-1, 137, Status.UP)]
+)
+def test_a_container_that_crashes_makes_its_oneshot_unit_down(node, minutes, code, status):
+    """Not so a job that has finished, or a container that ended before the service's start."""
+    own = {PROJECT: "shop"}
+    ended = FakeContainer("db", 2, state="exited", labels=own)
+    ended.exit_code = code
+    ended.finished_at = (datetime.now(timezone.utc) + timedelta(minutes=minutes)).isoformat()
+    unit = {**runs("/usr/bin/docker compose -p shop up -d"), "ActiveState": "active"}
+    node.has({"app.service": unit}, FakeContainer("web", 1, labels=own), ended)
+    (node.top / "run").mkdir()
+    (node.top / "run/app.started").touch()
+    assert node.app().status() is status
+    node.engine.named("web").state = "exited"
+    assert node.app().status() is Status.DOWN
+
+
+# -- work that cannot be followed ----------------------------------------------------------------
+
+SU = runs("/usr/bin/su - app -c /srv/dbstart")
+
+
+@pytest.mark.parametrize(
+    ("result", "status", "at_once", "is_proof"),
+    [
+        pytest.param("success", "0", True, True, id="it succeeded"),
+        pytest.param("exit-code", "143", False, True, id="the program answers SIGTERM so"),
+        pytest.param("exit-code", "0", False, False, id="ExecStop failed"),
+        pytest.param("timeout", "0", False, False, id="systemd gave up"),
+        pytest.param("exit-code", "137", True, False, id="the guardian may have killed it"),
+    ],
+)
+def test_untracked_work_has_ended_only_after_a_stop_that_succeeded(node, result, status, at_once, is_proof):
+    """An empty control group says nothing of a login session. A unit without such work has ended anyway."""
+    state = "inactive" if result == "success" else "failed"
+    ends = {
+        "ActiveState": "active",
+        "after_stop": {"ActiveState": state, "Result": result, "ExecMainStatus": status},
+    }
+    node.has({"app.service": {**SU, **ends}, "plain.service": ends})
+    resource, plain = node.app(untracked="su"), node.app("plain")
+    resource.stop_by = plain.stop_by = None if at_once else float("inf")
+    plain.stop()
+    if is_proof:
+        resource.stop()
+    else:
+        with pytest.raises(ActionError, match="the work of su may still run"):
+            resource.stop()
+    resource.is_unstopped = plain.is_unstopped = True
+    assert (resource.held(), plain.held()) == (("perhaps the work of su, as no stop has succeeded",), ())

@@ -1,0 +1,145 @@
+"""Work that a unit or script gives to another manager: the alarm names the line that ends the alarm."""
+
+from __future__ import annotations
+
+import pytest
+from agent_site import BASE, Site
+from fake_systemd import FakeSystemd
+
+from opensvc_hb.agent.holdings import all_holds_of
+from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.linux.belongings import Application, Belongings, container_list
+from opensvc_hb.ownership import Holding, HoldingKind
+
+
+def of_script(tmp_path, text, **declared):
+    script = tmp_path / "web"
+    script.write_text(f"#!/bin/sh\n{text}\n")
+    return Belongings(Application(command=(str(script), "start"), **declared), str(tmp_path), None)
+
+
+def alarms(belongings, *of_service):
+    return "\n".join(belongings._undeclared(lambda: of_service))
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("case $1 in start) systemctl start nginx ;; esac", "unit = nginx "),
+        ("  systemctl --quiet restart 'postgresql@15-main.service'", "unit = postgresql@15-main.service "),
+        ("systemctl enable --now nginx >/dev/null 2>&1", "unit = nginx "),
+        ('systemctl $1 "$unit"', "untracked = systemctl"),
+        ("su app -c 'XDG_RUNTIME_DIR=/run/user/1 systemctl --user start own'", "untracked = systemctl"),
+        ('service nginx "$1"', "unit = nginx "),
+        ("systemd-run --quiet /srv/work", "untracked = systemd-run"),
+        ("docker ${1} web", "containers = docker:web "),
+        (
+            'NAME=shop\nid="$(timeout 9 /usr/bin/docker run -d --name $NAME work)"',
+            "containers = docker:shop ",
+        ),
+        ("podman run --rm web", "--name NAME  after 'podman run'  and  containers = podman:NAME"),
+        ("podman run --name web-$(hostname) web", "containers = podman:NAME "),
+        ("podman kube play web.yaml", "untracked = podman"),
+        ('COMPOSE="docker compose -p shop"\n$COMPOSE up -d', "containers = compose:shop "),
+        ("docker-compose up -d", "containers = compose:PROJECT "),
+        ("virsh -c qemu:///system start mail", "type = kvm  and  name = mail"),
+        ("if true; then tmux new-session -d -s game /srv/game; fi", "untracked = tmux"),
+        ("sudo -u app supervisorctl \\\n  start web", "untracked = supervisorctl"),
+        ("mount -o ro /dev/sdb1 /srv/data/", "mnt = /srv/data"),
+        ("sleep 2; ip address add 10.9.0.50/24 dev eth1", "ipname = 10.9.0.50"),
+        ("ifconfig eth0:1 10.9.0.50 netmask 255.255.255.0 up", "ipname = 10.9.0.50"),
+    ],
+)
+def test_a_script_that_hands_work_over_is_reported(tmp_path, text, line):
+    """The pattern declares nothing, but the guardian no longer counts on seeing everything."""
+    belongings = of_script(tmp_path, text)
+    assert line in alarms(belongings)
+    assert belongings.holdings == ()
+    (unseen,) = belongings.unseen(tuple)
+    accepted = of_script(tmp_path, text, untracked=(unseen.name,))
+    assert (alarms(accepted), accepted.unseen(tuple)) == ("", (unseen,))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "# systemctl start nginx",
+        'echo "cannot mount /srv: docker run failed at night"; logger systemctl start x',
+        "systemctl is-active nginx; systemctl reload nginx; systemctl start docker",
+        "docker compose ps | grep up; docker exec web true; virsh domstate mail",
+        "exec /opt/app/bin/service start",
+        "su - app -c /srv/dbstart",
+        "mount | grep /srv; mount -o remount,rw /srv; ip address show; ifconfig eth0",
+        "tmux has-session -t game",
+    ],
+)
+def test_a_query_or_a_mention_is_no_hand_off(tmp_path, text):
+    """Neither is `su` in a start script, whose tag survives the login."""
+    assert alarms(of_script(tmp_path, text)) == ""
+
+
+@pytest.mark.parametrize(
+    ("text", "declared", "other"),
+    [
+        ("docker start web", {"containers": container_list("web")}, None),
+        ("docker start $(cat /etc/name)x", {"containers": container_list("web")}, None),
+        ("docker compose -p shop up", {"containers": container_list("compose:shop")}, None),
+        ("systemctl start rsyslog", {"node_units": ("rsyslog.service",)}, None),
+        ("systemctl start aid", {}, Holding(HoldingKind.UNIT, "aid.service")),
+        ("ip a add 10.9.0.50/24 dev eth1", {}, Holding(HoldingKind.ADDRESS, "10.9.0.50 on eth1")),
+    ],
+)
+def test_a_declaration_ends_the_alarm(tmp_path, text, declared, other):
+    """The declaration of something else does not."""
+    belongings = of_script(tmp_path, text, **declared)
+    assert alarms(belongings, *filter(None, [other])) == ""
+    assert "containers = docker:db" in alarms(of_script(tmp_path, f"{text}\ndocker start db", **declared))
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("ExecStart=/usr/bin/su - app -c /srv/dbstart", "User=  in the unit"),
+        ("ExecStart=/usr/sbin/runuser -l app -c /srv/dbstart", "untracked = runuser"),
+        ("PAMName=login\nExecStart=/srv/work", "untracked = PAMName"),
+        (
+            "Environment=NAME=shop\nExecStart=/usr/bin/docker run --name ${NAME} w",
+            "containers = docker:shop ",
+        ),
+        ("ExecStart=/usr/bin/docker run --rm work", "--name NAME  after 'docker run';"),
+        ("ExecStart=/bin/sh -c 'cd /srv && exec docker run --name web work'", "containers = docker:web "),
+        ("ExecStart={script}", "{script} starts container docker:web through docker"),
+        ("ExecStart=/usr/bin/docker run --name web work\nExecStop=/usr/bin/su app -c /srv/stop", ""),
+        ("ExecStart=/usr/sbin/runuser -u app /srv/work", ""),
+        ("ExecStart=/usr/bin/podman run --name systemd-web --cgroups=split -d work", ""),
+    ],
+)
+def test_a_unit_that_hands_work_over_is_reported(tmp_path, text, line):
+    """So is a script that the unit calls."""
+    script = tmp_path / "up.sh"
+    script.write_text("#!/usr/bin/env bash\ndocker start web\n")
+    systemd = FakeSystemd(tmp_path, {"app.service": {"text": text.replace("{script}", str(script))}})
+    found = alarms(Belongings(Application(("app.service",)), str(tmp_path), systemd.run))
+    assert line.format(script=script) in found if line else found == ""
+
+
+def test_without_a_section_the_line_is_a_comment_in_the_script(tmp_path):
+    """An installed agent would refuse our keywords, and a service of OpenHA has no file."""
+    text = "docker start web\ntmux new -d work"
+    found = alarms(of_script(tmp_path, text, has_section=False))
+    lines = ("# opensvc-hb: containers = docker:web", "# opensvc-hb: untracked = tmux")
+    assert all(f"{line}  into {tmp_path}/web" in found for line in lines)
+    written = of_script(tmp_path, "\n".join((*lines, text)), has_section=False)
+    assert (alarms(written), written.holdings) == ("", container_list("docker:web"))
+
+
+def test_check_names_file_line_and_remedy(tmp_path):
+    """With the line written the error is gone, and the guardian still needs a stop that succeeds."""
+    site, script = Site(tmp_path), tmp_path / "web"
+    script.write_text("#!/bin/sh\ntmux new -d work\n")
+    script.chmod(0o755)
+    for line, count in (("", 1), ("untracked = tmux\n", 0)):
+        site.service("svc", f"{BASE}[hb#0]\ntype = openha\n[app#1]\nscript = {script}\nstart = 1\n{line}")
+        found = [each for each in concerns_here(site.loader) if "tmux" in each.text]
+        assert [(each.prevents, "svc.env:" in each.text) for each in found] == [(True, True)] * count
+        assert Holding(HoldingKind.UNSEEN, "tmux") in all_holds_of(site.loader.service("svc"))

@@ -1,0 +1,127 @@
+"""Which processes a start has begun, by their tags."""
+
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from waiting import wait_for
+
+from opensvc_hb.guardian.processes import ServiceProcesses
+from opensvc_hb.linux import lasting_mark
+from opensvc_hb.linux.lasting_mark import Marks, started_by
+from opensvc_hb.linux.launching import launch
+from opensvc_hb.ownership import RESOURCE_MARK, START_MARK, marks_of
+
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Start a program as `su -` does, with a new environment and session, for a resource of a service."""
+    begun = []
+
+    def start_it(svcname, verb="start", rid="app#1"):
+        told = tmp_path / "pid"
+        script = f"echo $$ > {told}.new; mv {told}.new {told}; exec sleep 1000"
+        lasting_mark.put(str(tmp_path), svcname, verb, rid)
+        argv = ["/usr/bin/env", "-i", "/usr/bin/setsid", "-f", "/bin/sh", "-c", script]
+        os.waitpid(launch(argv, None, {}), 0)
+        lasting_mark.take_off()
+        wait_for(told.exists, "the program has begun")
+        begun.append(int(told.read_text()))
+        told.unlink()
+        return begun[-1]
+
+    yield start_it
+    for pid in begun:
+        os.kill(pid, signal.SIGKILL)
+
+
+@as_root
+def test_a_program_with_a_new_environment_is_still_known(start, tmp_path):
+    """Also which resource began it, and whether a stop did, which is no part of what runs."""
+    pid, ending = start("web", rid="app#2"), start("web", "stop")
+    marks = Marks(str(tmp_path))
+    assert marks.learn()
+    assert marks.of(pid) == ("web", "app#2", False)
+    assert marks.of(ending) == ("web", "app#1", True)
+    assert marks.of(os.getpid()) is None
+    assert [process.pid for process in started_by(str(tmp_path), "web")] == [pid]
+    assert started_by(str(tmp_path), "db") == ()
+
+
+@as_root
+def test_two_resources_never_have_one_number(start, tmp_path, monkeypatch):
+    """Whoever comes second where two would have the same draws again."""
+    drawn = [bytes(4), bytes(16), bytes(4), bytes([1] * 4), bytes(16)]
+    monkeypatch.setattr(lasting_mark.os, "urandom", lambda _count: drawn.pop(0))
+    web, db = start("web"), start("db")
+    marks = Marks(str(tmp_path))
+    marks.learn()
+    assert (marks.of(web).svcname, marks.of(db).svcname) == ("web", "db")
+
+
+@as_root
+def test_nobody_else_can_give_a_process_the_marks_of_a_service(tmp_path):
+    """Its stop would fail for ever, or end what is another user's."""
+    runtime = tmp_path / "run/opensvc"
+    word = lasting_mark.put(str(runtime), "web", "start", "app#1")
+    lasting_mark.take_off()
+    (number,) = (int(name) for name in os.listdir(runtime / lasting_mark.FOLDER) if name.isdigit())
+    assert (runtime / lasting_mark.FOLDER).stat().st_mode & 0o777 == 0o700
+    known = {**marks_of(tmp_path, "web", "start"), RESOURCE_MARK: "app#1"}
+
+    def looks_so(user, session, **more):
+        """Whether a process of this user and login is taken for the service's: by environment, by number."""
+        argv = ["/usr/bin/setpriv", f"--reuid={user}", "--clear-groups", "/usr/bin/sleep", "60"]
+        script = 'test -z "$1" || echo $1 >/proc/self/loginuid; shift; exec "$@"'
+        pid = launch(["/bin/sh", "-c", script, "sh", session, *argv], None, {**known, **more})
+        try:
+            comm = Path(f"/proc/{pid}/comm")
+            wait_for(lambda: comm.read_text() == "sleep\n", "the program has begun")
+            lasting_mark._write(str(pid), number)
+            marks = Marks(str(runtime))
+            marks.learn()
+            told = marks.told(pid, Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"))
+            return told == ("web", "app#1", False), marks.of(pid) == ("web", "app#1", False)
+        finally:
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+
+    assert looks_so(0, "") == (True, True)
+    assert looks_so(65534, "") == (False, True)
+    assert looks_so(65534, "", **{START_MARK: word}) == (True, True)
+    assert looks_so(65534, "", **{START_MARK: "0" * 32}) == (False, True)
+    if Path("/proc/self/loginuid").exists():
+        assert looks_so(65534, "65534") == (False, False)
+    lasting_mark.forget(str(runtime), "web", ["app#1"])
+    assert lasting_mark.put(str(runtime), "web", "start", "app#1") != word
+    lasting_mark.take_off()
+
+
+@as_root
+@pytest.mark.parametrize("name", ["aardvark-dns", "tmux: server"])
+def test_a_helper_of_the_node_is_never_the_services(tmp_path, name):
+    """Other services and the administrator use it too. Its children inherit the tag as well."""
+    helper, runtime = tmp_path / name, str(tmp_path)
+    helper.symlink_to("/bin/sh")
+    lasting_mark.put(runtime, "web", "start", "app#1")
+    begun = [
+        subprocess.Popen(
+            [program, "-c", "sleep 1000 & echo $!; wait"], stdout=subprocess.PIPE, start_new_session=True
+        )
+        for program in (helper, "/bin/sh")
+    ]
+    lasting_mark.take_off()
+    try:
+        children = [int(each.stdout.readline()) for each in begun]
+        own = {begun[1].pid, children[1]}
+        wait_for(lambda: {each.pid for each in started_by(runtime, "web")} == own, "only the service's own")
+        found = ServiceProcesses("/", runtime, False, runtime=runtime).find(frozenset({"web"}))
+        assert {member.process.pid for member in found["web"]} == own
+    finally:
+        for each in begun:
+            os.killpg(each.pid, signal.SIGKILL)
+            each.communicate()
