@@ -115,7 +115,3 @@ def hidden_files(mnt: str) -> str:
 
 def _is_empty(entry: os.DirEntry[str]) -> bool:
     return entry.is_dir(follow_symlinks=False) and not os.listdir(entry.path)  # noqa: PTH208 - names only
-
-
-def is_below(path: str, folder: str) -> bool:
-    return os.path.commonpath([path, folder]) == folder

@@ -8,7 +8,6 @@ Runs in: main thread of the daemon.
 
 from __future__ import annotations
 
-import logging
 from typing import Callable, List, Optional
 
 from opensvc_hb.core import events as ev
@@ -22,8 +21,6 @@ from opensvc_hb.core.step import steps
 from opensvc_hb.daemon.effects import Performer
 from opensvc_hb.daemon.inbox import Asked, Inbox, Item, JournalDue, Reconfigured, StoreDue
 from opensvc_hb.guardian.client import Guardian, Learned, Reached
-
-log = logging.getLogger("monitor")
 
 # While more services than these start, the end of one start waits so long for others: to store and announce
 # each by itself would take the processors from those that still start.

@@ -111,9 +111,6 @@ _NOT_AUTHENTIC = Rejected(RejectReason.NOT_AUTHENTIC, "does not open with the cl
 class PieceKept:
     """An authentic piece of a table that is still incomplete; its heartbeat was delivered earlier."""
 
-    have_bytes: int
-    total_bytes: int
-
 
 Opened = Union[Beat, PieceKept, Rejected]
 
@@ -346,7 +343,7 @@ class Opener:
         self._assembly = assembly
         self._last, self._last_is_complete = position, False
         if assembly.have_bytes < total:
-            return beat if is_new else PieceKept(assembly.have_bytes, total)
+            return beat if is_new else PieceKept()
         self._assembly = None
         self._last_is_complete = True
         try:

@@ -193,7 +193,7 @@ class Dispatcher:
         worker.orders.give(job.order)
 
     def _has_begun(self, job: Job, worker: Worker, since_ticks: int) -> None:
-        job.worker, job.began_at = worker, self._clock()
+        job.worker = worker
         job.session = Session(worker.pid, worker.started_ticks, since_ticks)
         self._at_work[worker.pid] = job
         self._pace.began(job.request.request_id)

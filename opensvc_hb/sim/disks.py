@@ -29,7 +29,6 @@ from opensvc_hb.sim.timeline import Timeline
 TRANSFER_MIN_S, TRANSFER_MAX_S = 0.0005, 0.003
 READS_PER_TIMEOUT = 20
 READ_PAUSE_MAX_S = 0.25
-RETRY_S = 1.0  # a path that failed is tried again after so long, or when there is something new to write
 
 
 @dataclass(frozen=True)

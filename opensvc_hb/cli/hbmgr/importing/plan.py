@@ -42,7 +42,6 @@ class PlannedFile:
     path: Path  # where it is, or will be
     content: bytes  # what it will hold
     before: Optional[bytes]  # what it holds now; None when there is none
-    source: Optional[Path] = None  # what it was made from; None for hb.conf
 
     @property
     def change(self) -> str:
@@ -92,14 +91,8 @@ def make_plan(source: Source, root: Root, node: str, openha_runs: bool = False) 
     services = tuple(planned_service(source, root, node, line, agents, openha_runs, found) for line in lines)
     _check_scripts(source, lines, found)
     _tunables(source, found)
-    sources: Mapping[str, Optional[Path]] = {
-        "nodes": source.nodes,
-        "monitor": source.monitor,
-        "services": source.services,
-        "hb.conf": None,
-    }
     files = tuple(
-        PlannedFile(root.hb / name, content, read_or_tell(root.hb / name, found), sources[name])
+        PlannedFile(root.hb / name, content, read_or_tell(root.hb / name, found))
         for name, content in contents.items()
         if content is not None
     )
