@@ -20,7 +20,6 @@ class WriteError(HbError):
 
     # `path`: the file that was to be replaced. `error`: what the system said.
     def __init__(self, path: Path, error: OSError) -> None:
-        self.path = path
         self.error = error
         super().__init__(f"{path}: cannot be written: {error.strerror or error}")
 

@@ -38,7 +38,6 @@ class AlreadyRunning(HbError):
     # user knows it.
     def __init__(self, pid: int, place: Path) -> None:
         self.pid = pid
-        self.place = place
         super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {place}")
 
 
@@ -46,8 +45,6 @@ class LockError(HbError):
     """The lock's file could not be made or locked."""
 
     def __init__(self, path: Path, error: OSError) -> None:
-        self.path = path
-        self.error = error
         super().__init__(f"{path}: cannot be locked: {error.strerror or error}")
 
 
@@ -55,15 +52,13 @@ class BootUnknownError(HbError):
     """The kernel does not say which boot this is (no /proc, or a foreign one)."""
 
     def __init__(self, path: Path, what: str) -> None:
-        self.path = path
         super().__init__(f"{path}: cannot tell which boot of the node this is: {what}; is /proc mounted?")
 
 
 class DaemonLock:
     """The lock, held; made by `take_lock`. Forked children do not inherit it."""
 
-    def __init__(self, path: Path, *descriptors: int) -> None:
-        self.path = path
+    def __init__(self, *descriptors: int) -> None:
         self._descriptors = descriptors
         # A child shares the lock and would hold it beyond the daemon's death: a runner with a
         # long start in hand must not keep the next daemon out. Closing its copy unlocks nothing.
@@ -110,7 +105,7 @@ def take_lock(path: Path, place: Optional[Path] = None) -> DaemonLock:
     with contextlib.suppress(OSError):
         os.ftruncate(taken[0], 0)
         os.pwrite(taken[0], f"{os.getpid()}\n".encode(), 0)
-    return DaemonLock(path, *taken)
+    return DaemonLock(*taken)
 
 
 def _pid_in(path: Path) -> int:

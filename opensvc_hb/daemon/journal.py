@@ -66,8 +66,6 @@ class JournalUnreadable(HbError):
     """A journal file exists but cannot be read."""
 
     def __init__(self, path: Path, error: OSError) -> None:
-        self.path = path
-        self.error = error
         super().__init__(f"{path}: cannot be read: {error.strerror or error}")
 
 

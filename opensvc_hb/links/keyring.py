@@ -53,7 +53,6 @@ class KeyFileExistsError(HbError):
     exit_code = ExitCode.REFUSED
 
     def __init__(self, path: Path) -> None:
-        self.path = path
         super().__init__(f"{path}: exists already, and every node of its cluster needs it: not overwritten")
 
 

@@ -32,7 +32,6 @@ class NoSuchServiceError(HbError):
     """A service was named that has no file."""
 
     def __init__(self, svcname: str) -> None:
-        self.svcname = svcname
         super().__init__(f"{svcname}: service does not exist")
 
 

@@ -47,11 +47,6 @@ ACCEPT_PAUSE_S = 1.0
 class ControlError(HbError):
     """The control socket could not be made."""
 
-    def __init__(self, path: Path, what: str) -> None:
-        self.path = path
-        self.what = what
-        super().__init__(f"{path}: {what}")
-
 
 # Give the answer, an object without its `version`. Any thread may, once; later ones are ignored.
 Reply = Callable[[Mapping[str, object]], None]
@@ -146,7 +141,7 @@ class ControlServer:
             temporary.replace(self._path)
         except OSError as error:
             listener.close()
-            raise ControlError(self._path, f"cannot be made: {error.strerror or error}") from error
+            raise ControlError(f"{self._path}: cannot be made: {error.strerror or error}") from error
         return listener
 
     def _run(self) -> None:

@@ -29,7 +29,6 @@ class StoreError(HbError):
     """The store could not be made, opened or written; what it held before still counts."""
 
     def __init__(self, path: Path, what: str) -> None:
-        self.path = path
         self.what = what
         super().__init__(f"{path}: {what}")
 
