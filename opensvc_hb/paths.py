@@ -11,7 +11,6 @@ import functools
 import os
 import socket
 from pathlib import Path
-from typing import Mapping, Optional
 
 OWN = "opensvc-hb"  # name of the directories that are ours alone
 # Name of those that an OpenSVC agent has, too: its removal takes them away, with all that is in them.
@@ -111,14 +110,12 @@ class Root:
         return self.run / "guardian.lock"
 
 
-def root(environment: Optional[Mapping[str, str]] = None) -> Root:
-    """Return the root that `OSVC_ROOT` names in `environment` (default: this process's environment)."""
-    variables = os.environ if environment is None else environment
-    return Root(Path(variables.get("OSVC_ROOT") or "/").absolute())
+def root() -> Root:
+    """Return the root that `OSVC_ROOT` names in this process's environment."""
+    return Root(Path(os.environ.get("OSVC_ROOT") or "/").absolute())
 
 
-def node_name(environment: Optional[Mapping[str, str]] = None) -> str:
+def node_name() -> str:
     """Return this node's name, lower case: `OSVC_NODENAME`, else the host name."""
     # Source: the agents lower-case the name that gethostname returns.
-    variables = os.environ if environment is None else environment
-    return (variables.get("OSVC_NODENAME") or socket.gethostname()).lower()
+    return (os.environ.get("OSVC_NODENAME") or socket.gethostname()).lower()

@@ -375,16 +375,14 @@ def _lines_of(file: BinaryIO) -> Iterator[bytes]:
         yield line
 
 
-def _records_of(file: BinaryIO, service: Optional[str], has: bytes) -> List[JournalRecord]:
+def _records_of(file: BinaryIO, has: bytes) -> List[JournalRecord]:
     is_asked = re.compile(has).search
     found = (decode_record(line) for line in _lines_of(file) if is_asked(line))
-    return [record for record in found if record and (service is None or record.service == service)]
+    return [record for record in found if record]
 
 
 def read_entries(
     path: Path,  # the newest file; none at all is an empty journal
-    service: Optional[str] = None,  # only entries of this one; "" for those of the node and its links
-    limit: Optional[int] = None,  # only so many, the newest
     has: bytes = b"",  # only entries in whose lines this expression is found: to read all may take a second
 ) -> List[JournalRecord]:
     """Return the entries of a journal, rotated files included, oldest first."""
@@ -393,8 +391,7 @@ def read_entries(
     try:
         with contextlib.ExitStack() as stack:
             for file in _opened(path, stack):
-                if limit is None or len(records) < limit:
-                    records[:0] = _records_of(file, service, has)
+                records[:0] = _records_of(file, has)
     except OSError as error:
         raise JournalUnreadable(path, error) from error
-    return records if limit is None else records[max(0, len(records) - limit) :]
+    return records

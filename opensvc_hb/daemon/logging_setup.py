@@ -132,7 +132,6 @@ def is_journald(descriptor: int, environment: Mapping[str, str]) -> bool:
 def set_up_logging(
     stream: Optional[TextIO] = None,
     environment: Optional[Mapping[str, str]] = None,
-    level: int = logging.INFO,
     logger: Optional[logging.Logger] = None,
     journald: Optional[Journald] = None,
 ) -> None:
@@ -151,7 +150,7 @@ def set_up_logging(
     logging._srcfile = None
     target = logging.getLogger() if logger is None else logger
     target.handlers[:] = [handler]
-    target.setLevel(level)
+    target.setLevel(logging.INFO)
 
 
 def log_more(logger: Optional[logging.Logger] = None) -> None:

@@ -201,14 +201,12 @@ class GuardianKeeper:
 
     # -- finding and starting ---------------------------------------------------------------------------
 
-    def reach(
-        self, know: Optional[wire.Know] = None, within_s: float = REACH_WITHIN_S
-    ) -> Union[FoundGuardian, str]:
+    def reach(self, know: Optional[wire.Know] = None) -> Union[FoundGuardian, str]:
         """Connect to the guardian, starting one if needed; on failure return the reason.
 
         A new guardian gets `know` at once, so that it can stop its services even if this daemon dies now.
         """
-        give_up_at = boottime() + within_s
+        give_up_at = boottime() + REACH_WITHIN_S
         inherited: Optional[GuardOrder] = None
         acted: Tuple[wire.Acted, ...] = ()
         problem = ""

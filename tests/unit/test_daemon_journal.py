@@ -77,18 +77,12 @@ def test_an_entry_is_one_line_with_its_rule_reason_and_inputs(path):
 
 
 def test_what_is_written_is_read(path):
-    """What was written is read, oldest first, by service and by number."""
+    """What was written is read, oldest first."""
     writer = writer_of(path)
     for number in range(6):
         writer.write(entry(number, service="svc1" if number % 2 else ""))
     assert read_entries(path)[3] == writer.stamp(entry(3))
     assert numbers(read_entries(path)) == [0, 1, 2, 3, 4, 5]
-    assert numbers(read_entries(path, service="svc1")) == [1, 3, 5]
-    assert numbers(read_entries(path, service="")) == [0, 2, 4]
-    assert numbers(read_entries(path, limit=2)) == [4, 5]
-    assert numbers(read_entries(path, service="svc1", limit=2)) == [3, 5]
-    assert read_entries(path, limit=0) == []
-    assert read_entries(path, service="svc9") == []
 
 
 def test_a_journal_that_is_not_there_is_empty(path):
@@ -131,7 +125,6 @@ def test_files_rotate_by_size_and_the_oldest_goes(path):
     kept = numbers(read_entries(path))
     assert kept == list(range(kept[0], 200))
     assert len(kept) > 20
-    assert numbers(read_entries(path, limit=15)) == list(range(185, 200))
 
 
 def test_a_line_longer_than_a_file_may_be_is_written_all_the_same(path):

@@ -12,23 +12,20 @@ from typing import Callable, List, Tuple
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
-from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, Ask
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.probe_threads import answer_in_threads
 from opensvc_hb.core.health import ProbeResult
 from opensvc_hb.core.states import Avail
 
 
 def look_for_held(
-    service: Service,
-    limit_s: float = STATUS_LIMIT_S,
-    ask: Ask = answer_in_threads,
-    is_unstopped: bool = False,
+    service: Service, limit_s: float = STATUS_LIMIT_S, is_unstopped: bool = False
 ) -> ProbeResult:
     """Return DOWN if no part of the service is active here; else name the active parts or failed checks."""
     members = [m for m in service.members if _may_hold(m)]
     for member in members:
         member.resource.is_unstopped = is_unstopped
-    answers = ask([_question(member) for member in members], limit_s) if members else []
+    answers = answer_in_threads([_question(member) for member in members], limit_s) if members else []
     held: List[str] = []
     untold: List[str] = []
     for member, answer in zip(members, answers):

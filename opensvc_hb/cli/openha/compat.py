@@ -85,9 +85,7 @@ class CompatError(HbError):
     """Nothing was changed: the tree cannot be laid out, or is not there."""
 
 
-def tree_pieces(
-    place: Root, prefix: Path, templates: Path, python: str = sys.executable
-) -> Tuple[Piece, ...]:
+def tree_pieces(place: Root, prefix: Path, templates: Path) -> Tuple[Piece, ...]:
     """Return the pieces of a tree, each directory before its contents."""
     # `prefix`: where the tree is to be.
     values = {
@@ -95,7 +93,7 @@ def tree_pieces(
         "ROOT": str(place.top),
         "HB": str(place.hb),
         "LOG": str(place.log),
-        "PYTHON": python,
+        "PYTHON": sys.executable,
         "MODULES": str(Path(__file__).parent.parent),
     }
 

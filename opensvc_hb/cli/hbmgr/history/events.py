@@ -45,7 +45,7 @@ def show_events(options: argparse.Namespace, place: Root) -> ExitCode:
     names = _hb_names(options.service.strip(), place) if options.service else None
     have_written(place)
     follower = Follower(path) if options.follow else None  # before the first look: nothing is missed
-    entries = read_entries(path, None, None)
+    entries = read_entries(path)
     if follower is not None:
         follower.skip(entries)
     if names is not None:

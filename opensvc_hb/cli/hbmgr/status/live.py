@@ -10,7 +10,7 @@ import re
 import sys
 import time
 from datetime import datetime
-from typing import Any, Callable, List, Mapping, TextIO
+from typing import Any, Callable, List, Mapping
 
 from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, node_lines, services_lines
 from opensvc_hb.errors import HbError
@@ -49,14 +49,9 @@ def cut(line: str, columns: int) -> str:
     return "".join(kept)
 
 
-def watch(
-    ask_status: Callable[[], Mapping[str, Any]],
-    interval_s: float,
-    colours: bool,
-    out: TextIO = sys.stdout,
-    pause: Callable[[float], None] = time.sleep,
-) -> None:
+def watch(ask_status: Callable[[], Mapping[str, Any]], interval_s: float, colours: bool) -> None:
     """Draw the status until interrupted; report a daemon that does not answer, and ask it again."""
+    out = sys.stdout
     is_terminal = out.isatty()
     if is_terminal:
         out.write(f"{_HOME}{_BELOW}")
@@ -73,4 +68,4 @@ def watch(
         else:
             out.write("\n".join([head, *lines, "", ""]))
         out.flush()
-        pause(interval_s)
+        time.sleep(interval_s)
