@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Callable, Dict, FrozenSet, Iterator, NamedTuple, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.resource import Resource, ResourceContext
-from opensvc_hb.linux.mounts import Mount, mounts_at, parse_mountinfo, real_path
+from opensvc_hb.linux.mounts import Mount, mounts_at, read_mounts, real_path
 
 
 class Place(NamedTuple):
@@ -27,7 +27,7 @@ class Place(NamedTuple):
 
 def place_of(context: ResourceContext, path: str, proc_path: Path = Path("/proc")) -> Place:
     """Resolve a path, and find the service's file systems that it lies on."""
-    mounts = parse_mountinfo((proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
+    mounts = read_mounts(proc_path)
     mount_points = frozenset(mount.mount_point for mount in mounts)
     followed = real_path(path, mount_points)
     above = {followed, "/"}
@@ -95,7 +95,7 @@ class _RealPaths:
 
 
 def not_mounted(context: ResourceContext, proc_path: Path = Path("/proc")) -> Tuple[str, ...]:
-    mounts = parse_mountinfo((proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
+    mounts = read_mounts(proc_path)
     mounted = (other for other in context.service_resources() if other.group == "fs")
     wanted = [str(other.options["mnt"]) for other in mounted if "mnt" in other.options]
     return tuple(mnt for mnt in wanted if not mounts_at(mounts, mnt))

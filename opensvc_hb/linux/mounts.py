@@ -74,6 +74,11 @@ def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
     return tuple(mounts)
 
 
+def read_mounts(proc_path: Path = Path("/proc")) -> Tuple[Mount, ...]:
+    """Return the mounts that this process sees now, the oldest first."""
+    return parse_mountinfo((proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
+
+
 def mounts_at(mounts: Sequence[Mount], path: str) -> Tuple[Mount, ...]:
     """Return the mounts on a path, the visible one last; if there are none, resolve links and retry."""
     here = tuple(mount for mount in mounts if mount.mount_point == path)
@@ -165,8 +170,7 @@ def location(mounts: Sequence[Mount], path: str) -> Optional[Tuple[str, str]]:
 @functools.lru_cache(maxsize=1)
 def mount_points_of(proc_path: Path, _pid: int) -> FrozenSet[str]:
     """Return the mount points; they are read once per process, because the process is short-lived."""
-    text = (proc_path / "self/mountinfo").read_text(errors="surrogateescape")
-    return frozenset(mount.mount_point for mount in parse_mountinfo(text))
+    return frozenset(mount.mount_point for mount in read_mounts(proc_path))
 
 
 def unescaped(field: str) -> str:

@@ -28,6 +28,7 @@ from opensvc_hb.linux.docker_api import (
 )
 from opensvc_hb.linux.docker_engine import Engine, View
 from opensvc_hb.linux.holdings import describe
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.locks import lock_now, open_lock_in_new_folder
 from opensvc_hb.linux.processes import SYSTEM_PATH, boottime
 
@@ -342,10 +343,7 @@ class PrivateDaemon:
 
     def _last_words(self) -> str:
         """Return the line of the log that says why the daemon ended."""
-        try:
-            text = Path(self.places.log).read_text(errors="replace")
-        except OSError:
-            text = ""
+        text = bytes_of(self.places.log).decode(errors="replace")
         lines = [line.strip() for line in text.splitlines() if line.strip()]
         reasons = [line for line in lines if _is_reason(line)]
         return f"{(reasons or lines or ['no reason given'])[-1]} ({self.places.log})"

@@ -5,11 +5,10 @@ The daemon may live only where its data are mounted, and must leave nothing moun
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Iterator, List, Sequence, Tuple
 
 from opensvc_hb.agent.resource import Resource, Status
-from opensvc_hb.linux.mounts import parse_mountinfo
+from opensvc_hb.linux.mounts import read_mounts
 
 from ._places import Places
 
@@ -36,9 +35,8 @@ def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
 
 def leftover_mounts(resources: Sequence[Resource], places: Places) -> Tuple[str, ...]:
     """Return the mounts that the daemon made for its containers, innermost first."""
-    table = parse_mountinfo(Path("/proc/self/mountinfo").read_text(errors="surrogateescape"))
     folders = (places.exec_root, *(f"{places.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
-    points = [mount.mount_point for mount in table]
+    points = [mount.mount_point for mount in read_mounts()]
     found = [point for point in points if any(_is_below(point, folder) for folder in folders)]
     own = [mnt for _, mnt in _mount_points(resources) if _is_below(mnt, places.data_root)]
     found = [point for point in found if not any(point == mnt or _is_below(point, mnt) for mnt in own)]

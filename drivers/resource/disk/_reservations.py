@@ -175,7 +175,7 @@ class Reservations:
                 self._preempt(disk, other, self.abort)
             self._must_be_ours_alone(self.view(disk))
         except ActionError:
-            self._withdraw(disk)
+            self.withdraw(disk)
             raise
 
     def give_back(self, disk: ScsiDisk, before: DiskView) -> None:
@@ -200,7 +200,7 @@ class Reservations:
         try:
             self._take_from_former_ports(disk)
         except ActionError:
-            self._withdraw(disk)
+            self.withdraw(disk)
             raise
         self.give_back(disk, self.view(disk))
 
@@ -235,7 +235,7 @@ class Reservations:
             f"--prout-type={OUR_TYPE}",
         )
 
-    def _withdraw(self, disk: ScsiDisk) -> None:
+    def withdraw(self, disk: ScsiDisk) -> None:
         try:
             self.give_back(disk, self.view(disk))
         except ActionError as error:

@@ -118,7 +118,7 @@ class DiskScsireserv(Resource):
                     taken.append(disk)
         except ActionError:
             for disk in reversed(taken):
-                self._give_back(reservations, disk)
+                reservations.withdraw(disk)
             raise
         self.activated = bool(taken)
 
@@ -311,9 +311,3 @@ class DiskScsireserv(Resource):
             self.context.warning(f"{disk.device} keeps {key_text(self.key)} of a former connection: {why}")
             return
         reservations.clear_former_ports(disk)
-
-    def _give_back(self, reservations: Reservations, disk: ScsiDisk) -> None:
-        try:
-            reservations.give_back(disk, reservations.view(disk))
-        except ActionError as error:
-            self.context.error(str(error))

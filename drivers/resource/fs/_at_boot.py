@@ -11,6 +11,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Dict, Iterator, List, NamedTuple, Tuple
 
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.mounts import unescaped
 
 ENABLED_IN = ("etc/systemd/system", "run/systemd/system")
@@ -77,7 +78,4 @@ def _value(path: Path, name: str) -> Tuple[str, int]:
 
 
 def _lines(path: Path) -> List[str]:
-    try:
-        return path.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
-    except OSError:
-        return []
+    return bytes_of(path).decode("utf-8", "surrogateescape").splitlines()

@@ -6,7 +6,6 @@ on the node; and a stop finally asks the kernel whether the device is still in u
 
 from __future__ import annotations
 
-import errno
 import os
 import time
 from dataclasses import dataclass, replace
@@ -23,6 +22,7 @@ from .._disk_names import disk_name, disks_with, number_of
 from .._loop_devices import devices_of, is_backed_by
 from .._places import hidden_files, place_of, siblings_of
 from .._reserved import disks_of_arrays
+from ..disk._scsi_disks import is_claimed
 from ._at_boot import system_mounts
 from ._file_system import ANSWER_TIMEOUT_S, FileSystem
 
@@ -262,7 +262,7 @@ class DeviceFileSystem(FileSystem):
         refused = {
             number: path
             for number, path in found.items()
-            if _is_refused(path) and not any((self.sys_path / "dev/block" / number / "holders").glob("*"))
+            if is_claimed(path) and not any((self.sys_path / "dev/block" / number / "holders").glob("*"))
         }
         if not refused:
             return {}
@@ -337,12 +337,3 @@ class DeviceFileSystem(FileSystem):
             "set dev to the lasting name of the right one (ls -l /dev/disk/by-id /dev/mapper), or take the "
             "other away from this node"
         )
-
-
-def _is_refused(path: str) -> bool:
-    """Tell whether somebody uses a device exclusively, as a mount does."""
-    try:
-        os.close(os.open(path, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
-    except OSError as error:
-        return error.errno == errno.EBUSY
-    return False

@@ -30,7 +30,7 @@ from opensvc_hb.linux.mounts import (
     mount_points_of,
     mounts_at,
     on_top_first,
-    parse_mountinfo,
+    read_mounts,
     real_path,
 )
 
@@ -331,7 +331,7 @@ class FileSystem(Resource):
         return attempt(self.context, ["umount", place], MOUNT_TIMEOUT_S)
 
     def mounts(self) -> Tuple[Mount, ...]:
-        return parse_mountinfo((self.proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
+        return read_mounts(self.proc_path)
 
     def unmounting(self) -> Unmounting:
         return Unmounting(self.context, self.proc_path, self.grace_s, self.run_umount, self.etab)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import functools
 import os
 import signal
 import struct
@@ -21,6 +20,8 @@ from pathlib import Path
 from typing import Callable, FrozenSet, Iterable, List, Optional, Sequence, Tuple
 
 from opensvc_hb.linux.ending import is_ours, left_after, program_in, send
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.processes import with_ancestors
 
 LINKS = ("cwd", "root", "exe")
@@ -119,15 +120,10 @@ def named(holders: Sequence[Holder]) -> str:
     return ", ".join(str(holder) for holder in holders)
 
 
-@functools.lru_cache(maxsize=1)
-def _libc() -> ctypes.CDLL:
-    return ctypes.CDLL(None, use_errno=True)
-
-
 def _device_of_link(link: Path) -> str:
     """Return `major:minor` of the file behind a magic link of procfs, without any I/O."""
     answer = ctypes.create_string_buffer(_STATX_BYTES)
-    if _libc().statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, 0, answer) != 0:
+    if libc().statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, 0, answer) != 0:
         return ""
     major, minor = _STATX_DEVICE.unpack_from(answer.raw, _STATX_DEVICE_AT)
     return f"{major}:{minor}"
@@ -146,33 +142,22 @@ def _mount_of_link(link: Path) -> Optional[int]:
 
 
 def _mount_of_descriptor(info: Path) -> Optional[int]:
-    try:
-        lines = info.read_text().splitlines()
-    except OSError:
-        return None
-    for line in lines:
+    for line in text_of(info).splitlines():
         if line.startswith("mnt_id:"):
             return int(line.split()[1])
     return None
 
 
-def _entries(folder: Path) -> Tuple[Path, ...]:
-    try:
-        return tuple(folder.iterdir())
-    except OSError:
-        return ()
+def _entries(folder: Path) -> List[Path]:
+    return [folder / name for name in names_in(folder)]
 
 
 def _areas(folder: Path, device: str) -> List[str]:
     """Return the address ranges of files of `device` that a process has mapped."""
-    try:
-        lines = (folder / "maps").read_text(errors="replace").splitlines()
-    except OSError:
-        return []
     major, _, minor = device.partition(":")
     wanted = (int(major), int(minor))
     areas = []
-    for line in lines:
+    for line in text_of(folder / "maps").splitlines():
         fields = line.split(None, 5)
         mapped = fields[3].partition(":")
         if fields[4] != "0" and (int(mapped[0], 16), int(mapped[2], 16)) == wanted:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Callable, FrozenSet, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
-from opensvc_hb.linux.mounts import Mount, hidden_by, on_top_first, parse_mountinfo
+from opensvc_hb.linux.mounts import Mount, hidden_by, on_top_first, read_mounts
 
 from .._commands import attempt
 from .._loop_devices import bound_inside
@@ -47,7 +47,7 @@ class Unmounting:
         self._server = NfsServer(context, proc_path, etab)
 
     def mounts(self) -> Tuple[Mount, ...]:
-        return parse_mountinfo((self._proc / "self/mountinfo").read_text(errors="surrogateescape"))
+        return read_mounts(self._proc)
 
     def unmount(self, table: Sequence[Mount], roots: Sequence[Mount], kept: Mapping[str, str]) -> None:
         """Unmount `roots` and everything mounted on top of them; raise ActionError at a mount in `kept`.
