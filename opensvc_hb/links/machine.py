@@ -30,6 +30,7 @@ from opensvc_hb.links.openha_limits import slot_blocks
 from opensvc_hb.links.sectors import Extent, next_offset, sharing_text
 from opensvc_hb.links.slot import BLOCK_BYTES
 from opensvc_hb.linux.addresses import read_network
+from opensvc_hb.linux.kernel_files import names_in
 
 NO_DEVICE = "is neither a block device nor an image file"
 LASTING = (Path("/dev/mapper"), Path("/dev/disk/by-id"))
@@ -289,11 +290,8 @@ def _in_use_by(number: str) -> str:
         columns = line.split()
         if len(columns) > 4 and columns[2] == number:
             return f"mounted on {columns[4]}"
-    try:
-        holders = sorted(entry.name for entry in Path(f"/sys/dev/block/{number}/holders").iterdir())
-    except OSError:
-        # Without sysfs (a bare container) nothing more can be known.
-        holders = []
+    # Without sysfs (a bare container) nothing more can be known.
+    holders = sorted(names_in(f"/sys/dev/block/{number}/holders"))
     return f"part of {', '.join(holders)}" if holders else ""
 
 

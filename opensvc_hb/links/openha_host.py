@@ -16,6 +16,8 @@ import time
 from pathlib import Path
 from typing import Callable
 
+from opensvc_hb.linux.kernel_files import bytes_of
+
 HOSTID_FILE = Path("/etc/hostid")
 _HOSTID_BYTES = 4
 
@@ -59,10 +61,7 @@ def this_host(node: str) -> Host:
 def hostid(name: str, path: Path = HOSTID_FILE, resolve: Callable[[str], str] = socket.gethostbyname) -> int:
     """Return what glibc's gethostid() would, as an unsigned 32-bit number; 0 if it is unknown."""
     # `path`: what `sethostid` wrote, if anybody did.
-    try:
-        stored = path.read_bytes()[:_HOSTID_BYTES]
-    except OSError:
-        stored = b""
+    stored = bytes_of(path)[:_HOSTID_BYTES]
     if len(stored) == _HOSTID_BYTES:
         return int.from_bytes(stored, sys.byteorder)
     try:

@@ -41,6 +41,7 @@ from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.states import State
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.outputs import open_output
 from opensvc_hb.paths import Root, root
 
@@ -135,10 +136,7 @@ class DaemonStarter:
     def problem(self) -> str:
         if self._process is None or self._process.poll() is None:
             return ""
-        try:
-            last = self._log.read_text(errors="replace").strip().splitlines()[-1:]
-        except OSError:
-            last = []
+        last = bytes_of(self._log).decode(errors="replace").strip().splitlines()[-1:]
         return last[0] if last else f"the daemon ended with code {self._process.returncode}"
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Callable, List, Sequence, Tuple
 
 from opensvc_hb.daemon.alarms.alarm_input import TextWithCommand
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.paths import Root
 
 log = logging.getLogger("daemon")
@@ -47,10 +48,7 @@ def running_programs(proc: Path = Path("/proc")) -> Tuple[Tuple[int, str], ...]:
     for entry in proc.iterdir():
         if not entry.name.isdigit():
             continue
-        try:
-            name = (entry / "comm").read_text(encoding="utf-8", errors="replace").strip()
-        except OSError:
-            continue  # it has ended meanwhile
+        name = text_of(entry / "comm").strip()  # empty if it has ended meanwhile
         if name in PROGRAMS and _is_of_this_node(proc, entry):
             found.append((int(entry.name), name))
     return tuple(sorted(found))

@@ -10,6 +10,7 @@ from typing import Callable, Iterator, Optional, Tuple
 from opensvc_hb.cli.hbmgr.check.guard_lease import LookShown
 from opensvc_hb.guardian.supervisor import KNOWN_BY
 from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.processes import list_processes
 from opensvc_hb.paths import Root
 
@@ -37,11 +38,7 @@ def _open_files(pid: int) -> Iterator[str]:
 
 def _name(pid: int) -> str:
     """Return `the guardian` if the process is our guardian, else ""."""
-    try:
-        words = Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return ""
-    return "the guardian" if KNOWN_BY.encode() in words else ""
+    return "the guardian" if KNOWN_BY.encode() in bytes_of(f"/proc/{pid}/cmdline") else ""
 
 
 def look_at_watchdog(
