@@ -122,3 +122,11 @@ def named(options: argparse.Namespace) -> List[str]:
     except ValueError as error:
         meaning = "--all means all" if "all" in options else "without a name all are shown"
         raise WrongInvocation(f"{options.command}: {error}; {meaning}") from None
+
+
+def print_result(options: argparse.Namespace, document: object, text: str) -> None:
+    """Print a command's result as --format asks; `text` has its own line ends."""
+    if options.format == "json":
+        print_json(document)
+    else:
+        print(text, end="")

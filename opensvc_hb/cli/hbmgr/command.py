@@ -25,6 +25,7 @@ from opensvc_hb.cli.hbmgr.asking import (
     named,
     order,
     print_json,
+    print_result,
     question,
     tell,
 )
@@ -167,10 +168,7 @@ def _decode(options: argparse.Namespace, place: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.decode import decode_file, decoded_text
 
     document = decode_file(options.file, place.hb / "key")
-    if options.format == "json":
-        print_json(document)
-    else:
-        print(decoded_text(document), end="")
+    print_result(options, document, decoded_text(document))
     return ExitCode.DONE
 
 
@@ -181,10 +179,7 @@ def _simulate(options: argparse.Namespace, place: Root) -> ExitCode:
     tell = None if options.format == "json" else lambda text: print(text, file=sys.stderr)
     faults = Profile(options.faults)
     document = simulate(faults, options.seed, options.steps, options.save, tell, nodes=options.nodes)
-    if options.format == "json":
-        print_json(document)
-    else:
-        print(simulated_text(document), end="")
+    print_result(options, document, simulated_text(document))
     return ExitCode.DONE if document["ok"] else ExitCode.FAILED
 
 
@@ -245,10 +240,9 @@ def _compat(options: argparse.Namespace, place: Root) -> ExitCode:
         _reload_if_running(place)
         removed = openha_compat.remove(place, record)
         lines = [f"{removed.prefix}: taken away", *removed.kept]
-    if options.format == "json":
-        print_json({"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines})
-    else:
-        print("\n".join(lines))
+    print_result(
+        options, {"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines}, "\n".join(lines) + "\n"
+    )
     return ExitCode.DONE
 
 
@@ -257,15 +251,12 @@ def _agent(options: argparse.Namespace, place: Root) -> ExitCode:
 
     if options.what is None:
         document = agent.agent_document(place)
-        print_json(document) if options.format == "json" else print(agent.agent_text(document), end="")
+        print_result(options, document, agent.agent_text(document))
         return ExitCode.DONE
     text = {"install": agent_driver.install, "remove": agent_driver.remove, "check": agent_driver.checked}[
         options.what
     ](place)
-    if options.format == "json":
-        print_json({"ok": True, "text": text})
-    else:
-        print(text)
+    print_result(options, {"ok": True, "text": text}, f"{text}\n")
     return ExitCode.DONE
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Callable, Dict, List, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.daemon_link import ask_daemon
-from opensvc_hb.cli.hbmgr.asking import tell
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, tell
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.fencing.agent_metadata import INSTALL, NOT_THE_USERS, Description, describe, installed
@@ -32,18 +32,12 @@ class NoDevice(HbError):
     exit_code = ExitCode.CONFIGURATION
 
 
-class WrongFenceWords(HbError):
-    """The command line of `hbmgr fence` lacks a required argument."""
-
-    exit_code = ExitCode.USAGE
-
-
 def run(options: argparse.Namespace, place: Root) -> ExitCode:
     if options.what == "list":
         return _list(options, place)
     if not options.name:
         wanted = "an agent (hbmgr fence list has them)" if options.what == "describe" else "a node"
-        raise WrongFenceWords(f"fence {options.what}: name {wanted}")
+        raise WrongInvocation(f"fence {options.what}: name {wanted}")
     if options.what == "describe":
         return _describe(options)
     return _test(options, place)

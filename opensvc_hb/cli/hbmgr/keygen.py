@@ -6,7 +6,7 @@ import argparse
 from pathlib import Path
 from typing import Any
 
-from opensvc_hb.cli.hbmgr.asking import print_json, question
+from opensvc_hb.cli.hbmgr.asking import print_result, question
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
 
@@ -35,10 +35,9 @@ def make_key(options: argparse.Namespace, place: Root) -> ExitCode:
         ring = keys.generate()
         keys.write(path, ring)
         text = f"{path}: written, mode 0600: copy this one file to every node"
-    if options.format == "json":
-        print_json({"ok": True, "path": str(path), "key_ids": list(ring.key_ids), "text": text})
-    else:
-        print(text)
+    print_result(
+        options, {"ok": True, "path": str(path), "key_ids": list(ring.key_ids), "text": text}, f"{text}\n"
+    )
     return ExitCode.DONE
 
 

@@ -45,7 +45,7 @@ def status_text(document: Mapping[str, Any], colours: bool = False, zone: Option
     lines += [*node_lines(document), "", "links", *links_lines(document, colours)]
     lines += ["", *services_lines(document, colours, zone)]
     for note in document["notes"]:
-        lines += ["", *_wrapped("note  ", 6, note)]
+        lines += ["", *wrapped("note  ", 6, note)]
     return "\n".join(lines) + "\n"
 
 
@@ -59,7 +59,7 @@ def alarm_lines(document: Mapping[str, Any], colours: bool = False) -> List[str]
     """Return the alarms; each command has its own line, to be copied."""
     lines: List[str] = []
     for text, commands in told_alarms(document):
-        lines += _wrapped(_paint("ALARM ", _RED, colours), 6, text)
+        lines += wrapped(_paint("ALARM ", _RED, colours), 6, text)
         lines += [f"          {_paint(command, _BOLD, colours)}" for command in commands]
     return lines
 
@@ -105,12 +105,12 @@ def _gathered(
 def node_lines(document: Mapping[str, Any]) -> List[str]:
     lines = [_node_line(document)]
     if document["lease"]:
-        lines += _wrapped("lease  ", 7, _lease_words(document["lease"]))
+        lines += wrapped("lease  ", 7, _lease_words(document["lease"]))
     for name, peer in document["peers"].items():
-        lines += _wrapped("", 7, _peer_words(name, peer))
+        lines += wrapped("", 7, _peer_words(name, peer))
         fence = document.get("fences", {}).get(name)
         if fence and fence["ok"]:  # else an alarm has it
-            lines += _wrapped("    ", 7, f"{fence['text']}, {duration_text(fence['asked_s_ago'])} ago")
+            lines += wrapped("    ", 7, f"{fence['text']}, {duration_text(fence['asked_s_ago'])} ago")
     return lines
 
 
@@ -118,16 +118,11 @@ def _paint(text: str, colour: str, colours: bool) -> str:
     return f"{colour}{text}{_PLAIN}" if colours and colour else text
 
 
-def _wrapped(head: str, indent: int, text: str) -> List[str]:
+def wrapped(head: str, indent: int, text: str) -> List[str]:
     """Return `head` and `text` wrapped, later lines indented; `head` may hold colour codes."""
     lines = textwrap.wrap(text, WIDTH - indent, break_on_hyphens=False) or [""]
     first = f"{head}{lines[0]}" if head else lines[0]
     return [first, *(" " * indent + line for line in lines[1:])]
-
-
-def folded_text(head: str, indent: int, text: str) -> List[str]:
-    """Return `head` followed by the text, wrapped to the width, with later lines indented."""
-    return _wrapped(head, indent, text)
 
 
 def state_colour(padded: str, colours: bool) -> str:
@@ -188,7 +183,7 @@ def links_lines(document: Mapping[str, Any], colours: bool = False) -> List[str]
     for link in document["links"]:
         lines += _link_line(link, colours)
         if link["role"] == "listener" and link["status"] != "UP" and set(link["rejected"]) - {CALL}:
-            lines += _wrapped("        ", 8, f"beats arrive and are rejected: {_rejected(link)}")
+            lines += wrapped("        ", 8, f"beats arrive and are rejected: {_rejected(link)}")
     return lines
 
 
@@ -228,7 +223,7 @@ def services_lines(
     for name, service in document["services"].items():
         if is_wide:
             states = {node: service["instances"].get(node, {}).get("state", "") for node in _behind(service)}
-            words = _wrapped(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
+            words = wrapped(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
             lines += [line.replace("\0", " ") for line in words]
             lines += [] if is_short else _below(document["node"], service, zone)
             continue
@@ -286,7 +281,7 @@ def _below(node: str, service: Mapping[str, Any], zone: Optional[tzinfo]) -> Lis
         texts.append("unconfirmed: this node was paused and no peer has answered since")
     lines: List[str] = []
     for text in texts:
-        lines += _wrapped("    ", 4, text)
+        lines += wrapped("    ", 4, text)
     return lines
 
 
@@ -333,7 +328,7 @@ def links_text(links: Sequence[Mapping[str, Any]], colours: bool = False) -> str
             parts.append(f"errors {link['errors']}, last: {link['last_error']}")
         if link["note"]:
             parts.append(str(link["note"]))
-        lines += _wrapped("    ", 4, ", ".join(parts))
+        lines += wrapped("    ", 4, ", ".join(parts))
     return "\n".join(lines) + "\n" if lines else ""
 
 
@@ -343,12 +338,12 @@ def events_text(entries: Sequence[JournalRecord], zone: Optional[tzinfo] = None)
     for entry in map(readable_record, entries):
         rule = f" [{entry.rule}]" if entry.rule else ""
         subject = f"{entry.service}: " if entry.service else ""
-        lines += _wrapped(
+        lines += wrapped(
             "", 4, f"{local_text(entry.wall, zone, exact=True)} {entry.node} {subject}{entry.text}{rule}"
         )
         if entry.reason:
-            lines += _wrapped("    ", 4, entry.reason)
+            lines += wrapped("    ", 4, entry.reason)
         inputs: Dict[str, str] = dict(entry.inputs)
         if inputs:
-            lines += _wrapped("    ", 4, "; ".join(f"{name} {value}" for name, value in inputs.items()))
+            lines += wrapped("    ", 4, "; ".join(f"{name} {value}" for name, value in inputs.items()))
     return "\n".join(lines) + "\n" if lines else ""

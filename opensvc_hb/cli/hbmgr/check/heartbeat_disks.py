@@ -13,7 +13,7 @@ from functools import partial
 from typing import List, Sequence
 
 from opensvc_hb.agent.status.parallel import answer_all
-from opensvc_hb.cli.hbmgr.asking import print_json
+from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.core.config import Link
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
@@ -81,10 +81,9 @@ def clear_disk(options: argparse.Namespace, place: Root) -> ExitCode:
         text = f"{device}: cleared; the daemon of each node writes there within seconds"
     else:
         text = f"{device}: it holds nothing else, so nothing was cleared"
-    if options.format == "json":
-        print_json({"ok": True, "device": device, "cleared": bool(refusals), "text": text})
-    else:
-        print(text)
+    print_result(
+        options, {"ok": True, "device": device, "cleared": bool(refusals), "text": text}, f"{text}\n"
+    )
     return ExitCode.DONE
 
 

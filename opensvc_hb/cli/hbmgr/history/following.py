@@ -6,6 +6,7 @@ The kernel tells when the journal was written to. A file that is full is read to
 from __future__ import annotations
 
 import contextlib
+import os
 import queue
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, FrozenSet, Iterator, List, Optional, Sequence
@@ -75,7 +76,6 @@ class Follower:
         if self._file is None:
             return False
         try:
-            now, ours = self._path.stat(), Path(f"/proc/self/fd/{self._file.fileno()}").stat()
+            return os.path.samestat(self._path.stat(), os.fstat(self._file.fileno()))
         except FileNotFoundError:
             return True  # it is being replaced: the next change tells
-        return (now.st_dev, now.st_ino) == (ours.st_dev, ours.st_ino)

@@ -5,11 +5,11 @@ Pure: facts in, HTML out.
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone, tzinfo
+from datetime import timedelta, tzinfo
 from html import escape
 from typing import Iterable, List, Optional, Sequence, Tuple, Union
 
-from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text
+from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.report.facts import PathSilence, Report
 from opensvc_hb.cli.hbmgr.report.style import STYLE
 from opensvc_hb.cli.hbmgr.text import duration_text
@@ -67,7 +67,7 @@ class _Page:
         """Return the whole page."""
         report = self._report
         nodes = _said(" and ".join(report.nodes)) or "no node"
-        offset = f"{self._at(report.end_s):%z}"
+        offset = f"{local_moment(report.end_s, self._zone):%z}"
         period = f"{self._when(report.begin_s)} to {self._when(report.end_s)}, UTC{offset[:3]}:{offset[3:]}"
         parts = [
             '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8">',
@@ -85,11 +85,8 @@ class _Page:
         ]
         return "\n".join(parts) + "\n"
 
-    def _at(self, at_s: float) -> datetime:
-        return datetime.fromtimestamp(at_s, timezone.utc).astimezone(self._zone)
-
     def _when(self, at_s: float) -> str:
-        return f"{self._at(at_s):%Y-%m-%d %H:%M:%S}"
+        return f"{local_moment(at_s, self._zone):%Y-%m-%d %H:%M:%S}"
 
     def _lasted_s(self, outage: Outage) -> float:
         """Return the duration of an outage, counting only the part within the report's period."""
@@ -167,7 +164,7 @@ class _Page:
     def _axis(self) -> str:
         step_s = next((s for s in _STEPS_S if self._length_s / s <= _TICKS_MAX), _STEPS_S[-1])
         form = "%-d %b" if step_s >= 86400 else "%H:%M"
-        at = self._at(self._report.begin_s).replace(hour=0, minute=0, second=0, microsecond=0)
+        at = local_moment(self._report.begin_s, self._zone).replace(hour=0, minute=0, second=0, microsecond=0)
         ticks: List[str] = []
         while at.timestamp() < self._report.end_s:
             if at.timestamp() >= self._report.begin_s:

@@ -9,11 +9,11 @@ from opensvc_hb.cli.hbmgr.text import (
     WIDTH,
     alarm_lines,
     duration_text,
-    folded_text,
     links_lines,
     node_lines,
     services_lines,
     state_colour,
+    wrapped,
 )
 from opensvc_hb.printable import readable
 
@@ -54,5 +54,5 @@ def _resources(name: str, kept: Optional[Mapping[str, Any]], colours: bool) -> L
         status = state_colour(f"{resource['status']:<8}", colours)
         lines.append(f"  {rid:<{width}} {status} {resource['label'][: WIDTH - below]}".rstrip())
         for message in filter(None, str(resource.get("log", "")).split("\n")):
-            lines += folded_text(" " * below, below, message.partition(": ")[2])
+            lines += wrapped(" " * below, below, message.partition(": ")[2])
     return lines
