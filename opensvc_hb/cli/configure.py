@@ -199,9 +199,7 @@ class _Configure:
                 new = self._as_written(reading, section, key, value)
                 text = file_text.set_value(text, section, key, new, may_add_section=True)
             path = file_change.create_file(self.loader, svcname, text, suffix, self.dry_run)
-        except ConfigurationErrors as error:
-            return say(str(error))
-        except _PLAIN as error:
+        except (ConfigurationErrors, *_PLAIN) as error:
             return say(str(error))
         if not self.dry_run:
             link_command(self.loader.root, svcname)

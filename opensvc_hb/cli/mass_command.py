@@ -10,8 +10,9 @@ heartbeat drives a service, its primary node is the first of `nodes`.
 from __future__ import annotations
 
 import sys
+from functools import partial
 from pathlib import Path
-from typing import Any, Callable, List, Mapping, NoReturn, Optional, Sequence, Tuple
+from typing import List, Mapping, NoReturn, Optional, Sequence, Tuple
 
 from opensvc_hb import paths
 from opensvc_hb.agent.loader import Loader
@@ -151,11 +152,9 @@ def _at_once(loader: Loader, line: CommandLine, names: Sequence[str]) -> int:
     """Act on all services in parallel child processes; each output line has its service's name."""
     from opensvc_hb.agent.status.parallel import answer_all
 
-    def task(svcname: str) -> Callable[[], Any]:
-        return lambda: svcmgr.act_on(loader, line, line.has("cluster"), [svcname])
-
+    tasks = [partial(svcmgr.act_on, loader, line, line.has("cluster"), [svcname]) for svcname in names]
     status = 0
-    for svcname, answer in zip(names, answer_all([task(svcname) for svcname in names], None)):
+    for svcname, answer in zip(names, answer_all(tasks, None)):
         if answer.problem:
             sys.stderr.write(f"{svcname}: {line.action}: {answer.problem}\n")
         status += int(ExitCode.FAILED) if answer.problem else int(answer.value)

@@ -340,18 +340,16 @@ class _Command:
         from opensvc_hb.agent import frozen
 
         service_file(self.loader.root, svcname)
-        if self._says_only("freeze", svcname):
-            return int(ExitCode.DONE)
-        frozen.freeze(self.loader.root, svcname)
+        if not self._says_only("freeze", svcname):
+            frozen.freeze(self.loader.root, svcname)
         return int(ExitCode.DONE)
 
     def _thaw(self, svcname: str) -> int:
         from opensvc_hb.agent import frozen
 
         service_file(self.loader.root, svcname)
-        if self._says_only("thaw", svcname):
-            return int(ExitCode.DONE)
-        frozen.thaw(self.loader.root, svcname)
+        if not self._says_only("thaw", svcname):
+            frozen.thaw(self.loader.root, svcname)
         return int(ExitCode.DONE)
 
     def _says_only(self, action: str, svcname: str) -> bool:

@@ -11,11 +11,10 @@ Called by the commands. The daemon notices the new file by itself.
 
 from __future__ import annotations
 
-import contextlib
 import stat
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterator, Sequence, Tuple
+from typing import Callable, ContextManager, Sequence, Tuple
 
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.lock import service_lock
@@ -168,7 +167,5 @@ def split_parameter(parameter: str) -> Tuple[str, str]:
     return section_name(section), f"{key}{at}{scope}".lower() if key else ""
 
 
-@contextlib.contextmanager
-def _lock(loader: Loader, svcname: str) -> Iterator[None]:
-    with service_lock(loader.root, f"{svcname}.config", LOCK_WAIT_S):
-        yield
+def _lock(loader: Loader, svcname: str) -> ContextManager[int]:
+    return service_lock(loader.root, f"{svcname}.config", LOCK_WAIT_S)

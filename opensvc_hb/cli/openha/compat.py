@@ -167,8 +167,7 @@ def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
         raise CompatError("no tree with OpenHA's layout is laid out here (hbmgr compat install makes one)")
     if prefix is not None and prefix.absolute() != record.prefix:
         raise CompatError(f"the tree is at {record.prefix}, not at {prefix}; nothing was changed")
-    with contextlib.suppress(FileNotFoundError):
-        (place.hb / "conf.d" / SETTING).unlink()
+    (place.hb / "conf.d" / SETTING).unlink(missing_ok=True)
     return record
 
 
@@ -198,8 +197,7 @@ def remove(place: Root, record: Record) -> Removed:
                 where.unlink()
         except OSError as error:
             kept.append(f"{where}: left there: {error.strerror}")
-    with contextlib.suppress(FileNotFoundError):
-        (place.var / RECORD).unlink()
+    (place.var / RECORD).unlink(missing_ok=True)
     return Removed(prefix, tuple(kept))
 
 
@@ -249,8 +247,7 @@ def _make(prefix: Path, piece: Piece) -> None:
         elif piece.kind is PieceKind.FILE:
             replace_file(where, piece.content, piece.mode)
         elif not _is_ours(where, piece.kind, piece.mark):
-            with contextlib.suppress(FileNotFoundError):
-                where.unlink()
+            where.unlink(missing_ok=True)
             where.symlink_to(piece.target)
     except OSError as error:
         raise WriteError(where, error) from error

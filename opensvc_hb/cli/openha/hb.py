@@ -13,6 +13,7 @@ from __future__ import annotations
 import getopt
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Callable, Dict, List, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
@@ -74,7 +75,12 @@ class HbCommand:
         link = LinkWords(**{_FIELDS[name]: value for name, value in found if name in _FIELDS})
         if tasks[0] == "-s":
             return self._show()
-        return self._add(link) if tasks[0] == "-a" else self._remove(link)
+        if tasks[0] == "-a":
+            add = partial(add_link, self.place, link, self.machine)
+            return self._edit(add, "heartbeat added.", "heartbeat add failed.")
+        return self._edit(
+            partial(remove_link, self.place, link), "heartbeat removed.", "heartbeat remove failed."
+        )
 
     def _fail(self, *lines: str) -> int:
         for line in (*lines, self.usage):
@@ -100,26 +106,15 @@ class HbCommand:
             self.console.show(table)
         return 0
 
-    def _add(self, link: LinkWords) -> int:
+    def _edit(self, edit: Callable[[], None], done: str, failed: str) -> int:
         try:
-            add_link(self.place, link, self.machine)
+            edit()
         except LinkRefused as refusal:
-            return self._refuse(refusal, "heartbeat add failed.")
+            return self._refuse(refusal, failed)
         except HbError as error:
-            return self._fail(str(error), "heartbeat add failed.")
+            return self._fail(str(error), failed)
         reload_daemon(self.ask, self.console)
-        self.console.show("heartbeat added.")
-        return 0
-
-    def _remove(self, link: LinkWords) -> int:
-        try:
-            remove_link(self.place, link)
-        except LinkRefused as refusal:
-            return self._refuse(refusal, "heartbeat remove failed.")
-        except HbError as error:
-            return self._fail(str(error), "heartbeat remove failed.")
-        reload_daemon(self.ask, self.console)
-        self.console.show("heartbeat removed.")
+        self.console.show(done)
         return 0
 
     def _refuse(self, refusal: LinkRefused, otherwise: str) -> int:

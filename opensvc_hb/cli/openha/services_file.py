@@ -128,8 +128,6 @@ def _is_readable(script: str) -> bool:
     try:
         with Path(script).open("rb"):
             return True
-    except IsADirectoryError:
-        return False
     except (OSError, ValueError):
         return False
 
