@@ -172,7 +172,7 @@ class Stops:
         del self._running[stop.pid]
         if stop.is_called_off:
             return
-        status = -os.WTERMSIG(wait_status) if os.WIFSIGNALED(wait_status) else os.WEXITSTATUS(wait_status)
+        status = os.waitstatus_to_exitcode(wait_status)
         lines = stop.written.decode("utf-8", "replace").split("\n")
         words = next((line.strip() for line in reversed(lines) if line.strip()), "")
         self._ended(StopEnded(stop.service, stop.svcname, status, self._clock() - stop.began_at, words))

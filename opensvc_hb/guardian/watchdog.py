@@ -26,6 +26,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional, Tuple
 
+from opensvc_hb.linux.kernel_files import text_of
+
 # A device with a longer time than this share of T is not fed in time for a lease that is renewed late.
 PROTECTS_SHARE = 0.5
 _FEEDS_PER_TIMEOUT = 20  # so that it fires between 0.95 T and T
@@ -65,10 +67,7 @@ def read_facts(
     place = "class/watchdog/watchdog0" if number == _LEGACY_NUMBER else f"dev/char/{major}:{minor}"
 
     def read(name: str) -> str:
-        try:
-            return (Path(sys) / place / name).read_text(errors="replace").strip()
-        except OSError:
-            return ""  # an old kernel, or one without these files
+        return text_of(Path(sys) / place / name).strip()  # "" on an old kernel, or one without these files
 
     least = read("min_timeout")
     return Facts(True, read("nowayout") == "1", int(least) if least.isdigit() else 0, read("identity"))
