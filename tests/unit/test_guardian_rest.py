@@ -13,7 +13,7 @@ from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.processes import look_at
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
 T = 10.0
 WEB = (("web", "web"),)
@@ -130,7 +130,7 @@ def test_who_is_killed_gets_a_processor_to_die(tmp_path):
     def happens(send):
         yield send(None)
 
-    guard(tmp_path, processor, wire.Ordered(2, order), happens)
+    guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
     assert processor.seen_dead_at < order.at(KILL_SHARE) + 3 * LOOK_S
 
 
