@@ -88,7 +88,7 @@ def test_only_what_is_declared_moves_with_a_service(site):
         "hbmgr hold shop; docker compose -p shop -f /opt/shop.yaml up -d -t 1 --force-recreate; hbmgr on shop"
     )
     n2.wait(POLICY, "running no")
-    n2.run("systemctl add-wants app late; systemctl start late")
+    n2.run("systemctl add-wants app.service late; systemctl start late")
     n2.wait("systemctl show -p DropInPaths late", "zz-opensvc-hb.conf")
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")
