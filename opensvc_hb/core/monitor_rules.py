@@ -132,7 +132,8 @@ MONITOR_RULES: Tuple[MonitorRule, ...] = (
     MonitorRule(
         "M6",
         MonitorVerdict.HOLD,
-        "the monitored resource is down and monitor_action is none: repair it, or switch the service",
+        "the monitored resource is down, and monitor or monitor_action allows no move: repair it, or "
+        "switch the service",
         action=MonitorAction.NONE,
         alarm=True,
     ),

@@ -5,8 +5,8 @@ Nothing is stopped or changed because of a pattern. Source: sh(1), as far as sim
 
 from __future__ import annotations
 
+import contextlib
 import functools
-import os
 import re
 from pathlib import Path
 from typing import Dict, Iterator, List, NamedTuple, Optional, Sequence, Tuple
@@ -55,6 +55,7 @@ _WRAPPER = re.compile(
 _SKIPPED = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
 _TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
 _QUOTED = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
+_CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
 _VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
 # The scripts of packages know when systemd runs them, and their other branches would only mislead.
 _OF_PACKAGES = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
@@ -72,7 +73,7 @@ class HandOff(NamedTuple):
 
 
 class Reader:
-    """Follows the commands of one unit or start script, and the shell scripts that these call."""
+    """Follows the commands of one unit or start script, and the scripts that these call."""
 
     def __init__(self, source: str, folder: str = "", variables: Optional[Dict[str, str]] = None) -> None:
         self._source = source
@@ -105,7 +106,7 @@ class Reader:
             yield from self._of_manager("service", f"{program} {arguments}")
         elif argv[0].startswith("/") and not (_OF_PACKAGES.match(argv[0]) and (depth or self._is_unit)):
             outer, self._source = self._source, argv[0]
-            yield from self._of_text(script_text(argv[0]), depth)
+            yield from self._of_text(_as_shell(script_text(argv[0])), depth)
             self._source = outer
 
     def _of_text(self, text: str, depth: int) -> Iterator[HandOff]:
@@ -174,12 +175,16 @@ def _commands_in(text: str) -> Tuple[Tuple[str, ...], ...]:
 
 
 def script_text(path: str) -> str:
-    """Return the text of a shell script; "" for any other file."""
-    try:
-        if os.path.isfile(path):  # noqa: PTH113  # to open a pipe would block
-            with open(path, encoding="utf-8", errors="replace") as file:  # noqa: PTH123
-                text = file.read(_SCRIPT_BYTES_MAX)
-            return text if re.match(rf"#!.*\b{_SHELL}\b", text) else ""
-    except OSError:
-        pass
+    """Return the text of a script; "" for any other file."""
+    with contextlib.suppress(OSError):
+        if Path(path).is_file():  # to open a pipe would block
+            with Path(path).open(encoding="utf-8", errors="replace") as file:
+                return file.read(_SCRIPT_BYTES_MAX) if file.read(2) == "#!" else ""
     return ""
+
+
+def _as_shell(text: str) -> str:
+    """Return a shell script as it is; of another language, return the literal commands that it runs."""
+    if re.match(rf".*\b{_SHELL}\b", text):
+        return text
+    return "\n".join(call.replace(",", " ") for call in _CALL.findall(text))

@@ -1,7 +1,8 @@
 """Which units does a service's unit pull in, and which of them are the node's own? systemd is asked.
 
-A unit that the boot starts anyway is the node's own. So are container engines, systemd's own units, and
-mounts. Every other unit that a service's unit pulls in belongs to that service, unless a service names it.
+A unit that the boot starts anyway is the node's own. So are container engines, the daemons of storage
+clients, systemd's own units, and mounts. Every other unit that a service's unit pulls in belongs to that
+service, unless a service names it.
 Changes nothing. Runs in: the process of an action or a query.
 Source: systemd.unit(5), systemd.special(7).
 """
@@ -22,6 +23,7 @@ _SHOWN = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", 
 # The targets are listed only to save a query for most units: their documentation says the same.
 _OF_THE_NODE = re.compile(
     r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
+    r"|rpcbind|rpc-statd|iscsid|multipathd"
     r"|systemd-(?!nspawn).*|(modprobe|user|user-runtime-dir)@.*)\.\w+|(sysinit|basic|network|network-online)\.target"
 )
 

@@ -197,6 +197,7 @@ def running(site):
         made.reload(answers.put, is_final, removed)
         return answers.get(timeout=LIMIT_S)
 
+    reload.configuration, reload.agent = made, agent
     yield reload, log, inbox
     made.close()
 
@@ -247,3 +248,14 @@ def test_openha_a_reload_beyond_the_limits_changes_nothing(running):
     assert "both carries 128 services, this node has 129" in "\n".join(loaded.problems)
     assert log == []
     assert inbox.empty()
+
+
+def test_other_holdings_have_only_the_services_read_again(running, site):
+    """An operator may be preparing the cluster's files, to reload them on both nodes at once."""
+    reload, log, inbox = running
+    site("[hb]\nprotocol = both\n", "".join(MONITOR.splitlines(keepends=True)[:2]))
+    reload.agent.declared = services(3)
+    reload.configuration.compare_holdings(services(1)[0].svcname, ["required unit queue.service"])
+    changed = inbox.get(timeout=LIMIT_S)
+    assert (len(changed.event.config.services), changed.links) == (3, None)
+    assert [what for what, _ in log] == ["order"]

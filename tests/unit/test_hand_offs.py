@@ -123,6 +123,21 @@ def test_a_unit_that_hands_work_over_is_reported(tmp_path, text, line):
     assert line.format(script=script) in found if line else found == ""
 
 
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ('subprocess.run(["docker", "start", "web"], check=True)', "containers = docker:web "),
+        ("os.system('mount /dev/sdb1 /srv/data')", "mnt = /srv/data "),
+        ('"""\nmount the disk\nat once\n"""\nprint("docker start web")', ""),
+    ],
+)
+def test_of_another_language_only_the_commands_are_read(tmp_path, text, line):
+    """Its other lines are no shell."""
+    belongings = of_script(tmp_path, "")
+    (tmp_path / "web").write_text(f"#!/usr/bin/python3\n{text}\n")
+    assert line in alarms(belongings) if line else alarms(belongings) == ""
+
+
 def test_without_a_section_the_line_is_a_comment_in_the_script(tmp_path):
     """An installed agent would refuse our keywords, and a service of OpenHA has no file."""
     text = "docker start web\ntmux new -d work"

@@ -88,6 +88,7 @@ class _Request(NamedTuple):
     done: Callable[[Loaded], None]
     is_final: bool
     forget: Tuple[str, ...]
+    only_services: bool = False  # the cluster's files stay as they are in force: nobody has asked for them
 
 
 class Configuration:
@@ -142,12 +143,12 @@ class Configuration:
         self._requests.put(_Request(done, is_final, forget))
 
     def compare_holdings(self, svcname: str, found: List[str]) -> None:
-        """Reload if a status has found other holdings than the guardian knows; for the statuses thread."""
+        """Read the services again if a status has found other holdings than the guardian knows."""
         pair = (found, compared(self._loaded.held.get(svcname, ())))
         # If one reload has not removed a difference, a second one would not.
         if pair[0] != pair[1] and self._compared.get(svcname) != pair and self._requests.empty():
             self._compared[svcname] = pair
-            self.reload()
+            self._requests.put(_Request(lambda _loaded: None, False, (), only_services=True))
         elif pair[0] == pair[1]:
             self._compared.pop(svcname, None)
 
@@ -177,7 +178,7 @@ class Configuration:
             if request is None:
                 return
             try:
-                self._reload(request.is_final, request.forget)
+                self._reload(request.is_final, request.forget, request.only_services)
                 request.done(self._loaded)
             except Exception:
                 log.exception("the configuration could not be read again; the last one stays in force")
@@ -190,14 +191,18 @@ class Configuration:
         is_settled = self._loaded.is_whole or (self._has_read_again and not self._loaded.gone)
         return None if is_settled else FORGET_S
 
-    def _reload(self, is_final: bool, forget: Tuple[str, ...]) -> None:
+    def _reload(self, is_final: bool, forget: Tuple[str, ...], only_services: bool) -> None:
         gone = {**self._loaded.gone, **dict.fromkeys(forget, float("-inf"))}
         before = replace(self._loaded, gone=gone)
         self._has_read_again = True
         try:
             # A line that is new is as its author wants it only if its parts are there.
             known = {link.id for link in before.files.links}
-            files = read_cluster_files(self._root, before.config.node, may_be_late=lambda k: k.id in known)
+            files = before.files
+            if not only_services:
+                files = read_cluster_files(
+                    self._root, before.config.node, may_be_late=lambda k: k.id in known
+                )
             if not is_final:
                 self._judge_fences(files.settings.fences, before.files.settings.fences)
         except HbError as error:
@@ -218,6 +223,8 @@ class Configuration:
             self._refuse(LostProtectionError(lost), lost)
             return
         loaded = replace(loaded, waiting=waiting_for_restart(files.settings, self._at_start), seen=seen)
+        if only_services and before.refused:
+            loaded = replace(loaded, problems=before.problems, refused=True, lost=before.lost)
         links: Optional[Links] = None
         if _needs_new_links(files, before.files):
             # No beat leaves until the new links are there, however long a hung disk holds its thread.
