@@ -372,6 +372,7 @@ def test_what_others_begin_for_a_service_runs_on_one_node(site, started_by, tmp_
         left = set(n2.run("docker ps --format '{{.ID}} {{.Command}}' --no-trunc").splitlines())
         assert left == {line for line in others if name not in line}
         n1.run(f"hbmgr switch {name}", 200.0)
+        site.all_run_on(n2, f"{name} is back")  # a unit is active before its container runs
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")
     site.mend(n2)
