@@ -72,7 +72,7 @@ class Holding(NamedTuple):
     name: str  # the mount point; the address as text; the name of the volume group or pool; the backing file
 
     def __str__(self) -> str:
-        return f"{self.kind.value} {self.name}"
+        return f"{self.kind.value} {self.name.removeprefix('? ')}"  # a project's name may be unknown
 
 
 WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # of a service that no driver of ours starts

@@ -77,7 +77,8 @@ def restarted_members(service: Service) -> Iterator[ServiceResource]:
         belongings = member.resource.belongings
         if member.monitor or member.disable or "noaction" in member.tags:
             continue
-        if member.resource.type_name == "container.compose" or (belongings and belongings.lasting_containers):
+        has_containers = belongings and (belongings.lasting_containers or belongings.restarts_container)
+        if member.resource.type_name == "container.compose" or has_containers:
             yield member
 
 

@@ -1,8 +1,9 @@
 """What belongs to an application besides its own processes? Only what is declared, looked up at each need.
 
 That is: the containers that the keyword `containers` lists; the units that the application's unit pulls in
-(`unit_graph`); and the containers that an `ExecStart` of those units names (`container_commands`). Only these
-are stopped or changed. Any other work that goes to another manager is only reported (`hand_offs`).
+(`unit_graph`); the containers that an `ExecStart` of those units names (`container_commands`); and what those
+units have declared since their start (`former_holdings`). Only these are stopped or changed. Any other work
+that goes to another manager is only reported (`hand_offs`).
 Runs in: the process of an action or a query. A method that asks a manager raises ActionError without answer.
 """
 
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import Callable, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.errors import ActionError, HbError
-from opensvc_hb.linux import external_manager, unit_groups
+from opensvc_hb.linux import external_manager, former_holdings, unit_groups
 from opensvc_hb.linux.container_commands import ContainerCommand, container_command
 from opensvc_hb.linux.containers import Containers
 from opensvc_hb.linux.docker_engine import starts_by_itself
@@ -42,11 +43,21 @@ def container_list(text: str) -> Tuple[Holding, ...]:
         parts = _CONTAINER.fullmatch(word)
         if parts is None:
             raise ValueError(f"'{word}' is not NAME, docker:NAME, podman:NAME or compose:PROJECT")
+        if parts[2] in ("NAME", "PROJECT"):
+            raise ValueError(f"replace {parts[2]} by the name that `docker ps` or `docker compose ls` shows")
         is_project = parts[1] == "compose"
         found.append(
             Holding(HoldingKind.PROJECT, parts[2]) if is_project else Holding(HoldingKind.CONTAINER, word)
         )
     return tuple(found)
+
+
+def _is_container(word: str) -> bool:
+    return _CONTAINER.fullmatch(word) is not None and word.rpartition(":")[2] not in ("NAME", "PROJECT")
+
+
+def _word_of(thing: Holding) -> str:
+    return f"compose:{thing.name}" if thing.kind is HoldingKind.PROJECT else thing.name
 
 
 def unit_list(text: str) -> Tuple[str, ...]:
@@ -90,14 +101,22 @@ class Belongings:
             lines[keyword] = f"{lines.get(keyword, '')} {value}"
         words = lines.get("containers", "").replace(",", " ").split()
         return given._replace(  # a faulty word declares nothing, so its alarm remains
-            containers=container_list(" ".join(filter(_CONTAINER.fullmatch, words))),
+            containers=container_list(" ".join(filter(_is_container, words))),
             node_units=unit_list(lines.get("node_units", "")),
             untracked=tuple(lines.get("untracked", "").replace(",", " ").split()),
         )
 
     @functools.cached_property
     def pulled_in(self) -> List[str]:
-        return self.graph.pulled_in(self.units, self._declared.node_units) if self.units else []
+        former = [thing.name for thing in self._former(self.units, (HoldingKind.PULLED_UNIT,))]
+        return self.graph.pulled_in(self.units, self._declared.node_units, former) if self.units else []
+
+    def of_the_boot(self) -> List[str]:
+        """Return the units that the application needs, but that stay on each node as the boot starts them."""
+        return self.graph.of_the_boot((*self.units, *self.pulled_in), self._declared.node_units)
+
+    def _former(self, units: Iterable[str], kinds: Sequence[HoldingKind]) -> Iterator[Holding]:
+        return (it for unit in units for it in former_holdings.read(self._runtime, unit) if it.kind in kinds)
 
     def _file(self, unit: str) -> UnitFile:
         return UnitFile(unit, self.graph.listed(unit, "FragmentPath", "DropInPaths"))
@@ -111,8 +130,9 @@ class Belongings:
                 if found is not None and found.declares and not is_users:
                     yield found
 
-    def containers_of(self, units: Iterable[str]) -> Tuple[Holding, ...]:
-        return tuple(thing for command in self._commands(units) for thing in command.started)
+    def containers_of(self, units: Sequence[str]) -> Tuple[Holding, ...]:
+        now = (thing for command in self._commands(units) for thing in command.started)
+        return tuple(dict.fromkeys((*now, *self._former(units, CONTAINER_KINDS))))
 
     @property
     def own_containers(self) -> Tuple[Holding, ...]:
@@ -124,8 +144,20 @@ class Belongings:
         """The containers that no unit's state reflects, and whose restart policy the cluster replaces."""
         if not all(unit.endswith(".service") for unit in self.units):  # a timer's containers come and go
             return ()
-        commands = self._commands((*self.units, *self.pulled_in))
-        return (*self._declared.containers, *(it for each in commands if each.stays for it in each.started))
+        units = [
+            it for it in (*self.units, *self.pulled_in) if any(each.stays for each in self._commands([it]))
+        ]
+        return (*self._declared.containers, *self.containers_of(units))
+
+    @property
+    def restarts_container(self) -> bool:
+        """Whether the unit runs a container, and has a `Restart=` that the cluster's drop-in overrides."""
+        files = map(self._file, self.units)
+        return any(
+            set(file.values("Restart")) - {"no"}
+            and any(argv and argv[0].endswith(("docker", "podman")) for argv in file.commands("ExecStart"))
+            for file in files
+        )
 
     @functools.cached_property
     def holdings(self) -> Tuple[Holding, ...]:
@@ -149,7 +181,9 @@ class Belongings:
         for unit in (*self.units, *self.pulled_in):
             file = self._file(unit)
             reader = Reader(unit, file.folder, file.variables)
-            found += [HandOff(unit, "PAMName")] if file.last("PAMName") else []
+            found += (
+                [HandOff(unit, "PAMName", remedy="the unit without PAMName=")] if file.last("PAMName") else []
+            )
             for argv in file.commands("ExecStartPre", "ExecStart", "ExecStartPost"):
                 found += reader.of_command(argv)
         return tuple(dict.fromkeys(found))
@@ -176,17 +210,23 @@ class Belongings:
     def _undeclared(self, of_service: Callable[[], Iterable[Holding]]) -> Iterator[str]:
         """Yield a message with the line to write for each hand-off that is neither declared nor accepted."""
         has_section = self._given.has_section
-        for each in self._uncovered(of_service):
-            if each.program in self._declared.untracked:
-                continue
+        found = [each for each in self._uncovered(of_service) if each.program not in self._declared.untracked]
+        # Of two lines with one keyword only the last counts, so each message has the whole line.
+        missing = (each.remedy.partition("= ")[2] for each in found if each.remedy.startswith("containers"))
+        containers = " ".join(dict.fromkeys((*map(_word_of, self._declared.containers), *missing)))
+        untracked = " ".join(dict.fromkeys(self._declared.untracked))
+        stop = "the unit's ExecStop=" if self.units else "the application's stop"
+        for each in found:
             prefix = "" if has_section else "# opensvc-hb: "
             place = "this section" if has_section else (self.units or self._given.command)[0]
             remedy = each.remedy if has_section or not each.remedy.startswith("a section") else ""
-            remedy = f"{prefix}{remedy}  into {place}" if remedy.startswith("containers") else remedy
+            if remedy.startswith("containers"):
+                remedy = f"{prefix}containers = {containers}  into {place}"
+            accepted = f"{untracked} {each.program}".strip()
             yield (
                 f"{each.source} starts {each.thing or 'work'} through {each.program}, {UNDECLARED}: "
                 f"{f'write  {remedy}; or, ' if remedy else ''}"
-                f"if the application's stop ends it, write  {prefix}untracked = {each.program}  into {place}"
+                f"if {stop} ends it, write  {prefix}untracked = {accepted}  into {place}"
             )
 
     def dangers(self, of_service: Callable[[], Iterable[Holding]]) -> Tuple[str, ...]:
@@ -225,6 +265,10 @@ class Belongings:
     def protect(self, svcname: str) -> None:
         """Permit the units that were pulled in after the start, and remove the restart policies."""
         self.adopt(svcname)
+        pulled = [Holding(HoldingKind.PULLED_UNIT, unit) for unit in self.pulled_in]
+        for unit in filter(self._is_permitted, (*self.units, *self.pulled_in)):
+            more = pulled if unit in self.units else ()
+            former_holdings.note(self._runtime, unit, (*self.containers_of([unit]), *more))
         Containers(self._all_containers, self._run).take_policies()
 
     def crashed(self, svcname: str, must_run: bool) -> Tuple[str, bool]:
@@ -284,6 +328,7 @@ class Belongings:
                 self._stop_containers(self.containers_of([unit]), until, say)
         except external_manager.NotDoneError as error:
             raise ActionError(str(error)) from error
+        former_holdings.forget(self._runtime, (*self.units, *units))
 
     def must_have_ended(self, unit: Unit, at_once: bool, of_service: Callable[[], Iterable[Holding]]) -> None:
         """Raise ActionError if the unit has untracked work, and its own stop has failed or was killed."""

@@ -90,7 +90,7 @@ def _compose(
 
 
 def _project(options: Mapping[str, List[str]], folder: str, variables: Mapping[str, str]) -> str:
-    """Return `NAME`; without `-p` return `NAME from PLACE`, because all files of a folder share its name.
+    """Return `NAME`, or `NAME from PLACE` if other files of the folder may share the name.
 
     If the file cannot be read, the name is `?`. Without a folder the result is "".
     """
@@ -112,10 +112,14 @@ def _project(options: Mapping[str, List[str]], folder: str, variables: Mapping[s
     home = here if given("--project-directory") else read[0].parent
     defaults = (Path(folder, name) for name in given("--env-file") or [str(home / ".env")])
     variables = {**variables_in("\n".join(map(text_of, defaults))), **variables}
-    in_files = _PROJECT_NAME.findall("\n".join(map(text_of, read)))
-    name = variables.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:]) or home.name
-    name = "?" if "$" in name else re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
-    return f"{name} from {files[0] if files else home}"
+    overrides = (
+        () if files else (read[0].with_name(f"{read[0].stem}.override.{it}") for it in ("yml", "yaml"))
+    )
+    in_files = _PROJECT_NAME.findall("\n".join(map(text_of, (*read, *overrides))))
+    written = variables.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:])
+    name = "?" if "$" in written else re.sub(r"[^a-z0-9_-]", "", (written or home.name).lower()).lstrip("_-")
+    # A name that was written holds for each release of the folder.
+    return name if written and not files and name != "?" else f"{name} from {files[0] if files else home}"
 
 
 def _options(words: Sequence[str], short: bool = False) -> Tuple[Dict[str, List[str]], List[str]]:

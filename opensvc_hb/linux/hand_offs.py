@@ -121,6 +121,8 @@ class Reader:
         words = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
         found = container_command(words, self._folder, self._variables)
         if found is None:
+            if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(words)):
+                yield HandOff(self._source, argv[0].rpartition("/")[2])
             return
         for thing in found.started:
             word = f"compose:{thing.name.split()[0]}" if thing.kind is HoldingKind.PROJECT else thing.name

@@ -102,6 +102,7 @@ def unit_name(text: str) -> str:
     if not name.endswith(UNIT_KINDS):
         kinds = ", ".join(UNIT_KINDS)
         hint = ": a file system is [fs#N]" if name.endswith(".mount") else ""
+        hint = ": name each of its units in a section of its own" if name.endswith(".target") else hint
         raise ValueError(f"'{text}' is no unit that can be started and stopped here ({kinds}){hint}")
     if name == OUR_UNIT:
         raise ValueError(f"'{text}' starts the services, and is none")

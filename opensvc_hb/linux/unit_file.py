@@ -28,8 +28,11 @@ class UnitFile:
             filled = re.sub("%.", lambda found: names.get(found[0], found[0]), value)
             self._values[key] = [*self._values.get(key, ()), filled] if value else []
 
+    def values(self, key: str) -> List[str]:
+        return self._values.get(key, [])
+
     def last(self, key: str) -> str:
-        return "".join(self._values.get(key, ())[-1:])
+        return "".join(self.values(key)[-1:])
 
     def commands(self, *keys: str) -> List[List[str]]:
         """Return the command lines of these settings, without systemd's prefixes."""

@@ -18,8 +18,8 @@ from opensvc_hb.linux.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.ownership import UNIT_KINDS, HoldingKind
 
 _PULLS = ("Requires", "Wants", "BindsTo", "Upholds", "Triggers")
-_PULLED_BY = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy")
-_SHOWN = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths", "TriggeredBy")
+_STARTED_BY = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy", "TriggeredBy")
+_SHOWN = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths")
 # The targets are listed only to save a query for most units: their documentation says the same.
 _OF_THE_NODE = re.compile(
     r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
@@ -52,23 +52,37 @@ class UnitGraph:
         words = (word for key in keys for word in self._shown[unit].get(key, "").split())
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in words]
 
-    def pulled_in(self, units: Sequence[str], node_units: Collection[str]) -> List[str]:
-        """Return the units that belong to a service because its `units` pull them in, the nearest first."""
+    def pulled_in(
+        self, units: Sequence[str], node_units: Collection[str], former: Sequence[str] = ()
+    ) -> List[str]:
+        """Return the units that belong to a service because its `units` pull them in, the nearest first.
 
-        def is_of_node(unit: str) -> bool:
-            return unit in node_units or is_of_node_by_name(unit) or self._is_special(unit)
+        `former` were pulled in when it was started.
+        """
 
         def is_named(unit: str) -> bool:
             return unit in units or self._is_named(unit)
 
         def belongs(unit: str) -> bool:
-            if is_of_node(unit) or is_named(unit) or self.listed(unit, "LoadState") != ["loaded"]:
+            if not self._may_belong(unit, node_units) or unit in units:
                 return False
             # A service's unit may be enabled, but the boot does not start it.
-            starters = [unit, *(each for each in self.listed(unit, "TriggeredBy") if not is_named(each))]
-            return not any(map(is_of_node, self._walk(starters, _PULLED_BY, lambda it: not is_named(it))))
+            starters = self._walk([unit], _STARTED_BY, lambda it: not is_named(it))
+            return not any(self._is_of_node(each, node_units) for each in starters)
 
-        return list(self._walk(units, _PULLS, belongs))
+        return list(dict.fromkeys((*self._walk(units, _PULLS, belongs), *filter(belongs, former))))
+
+    def of_the_boot(self, own: Sequence[str], node_units: Collection[str]) -> List[str]:
+        """Return the units that a service's `own` units pull in, and that only the boot makes the node's."""
+        found = dict.fromkeys(each for unit in own for each in self.listed(unit, *_PULLS))
+        return [unit for unit in found if unit not in own and self._may_belong(unit, node_units)]
+
+    def _may_belong(self, unit: str, node_units: Collection[str]) -> bool:
+        is_others = self._is_of_node(unit, node_units) or self._is_named(unit)
+        return not is_others and self.listed(unit, "LoadState") == ["loaded"]
+
+    def _is_of_node(self, unit: str, node_units: Collection[str]) -> bool:
+        return unit in node_units or is_of_node_by_name(unit) or self._is_special(unit)
 
     def is_needed(self, unit: str, own: Collection[str], is_permitted: Callable[[str], bool]) -> bool:
         """Tell whether a service that runs here pulls in a unit; the units in `own` do not count."""
@@ -78,7 +92,7 @@ class UnitGraph:
                 return is_permitted(other) or self.listed(other, "ActiveState") == ["active"]
             return is_permitted(other) and kind_of_drop_in(other) is None  # a service without a heartbeat
 
-        return any(map(runs, self._walk([unit], (*_PULLED_BY, "TriggeredBy"), lambda it: it not in own)))
+        return any(map(runs, self._walk([unit], _STARTED_BY, lambda it: it not in own)))
 
     def _walk(
         self, units: Sequence[str], keys: Sequence[str], follows: Callable[[str], bool]
@@ -105,7 +119,7 @@ class UnitGraph:
 
 def query(units: Iterable[str]) -> List[str]:
     names = (unit.replace("@.", "@opensvc.") for unit in units)  # a template cannot be shown
-    return ["systemctl", "show", f"--property={','.join((*_SHOWN, *_PULLS, *_PULLED_BY))}", "--", *names]
+    return ["systemctl", "show", f"--property={','.join((*_SHOWN, *_PULLS, *_STARTED_BY))}", "--", *names]
 
 
 def is_of_node_by_name(unit: str) -> bool:

@@ -376,6 +376,8 @@ def test_what_others_begin_for_a_service_runs_on_one_node(site, started_by, tmp_
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")
     site.mend(n2)
+    # If the stop of untracked work was late, the node is reset. These nodes cannot be, and need an operator.
+    n2.run("hbmgr retry nameless,script,own", 200.0)
     n1.run(f"kill -9 {DAEMON}")
     site.all_run_on(n1, "daemon killed")
     site.switch_all(n1)

@@ -76,6 +76,12 @@ def test_only_what_is_declared_moves_with_a_service(site):
     site.switch_all(n1)
     site.all_run_on(n2, "switch")
 
+    n1.run("docker start wiki-app-1")
+    n1.wait("hbmgr status", "runs on this node, and")
+    n1.run("docker stop wiki-app-1")
+    n1.wait("hbmgr status", "all is well")
+    site.watch.twice.clear()
+
     wiki = n2.run("docker ps -q --filter name=wiki")
     n2.run(
         "kill -9 $(docker inspect -f '{{.State.Pid}}' shop-app-1) $(systemctl show --value -p MainPID queue)"

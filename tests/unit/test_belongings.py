@@ -22,7 +22,8 @@ NODE = {
     "time-sync.target": {**SPECIAL, "Wants": "chrony-wait.service"},
     "rotate.timer": {"Triggers": "rotate.service"},
     "monitor.service": {"Requires": "collector.service"},
-    **{f"{name}.service": {} for name in ("redis", "rotate", "collector", "chrony-wait", "docker", "queue")},
+    "rotate.service": {"Requires": "spool.service"},
+    **{f"{name}.service": {} for name in ("redis", "spool", "collector", "chrony-wait", "docker", "queue")},
 }
 
 
@@ -81,6 +82,7 @@ def test_the_whole_graph_belongs_to_the_service(node, how):
         pytest.param("redis.service", id="enabled"),
         pytest.param("collector.service", id="required by an enabled one"),
         pytest.param("rotate.service", id="of an enabled timer"),
+        pytest.param("spool.service", id="required by that of an enabled timer"),
         pytest.param("time-sync.target", id="a target of systemd"),
         pytest.param("docker.service", id="an engine"),
         pytest.param("mnt-nas.mount", id="a mount"),
@@ -192,21 +194,22 @@ def test_only_a_literal_command_line_declares_a_container(node, line, declared):
 @pytest.mark.parametrize(
     ("files", "name"),
     [
-        ({"compose.yaml": "services: {}"}, "myshop"),
+        ({"compose.yaml": "services: {}"}, "myshop from {}"),
         ({"docker-compose.yml": "name: 'store'\r\nservices: {}"}, "store"),
         ({"compose.yaml": "name: store", ".env": "COMPOSE_PROJECT_NAME=live"}, "live"),
-        ({"compose.yaml": "name: ${STAGE}"}, "?"),
-        pytest.param({}, "?", id="its file system is not mounted"),
+        ({"compose.yaml": "name: ${STAGE}"}, "? from {}"),
+        ({"compose.yaml": "name: store", "compose.override.yaml": "name: live"}, "live"),
+        pytest.param({}, "? from {}", id="its file system is not mounted"),
     ],
 )
 def test_a_project_without_a_name_is_that_of_its_folder(node, files, name):
-    """Its name is found as compose finds it."""
+    """Its name is found as compose finds it. A name that is written holds in any folder."""
     folder = node.top / "My.Shop"
     folder.mkdir()
     for file, text in files.items():
         (folder / file).write_text(text)
     node.has({"app.service": runs("/usr/bin/docker compose up -d", f"WorkingDirectory={folder}")})
-    assert node.app().belongings.own_containers == (Holding(HoldingKind.PROJECT, f"{name} from {folder}"),)
+    assert node.app().belongings.own_containers == (Holding(HoldingKind.PROJECT, name.format(folder)),)
 
 
 def test_a_stop_ends_the_containers_of_its_own_file_only(node):
@@ -241,11 +244,58 @@ def test_the_keyword_declares_whichever_container_has_the_name_now(node):
     assert node.containers() == {**before, "shop": ("exited", "no")}
 
 
+def test_what_a_deployment_no_longer_declares_ends_with_the_next_stop(node):
+    """And only with that one: afterwards the names are free for others."""
+    before = {**runs("/usr/bin/docker run -d --name v1 work"), "Wants": "queue.service"}
+    node.has({"app.service": before}, FakeContainer("v1", 1))
+    node.app().start()
+    after = {**runs("/usr/bin/docker run -d --name v2 work"), "ActiveState": "active"}
+    node.has({"app.service": after, "queue.service": {"ActiveState": "active"}}, FakeContainer("v1", 1))
+    assert node.app().status() is Status.UP, "the cluster deploys nothing unasked"
+    assert Holding(HoldingKind.CONTAINER, "docker:v1") in node.app().belongings.holdings
+    node.app().stop()
+    assert (node.systemd.active, node.containers()["v1"][0]) == (set(), "exited")
+    assert node.containers()["redis"] == ("running", "always")
+    assert [thing.name for thing in node.app().belongings.holdings] == ["app.service", "docker:v2"]
+
+
+@pytest.mark.parametrize(
+    ("line", "more", "is_restarted"),
+    [
+        ("/usr/bin/docker run --rm --name web work", "Restart=always", True),
+        ("/usr/bin/podman run --cgroups=split -d work", "Restart=on-failure\nRestart=no", True),
+        ("/usr/bin/docker run --rm --name web work", "", False),
+        ("/bin/work", "Restart=always", False),
+    ],
+)
+def test_a_container_that_its_unit_restarted_is_restarted_by_the_cluster(node, line, more, is_restarted):
+    """The last `Restart=no` is that of our drop-in."""
+    node.has({"app.service": runs(line, more)})
+    assert node.app().belongings.restarts_container is is_restarted
+
+
+def test_an_enabled_unit_that_the_service_needs_is_named(node):
+    """It runs on both nodes, which the operator may not expect."""
+    node.has({"app.service": {"Wants": "redis.service queue.service docker.service time-sync.target"}})
+    assert node.app().belongings.of_the_boot() == ["redis.service"]
+    assert node.app(node_units="redis").belongings.of_the_boot() == []
+
+
+def test_each_alarm_has_the_whole_line_to_write(node):
+    """Of two lines with one keyword only the last counts."""
+    node.has({"app.service": runs("/bin/sh -c 'docker start a; docker start b; docker exec -d redis x'")})
+    alarms = node.app(containers="docker:c", untracked="su").belongings.dangers(tuple)
+    assert ["= docker:c docker:a docker:b  into" in each for each in alarms] == [True, True, False]
+    assert all("untracked = su docker  into" in each for each in alarms)
+
+
 def test_a_faulty_word_of_the_keyword_is_refused():
     """The message names the forms."""
     assert [each.name for each in container_list("a, podman:b compose:c")] == ["a", "podman:b", "c"]
     with pytest.raises(ValueError, match=r"'web\*' is not NAME, docker:NAME"):
         container_list("web*")
+    with pytest.raises(ValueError, match="replace NAME by the name"):
+        container_list("docker:NAME")
 
 
 @pytest.mark.parametrize(

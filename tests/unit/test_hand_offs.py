@@ -93,7 +93,7 @@ def test_a_declaration_ends_the_alarm(tmp_path, text, declared, other):
     """The declaration of something else does not."""
     belongings = of_script(tmp_path, text, **declared)
     assert alarms(belongings, *filter(None, [other])) == ""
-    assert "containers = docker:db" in alarms(of_script(tmp_path, f"{text}\ndocker start db", **declared))
+    assert " docker:db  into" in alarms(of_script(tmp_path, f"{text}\ndocker start db", **declared))
 
 
 @pytest.mark.parametrize(

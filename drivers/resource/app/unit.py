@@ -176,6 +176,11 @@ class UnitApp(ExternallyManagedResource):
             yield f"others than the cluster may start {name}: hbmgr reload"
         for other in found.get("TriggeredBy", "").split():
             yield f"{other} starts {name}, too: systemctl disable --now {other}"
+        for other in self.belongings.of_the_boot() if self._is_guarded else ():
+            yield (
+                f"{other} runs on each node, as the boot starts it. If it is to move with {name}: "
+                f"systemctl disable {other}; if not, write  node_units = {other}"
+            )
         if found.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
         own_s, ours_s = seconds_of(found.get("TimeoutStopUSec", "")), self._limit_s("stop_timeout")

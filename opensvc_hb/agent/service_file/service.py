@@ -139,7 +139,10 @@ def _stops(now: ServiceResource, started: ServiceResource) -> bool:
     # the same launcher does, even if its other options differ
     is_launcher = one.group == "app" and not one.takes_more
     is_same_program = is_launcher and one.programs() == other.programs() != ()
-    return is_same_program or one.options == other.options
+    is_same_unit = is_launcher and one.options.get("unit") == other.options.get("unit") is not None
+    if is_same_program or is_same_unit:
+        return set(other.options.get("containers") or ()) <= set(one.options.get("containers") or ())
+    return one.options == other.options
 
 
 def log_name(rid: str, type_name: str, subset: str) -> str:

@@ -7,7 +7,7 @@ Called by `print status`, `svcmon` and the daemon's adapter.
 
 from __future__ import annotations
 
-from typing import Any, Callable, Dict, Iterable, List, Mapping, Sequence, Tuple
+from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.drivers import FAULTS, fault_text
 from opensvc_hb.agent.early_processes import is_due, note_asked, on_hidden_data, stands_on_data
@@ -74,7 +74,7 @@ def evaluate(
             note_asked(loader.root, service.name, any(member.rid in strays for member in stopped))
         apps = tuple(member for member in apps if member.rid not in strays)
     if not asks_apps:
-        known.update((member.rid, _shown(member, Status.NA, ())) for member in apps)
+        known.update((it.rid, _shown(it, Status.NA, tuple(_alarms(known.get(it.rid))))) for it in apps)
     runs_here = rest
     if rest is Status.NA:
         runs_here = _by_launchers(loader, service, known)
@@ -218,6 +218,14 @@ def _asked(member: ServiceResource) -> Status:
 
         resource.say(f"{ALARM}{danger}")
     return status
+
+
+def _alarms(asked: Optional[ResourceStatus]) -> Iterator[str]:
+    """Yield the alarms of an application that is shown as n/a, as its service does not run here."""
+    for message in asked.messages if asked is not None else ():
+        from opensvc_hb.core.health import ALARM
+
+        yield from [message] if message.startswith(ALARM) else []
 
 
 def _dangers(member: ServiceResource) -> Tuple[str, ...]:
