@@ -53,7 +53,7 @@ class Handover:
             return int(ExitCode.FAILED)
         driven = _is_driven(service)
         if self.destination is not None:
-            problem = self._wrong_destination(service)
+            problem = self._wrong_destination(service, driven)
             if problem:
                 log.error(problem)
                 return int(ExitCode.FAILED)
@@ -76,10 +76,10 @@ class Handover:
             return int(ExitCode.FAILED)
         return self._ask(svcname, "freeze-stop")
 
-    def _wrong_destination(self, service: Service) -> str:
+    def _wrong_destination(self, service: Service, driven: bool) -> str:
         if self.destination not in (*service.nodes, *service.drpnodes):
             return f"destination node {self.destination} is not in service node list"
-        if self.destination == service.node:
+        if self.destination == service.node and not driven:
             return f"destination node {self.destination} is this node"
         return ""
 

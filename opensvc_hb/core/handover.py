@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from opensvc_hb.core.instance import Instance
+from opensvc_hb.core.instance import Instance, has_let_go
 from opensvc_hb.core.node_state import Liveness, Peer
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, State, Verb
@@ -82,7 +82,7 @@ def progress(turn: Turn, name: str) -> None:
         instance = turn.put(replace(instance, handed_to=_next_taker(turn, name)))
         taker = turn.peers.get(instance.handed_to)
     late = is_late(instance, turn.now)
-    if instance.state not in (State.STOPPED, State.UNKNOWN):
+    if instance.state is not State.UNKNOWN and not has_let_go(instance):
         _answer(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
     elif runs_on:
         _answer(turn, instance, ExitCode.DONE, f"STARTED on {runs_on[0]}", runs_on)

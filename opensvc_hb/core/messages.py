@@ -49,6 +49,7 @@ class Entry:
     # the node that goes first, as it was switched there, where more than two may run it; "" for none. No
     # part of the digest: it changes with `state_sequence`.
     handed_to: str = ""
+    asks: str = ""  # `EPOCH NODE WHO`: a request for a switch; it changes with `state_sequence`, too
 
     @property
     def ailing(self) -> str:

@@ -15,7 +15,7 @@ from __future__ import annotations
 from typing import Callable, Mapping
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core import lease, pill, target_commands
+from opensvc_hb.core import lease, pill, remote_switch, target_commands
 from opensvc_hb.core.agent_freeze import FROZEN_THERE, is_frozen
 from opensvc_hb.core.events import CommandGiven, PeerConfirmedDead
 from opensvc_hb.core.fencing import pronounce_dead
@@ -32,7 +32,7 @@ from opensvc_hb.core.situation import Verdict
 from opensvc_hb.core.startup import VERIFY_LIMIT_S
 from opensvc_hb.core.states import STARTS, WISHES, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.summarise import is_shared
-from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, refusal, thaw_first, why_nobody
+from opensvc_hb.core.takeover_candidates import refusal, thaw_first, why_nobody, why_not_there
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.target_sync import freeze_of, is_bound
 from opensvc_hb.core.turn import GOALS, Turn, begin_stop, change_state
@@ -127,6 +127,8 @@ def _wrong_state(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         State.FROZEN_START: "unfreeze it first",
         State.START_READY: "it is about to start: freeze-stop takes that back",
     }.get(instance.state, "nothing to do from there")
+    if instance.handing_until is not None:
+        advice = f"it is being switched to {instance.handed_to or 'another node'}: wait for that"
     if instance.action is not None and instance.action.purpose is Purpose.FORCE_STOP:
         advice = "another command is checking its resources: wait for that, which may take a minute"
     why = f"cannot {event.verb.value} from {instance.state.name}: {advice}"
@@ -225,23 +227,37 @@ def _taken_by_openha(turn: Turn, instance: Instance) -> str:
     )
 
 
-def _why_not_there(turn: Turn, name: str, node: str) -> str:
-    """Return why a service cannot be switched to the named node; "" if it can."""
-    others = {each.node: each for each in candidates(turn.seen(), name)}
-    if node not in others:
-        return f"{node} is no other node of it: {' or '.join(others) or 'there is none'}"
-    return "" if others[node].taker is TakeoverReadiness.READY else others[node].words
+def _switch_from_afar(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `switch` of a service that is stopped here; a command typed twice must not move it back."""
+    name, peer = instance.service, remote_switch.runner(turn, instance.service)
+    if peer is None:
+        why = "it is STARTED on no node that is heard: see hbmgr status"
+    elif not event.to:
+        why = f"it runs on {peer.node}; to bring it here: hbmgr switch {name} --to {turn.config.node}"
+    elif event.to == peer.node:
+        turn.reply(event.command_id, ExitCode.DONE, f"{name}: already STARTED on {peer.node}")
+        return
+    else:
+        why = remote_switch.why_not(turn, instance, event.to)
+        if not why:
+            remote_switch.ask(turn, _wait(turn, instance, event), peer, event)
+            return
+        why = f"it stays on {peer.node}: {why}"
+    _refuse(turn, event, ExitCode.REFUSED, why)
 
 
 def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `switch`: stop the service here for another node, unless no node could take it over."""
+    if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.handing_until is None:
+        _switch_from_afar(turn, instance, event)
+        return
     if instance.state is not State.STARTED or instance.action is not None:
-        if instance.state in (State.STOPPED, State.FROZEN_STOP):
-            _refuse(turn, event, ExitCode.REFUSED, "it does not run here: switch it on the node that runs it")
-            return
         _wrong_state(turn, instance, event)
         return
-    why = _why_not_there(turn, instance.service, event.to) if event.to else ""
+    if event.to == turn.config.node:
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already STARTED on {event.to}")
+        return
+    why = why_not_there(turn.seen(), instance.service, event.to) if event.to else ""
     nobody = "" if event.to else why_nobody(turn.seen(), instance.service)
     if why or nobody:
         why = why or f"since nobody could take it: {nobody}"

@@ -75,6 +75,14 @@ def why_nobody(state: NodeState, name: str) -> str:
     return "; ".join(each.words for each in found) or "no other node may run it"
 
 
+def why_not_there(state: NodeState, name: str, node: str) -> str:
+    """Return why a service cannot be switched to the named peer; "" if it can."""
+    others = {each.node: each for each in candidates(state, name)}
+    if node not in others:
+        return f"{node} is no other node of it: {' or '.join(others) or 'there is none'}"
+    return "" if others[node].taker is TakeoverReadiness.READY else others[node].words
+
+
 def goes_down(state: NodeState, name: str) -> str:
     """Return why no other node takes a service stopped here; "" if one runs it or could."""
     heard = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table]

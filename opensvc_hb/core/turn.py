@@ -14,7 +14,7 @@ from opensvc_hb.core.config import Config, interval_within
 from opensvc_hb.core.duplicate_check import call
 from opensvc_hb.core.evidence import age_text, claim_evidence, lease_evidence
 from opensvc_hb.core.guardian import CUT_SHARE, GuardOrder
-from opensvc_hb.core.instance import HURRIED, Instance, Purpose, RunningAction, Waiting, obstacle
+from opensvc_hb.core.instance import HURRIED, Instance, Purpose, RunningAction, Waiting, has_let_go, obstacle
 from opensvc_hb.core.journal_entry import NOTHING, Facts
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_going
 from opensvc_hb.core.owners import rivals
@@ -376,7 +376,7 @@ def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
         return instance
     staying: List[Waiting] = []
     for waiter in instance.waiting:
-        if waiter.verb is Verb.SWITCH and instance.state is State.STOPPED:
+        if waiter.verb is Verb.SWITCH and (has_let_go(instance) or instance.asking is not None):
             staying.append(waiter)  # the switch is done when the peer has it
             continue
         if waiter.verb in WISHES:

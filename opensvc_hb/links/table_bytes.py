@@ -51,7 +51,7 @@ _CONFIRMED = 0x20
 
 # An entry's name, the bytes behind it, its wish, its file's mark, why it cannot start, its file's time, and
 # where it was switched to.
-_Key = Tuple[bytes, bytes, bytes, str, str, int, str]
+_Key = Tuple[bytes, bytes, bytes, str, str, int, str, str]
 
 
 def decode_table(data: bytes) -> Table:
@@ -181,16 +181,16 @@ def _entries(plain: bytes, known: Mapping[_Key, Entry], decoder: NotesDecoder) -
     marks = marks_of(notes.get(len(read), b""), len(read))
     reasons = lines_of(notes.get(len(read) + 1, b""))
     times = times_of(notes.get(len(read) + 2, b""), len(read))
-    handed = lines_of(notes.get(len(read) + 3, b""))
+    handed, asks = (lines_of(notes.get(len(read) + at, b"")) for at in (3, 4))
     keys = [
-        (name, behind, notes.get(place, b""), mark, reasons.get(place, ""), file_at, handed.get(place, ""))
-        for place, ((name, behind), mark, file_at) in enumerate(zip(read, marks, times))
+        (*own, notes.get(at, b""), mark, reasons.get(at, ""), file_at, handed.get(at, ""), asks.get(at, ""))
+        for at, (own, mark, file_at) in enumerate(zip(read, marks, times))
     ]
     return [(key, known.get(key) or _entry(*key)) for key in keys]
 
 
 def _entry(
-    name: bytes, behind: bytes, wish: bytes, mark: str, unable: str, file_at: int, handed_to: str
+    name: bytes, behind: bytes, wish: bytes, mark: str, unable: str, file_at: int, handed_to: str, asks: str
 ) -> Entry:
     """Decode one entry from its bytes (flags, then three numbers) and its notes."""
     service = text_of(name, SERVICE_NAME_MAX_BYTES)
@@ -215,6 +215,7 @@ def _entry(
         unable=unable,
         file_at=file_at,
         handed_to=handed_to,
+        asks=asks,
     )
 
 

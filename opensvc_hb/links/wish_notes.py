@@ -2,10 +2,10 @@
 
 A target (`wish`) has texts of any length, for which an entry of format version 1 has no room. A note is an
 entry with a special flag: its name is a piece of text that is no service's name, and its first two numbers
-are its service's position in the table and the target's count. The four positions after the last service
+are its service's position in the table and the target's count. The five positions after the last service
 carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
-position), when the files were written, and where services were switched to. Release 0.1.0 ignores notes as
-unknown services; later releases ignore unknown positions.
+position), when the files were written, where services were switched to, and requests for a switch. Release
+0.1.0 ignores notes as unknown services; later releases ignore unknown positions.
 
 Notes rarely change: encoder and decoder cache the last ones. Called by `table_bytes`, under its locks.
 """
@@ -70,7 +70,8 @@ class NotesEncoder:
             self._handed_notes = _pieces(len(table) + 3, 0, "\n".join(handed).encode())
             self._handed = len(table), handed
         files = (*self._marks_notes, *self._unable_notes, *self._times_notes)
-        return [*self._notes, *files, *self._handed_notes]
+        asks = "\n".join([f"{place} {entry.asks}" for place, entry in enumerate(table) if entry.asks])
+        return [*self._notes, *files, *self._handed_notes, *_pieces(len(table) + 4, 0, asks.encode())]
 
 
 class NotesDecoder:
@@ -113,7 +114,7 @@ def marks_of(said: bytes, count: int) -> List[str]:
 
 
 def lines_of(said: bytes) -> Dict[int, str]:
-    """Return texts by service position: why the service cannot start, or which node it was handed to."""
+    """Return texts by service position: why the service cannot start, where it was handed, what is asked."""
     lines = (line.partition(" ") for line in said[1:].decode("utf-8", "replace").split("\n"))
     return {int(place): why for place, _, why in lines if place.isdecimal()}
 

@@ -17,7 +17,7 @@ from opensvc_hb.core import events as ev
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.node_state import new_node
 from opensvc_hb.core.start_permit import StartPermit
-from opensvc_hb.core.states import Avail, ProbeStatus, Verb
+from opensvc_hb.core.states import Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.stored_state import Stored
 from opensvc_hb.sim.actions import ActionKey
 from opensvc_hb.sim.agents import Agents, report
@@ -219,10 +219,12 @@ class World(Stage):
 
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
         """Give an operator's command on a node; return its id, the key in `replies`."""
-        number = self.timeline.number()
-        if self.hosts[node].core is not None:
+        number, core, to = self.timeline.number(), self.hosts[node].core, ""
+        if core is not None:
             self.orders[number] = (node, self.hosts[node].life, f"{verb.value} {service}")
-        self.inboxes.give(node, ev.CommandGiven(number, service, verb, force, "operator", reason))
+            is_idle = service in core.instances and core.instances[service].state is State.STOPPED
+            to = node if verb is Verb.SWITCH and is_idle else ""  # as the refusal without `--to` advises
+        self.inboxes.give(node, ev.CommandGiven(number, service, verb, force, "operator", reason, to=to))
         return number
 
     def deafen(self, node: str, is_deaf: bool = True) -> None:

@@ -31,7 +31,7 @@ VERBS: Mapping[str, str] = {
     "stop": "stop a service here; it may start again at once, here or there",
     "force-start": "declare a service STARTED here; runs nothing",
     "force-stop": "declare a service STOPPED here after a failure; runs nothing",
-    "switch": "end a service here, and have another node start it",
+    "switch": "move a service to another node; with --to NODE, on any node",
 }
 
 # Verbs that speak of a service on all its nodes; there is nothing in them to be forced.
@@ -219,6 +219,8 @@ def _to_run_a_service(add: Add) -> None:
             verb.set_defaults(force=False)
         else:
             verb.add_argument("--force", action="store_true", help="do it although it is refused as unsafe")
+        if name == "switch":
+            verb.add_argument("--to", metavar="NODE", help="the node that is to run it; works on any node")
         verb.add_argument("--reason", default="", help="why, for the journal and the next colleague")
 
 

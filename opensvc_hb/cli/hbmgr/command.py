@@ -81,6 +81,10 @@ def _verb(options: argparse.Namespace, place: Root) -> ExitCode:
         "force": options.force,
         "reason": options.reason,
     }
+    if getattr(options, "to", None) is not None:
+        if not options.to.strip():
+            raise WrongInvocation("switch: the name of the node after --to is empty")
+        message["to"] = options.to.strip()
     if options.command in ("stop", "freeze-stop"):
         _say_what_goes_down(options, place, services)
     with _waiting_shown(options, place, services):

@@ -1,0 +1,111 @@
+"""A switch that is typed on a node where the service does not run."""
+
+import pytest
+from core_builders import (
+    NOW,
+    answers,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+)
+
+from opensvc_hb.core import effects as fx
+from opensvc_hb.core.events import AgentFlagsSeen, Ticked
+from opensvc_hb.core.records import replace
+from opensvc_hb.core.states import ActionVerb, State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.errors import ExitCode
+
+CONFIG = make_config()
+
+
+def node(here, there, **rest):
+    runs = make_entry(there, epoch=4 if there is State.STARTED else 0)
+    epoch = 4 if here is State.STARTED else 0
+    return make_node(
+        CONFIG, [make_instance(here, epoch=epoch, highest_epoch=4)], make_peer(CONFIG, [runs]), **rest
+    )
+
+
+def told(effects):
+    return [(reply.code, reply.text.removeprefix("svc1: ")) for reply in answers(effects)]
+
+
+def asks(effects):
+    return [entry.asks for sent in only(effects, fx.SendNow) for entry in sent.beat.table][-1]
+
+
+def stops(effects):
+    return [each.verb for each in only(effects, fx.RunAction)] == [ActionVerb.STOP]
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "to", "code", "text"),
+    [
+        (State.STOPPED, State.STARTED, "deb2", ExitCode.DONE, "already STARTED on deb2"),
+        (State.STARTED, State.STOPPED, "deb1", ExitCode.DONE, "already STARTED on deb1"),
+        (State.STOPPED, State.STARTED, "", ExitCode.REFUSED, "hbmgr switch svc1 --to deb1"),
+        (State.STOPPED, State.STARTED, "deb9", ExitCode.REFUSED, "deb9 is no other node of it"),
+        (State.FROZEN_STOP, State.STARTED, "deb1", ExitCode.REFUSED, "unfreeze it first"),
+        (State.FROZEN_STOP, State.FROZEN_STOP, "deb1", ExitCode.REFUSED, "STARTED on no node"),
+    ],
+)
+def test_what_is_answered_at_once(here, there, to, code, text):
+    """Nothing is asked of the peer, and nothing stops."""
+    state, effects = command(node(here, there), Verb.SWITCH, to=to)
+    [(got, said)] = told(effects)
+    assert (got, text in said) == (code, True), said
+    assert (state.instances["svc1"].asking, only(effects, fx.RunAction)) == (None, [])
+
+
+def test_the_request_names_the_run_and_is_withdrawn_when_that_ends():
+    """The operator hears of a stop that fails there."""
+    state, effects = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
+    assert (asks(effects), told(effects)) == ("4 deb1 root", [])
+    state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOPPING, 4, sequence=2)]))
+    assert (asks(effects), told(effects)) == ("", [])
+    state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOP_FAILED, 4, sequence=3)], 61))
+    assert told(effects)[0][0] is ExitCode.FAILED
+    assert (state.instances["svc1"].asking, state.instances["svc1"].waiting) == (None, ())
+
+
+def test_a_request_that_is_ignored_is_withdrawn():
+    """An older release runs there."""
+    state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
+    instance = state.instances["svc1"]
+    late = replace(instance, asking=replace(instance.asking, until=NOW))
+    _, effects = step(replace(state, instances={"svc1": late}), Ticked(), NOW)
+    why = "it stays on deb2, which has not begun to stop it: type the command there"
+    assert (told(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")
+
+
+@pytest.mark.parametrize(
+    ("there", "request_text", "is_obeyed"),
+    [
+        (State.STOPPED, "4 deb2 root", True),
+        pytest.param(State.STOPPED, "3 deb2 root", False, id="an earlier run"),
+        pytest.param(State.FROZEN_STOP, "4 deb2 root", False, id="it cannot take it"),
+        pytest.param(State.STOPPED, "4", False, id="cut"),
+    ],
+)
+def test_the_node_that_runs_it_checks_the_request(there, request_text, is_obeyed):
+    """As it checks a switch that is typed there."""
+    beat = make_beat(CONFIG, [make_entry(there, sequence=2, asks=request_text)])
+    assert stops(receive(node(State.STARTED, State.STOPPED), beat)[1]) is is_obeyed
+
+
+def test_a_request_that_was_refused_is_not_obeyed_later():
+    """Nobody expects a switch at the moment of a thaw."""
+    frozen = node(State.STARTED, State.STOPPED, frozen_in_agent=frozenset({"svc1"}))
+    entry = make_entry(State.STOPPED, sequence=2, asks="4 deb2 root")
+    state, effects = receive(frozen, make_beat(CONFIG, [entry]))
+    assert not stops(effects)
+    state, effects = step(state, AgentFlagsSeen(frozenset()), NOW)
+    assert not stops(effects)
+    assert stops(receive(state, make_beat(CONFIG, [replace(entry, state_sequence=4)], 61))[1])
