@@ -93,8 +93,12 @@ class InstalledAgent(NamedTuple):
     def service_flag(self, svcname: str) -> Path:
         """Return the flag file that exists while a service is frozen."""
         if self.family is Family.TWO:
-            return self.var / "svc" / svcname / "frozen"
+            return self._var_of(svcname) / "frozen"
         return self.var / f"FROZEN.{svcname}"
+
+    def _var_of(self, svcname: str) -> Path:
+        name, _, namespace = svcname.partition("@")
+        return (self.var / "namespaces" / namespace if namespace else self.var) / "svc" / name
 
     def is_frozen(self, svcname: str) -> bool:
         """Tell whether an operator froze the service or the node, so that the agent refuses to act."""
@@ -103,7 +107,7 @@ class InstalledAgent(NamedTuple):
     def action_lock(self, svcname: str) -> Path:
         """Return the lock file that the agent holds during an action on a service."""
         if self.family is Family.TWO:
-            return self.var / "svc" / svcname / "lock.generic"
+            return self._var_of(svcname) / "lock.generic"
         return self.var / "lock" / svcname
 
 

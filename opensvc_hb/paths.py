@@ -11,6 +11,7 @@ import functools
 import os
 import socket
 from pathlib import Path
+from typing import List
 
 OWN = "opensvc-hb"  # name of the directories that are ours alone
 # Name of those that an OpenSVC agent has, too: its removal takes them away, with all that is in them.
@@ -48,6 +49,16 @@ class Root:
     def etc(self) -> Path:
         """The directory of the service files (SVC.env or SVC.conf) and their links."""
         return self.top / "etc" / SHARED
+
+    def service_stem(self, svcname: str) -> str:
+        """Return the path of a service's file without its suffix; `web@test` is in the namespace test."""
+        name, _, namespace = svcname.partition("@")
+        return f"{self.etc}/namespaces/{namespace}/svc/{name}" if namespace else f"{self.etc}/{name}"
+
+    def namespace_folders(self) -> List[Path]:
+        """Return the directories that have, or lead to, the files of services in namespaces."""
+        places = ("namespaces", "namespaces/*", "namespaces/*/svc")
+        return [folder for place in places for folder in sorted(self.etc.glob(place)) if folder.is_dir()]
 
     @property
     def hb(self) -> Path:

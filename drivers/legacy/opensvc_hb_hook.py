@@ -1,4 +1,4 @@
-"""Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's start or stop.
+"""Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's action.
 
 The agent has no heartbeat resource, so four of its modules are patched in memory as it loads them; none of
 its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
@@ -16,13 +16,11 @@ from importlib.util import spec_from_file_location
 CALLER = "OPENSVC_HB_CALLER"
 """Set in the environment of the commands that our daemon runs."""
 GROUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hb")
-PASSED_ON = ("start", "stop", "switch", "freeze", "thaw")
 BY_ITSELF = ".by-itself"
 """Suffix for the name of a node's frozen flag: the agent froze the node, not a person."""
 ALONE = ("init", "orchestrator_auto_grace", "merge_node_frozen")
 """Where the agent's daemon freezes its node: another one is missing after an upgrade or 90 s after a start, or was
 frozen meanwhile. Whether a service may start then the heartbeat judges by its own rules."""
-REFUSED = ("restart", "takeover", "giveback", "move", "migrate")
 
 
 def with_heartbeat(module):
@@ -45,6 +43,11 @@ def with_resources(module):
         for section in sorted(service.cd):
             if section.partition("#")[0] == "hb":
                 module.add_resource(service, "hb", section)
+        resources = list(service.resources_by_id.values())
+        if any(each.rid.startswith("hb#") and not each.disabled for each in resources):
+            for each in resources:  # our daemon restarts them; the agent's must not do so as well
+                if not each.is_standby:
+                    each.nb_restart = 0
         return errors
 
     module.add_resources = added
@@ -56,8 +59,10 @@ def with_orders(module):
     act = module.BaseSvc.action
 
     def action(self, verb, options=None):
-        answer = passed_on(self, verb, options)
-        return act(self, verb, options) if answer is None else answer
+        # Other kinds of objects have hb sections, too: the cluster's are the agent's own heartbeats.
+        if os.environ.get(CALLER) or self.kind != "svc":
+            return act(self, verb, options)
+        return passed_on(self, verb, options, lambda: act(self, verb, options))
 
     module.BaseSvc.action = action
 
@@ -80,34 +85,17 @@ def with_reasons(module):
     module.Freezer.node_freeze = node_freeze
 
 
-def passed_on(service, verb, options):
-    """Pass an operator's command to the daemon; return the exit status, or None to let the agent act."""
-    if os.environ.get(CALLER) or verb not in PASSED_ON + REFUSED + ("toc",):
-        return None
-    chosen = dict(options or {})
-    chosen.update((name, value) for name, value in dict(service.options).items() if value)
-    if any(chosen.get(name) for name in ("rid", "subsets", "tags", "node", "dry_run")):
-        return None
-    heartbeats = [each for each in service.get_resources("hb") if not each.disabled]
-    if not heartbeats:
-        return None
-    from resHbOpenHA import DaemonError, carry_out
+def passed_on(service, verb, options, by_agent):
+    """Do what an operator's action means for the heartbeat; return the exit status."""
+    from resHbOpenHA import act, actions, options_of
 
-    name = heartbeats[0].hb_name
-    if verb == "toc":
-        if service.monitor_action != "freezestop":
-            return None
-        heartbeats[0].freezestop()
-        return 0
-    if verb in REFUSED:
-        service.log.error("%s: this service is managed by a heartbeat: start, stop and switch it", verb)
-        return 1
-    try:
-        service.log.info(carry_out(verb, name))
-    except DaemonError as error:
-        service.log.error(str(error))
-        return 1
-    return None if verb in ("freeze", "thaw") else 0  # the agent has a flag of its own
+    chosen = options_of(service, (options,), {})
+    if actions.meaning_of(verb, chosen)[0] == actions.AGENT:  # these also work on a file with errors
+        return by_agent()
+    if not any(section.partition("#")[0] == "hb" for section in service.cd):
+        return by_agent()
+    heartbeats = [each for each in service.get_resources("hb") if not each.disabled]
+    return act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent) if heartbeats else by_agent()
 
 
 COMPLETED = {

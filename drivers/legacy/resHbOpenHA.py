@@ -4,18 +4,20 @@
 undoes that. The agents load it by name, with Python 2.6, 2.7 or 3, and offer only the standard library and
 their own modules. Nothing here may fail during the import or a status: the agent would not show the service
 at all. For agent 2.1, `opensvc_hb_hook.py` uses the parts that do not depend on the agent.
-A person's `svcmgr -s SVC start`, `stop`, `switch`, `freeze` and `thaw` are orders to the opensvc_hb daemon,
-which then calls the agent with --cluster. Calls by the daemon, and actions limited by --rid, are left to the
-agent.
+`opensvc_hb_actions.py` says what a person's actions mean. The daemon calls the agent with --cluster, and those
+calls are left to the agent. As long as OpenHA is in charge of the node, the agent's own driver does the work.
 """
 
 from __future__ import print_function
 
 import errno
+import glob
 import json
 import os
 import socket
+import sys
 import time
+import types
 
 try:
     import rcExceptions as ex
@@ -45,10 +47,27 @@ NOT_RUNNING = "open-ha daemons are not running"
 UNDETERMINED = "unable to determine cluster service state"
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
+MOVES = ("start", "stop", "restart", "switch")
 BOTH_NODES = {"start": "on", "stop": "off"}
 """Verbs that apply to the service on any node; an older daemon does not know them."""
-SHOWN_AS = {"frozen_start": "start_ready"}
-"""OpenHA has no word of its own for an instance that is frozen while it runs."""
+OPENHA = (
+    ("/etc/openha/monitor", "/usr/lib/openha/bin/nmond"),
+    ("/usr/local/cluster/conf/monitor", "/usr/local/cluster/bin/nmond"),
+)
+"""Where the agents look for OpenHA. A node that has moved to our daemon cannot run that program."""
+LINK = os.path.splitext(os.path.abspath(__file__))[0] + ".py"
+KEPT = LINK + ".opensvc-hb-kept"
+
+
+def load(name, path):
+    """Import a file that is not on the agent's path, and leave no bytecode."""
+    module = sys.modules[name] = types.ModuleType(name)
+    with open(path) as file:
+        exec(compile(file.read(), path, "exec", 0, True), module.__dict__)
+    return module
+
+
+actions = load("opensvc_hb_actions", os.path.dirname(os.path.realpath(LINK)) + "/opensvc_hb_actions.py")
 
 
 class DaemonError(Exception):
@@ -118,9 +137,9 @@ class Daemon(object):
         answer = self.ask({"request": "instance", "service": name}, ANSWER_S)
         return answer if answer.get("ok") else None
 
-    def order(self, verb, name, reason):
+    def order(self, verb, name, reason, **more):
         """Give the daemon an order and wait for its end; raise DaemonError if it fails."""
-        request = {"request": "command", "verb": verb, "services": [name], "reason": reason}
+        request = dict(more, request="command", verb=verb, services=[name], reason=reason)
         answer = self.ask(request, ORDER_S)
         self.asked_at = None
         if not answer.get("ok"):
@@ -132,15 +151,94 @@ class Daemon(object):
 DAEMON = Daemon()
 
 
-def carry_out(wish, name):
-    """Translate a command of the agent for the daemon, send it, and return the daemon's answer.
+def act(name, action, options, log, by_agent):
+    """Do what a person's action means for the service `name`; return the exit status.
 
-    `wish` is start, stop, switch, freeze or thaw; `name` is the service's name in the heartbeat. This is the
-    only place where such commands are translated.
+    `options` has the agent's options by their names; `by_agent` lets the agent do the action.
     """
+    meaning, instead = actions.meaning_of(action, options)
+    if meaning == actions.MONITOR:
+        if action == "toc":
+            log.info("the heartbeat's monitor decides on %s: see hbmgr events %s" % (name, name))
+        return 0
+    try:
+        if meaning == actions.REFUSED:
+            raise DaemonError("%s is managed by a heartbeat: %s" % (name, instead.format(name)))
+        if meaning == actions.WHEN_OFF:
+            must_be_off(name)
+        elif meaning == actions.WHEN_IDLE and runs_here(name):
+            log.info("%s runs here already" % name)
+            return 0
+        elif meaning == actions.ORDER and not give_order(name, action, options, log):
+            return 0
+    except DaemonError as error:
+        log.error("%s: %s" % (action, error))
+        return 1
+    try:
+        return by_agent()
+    finally:
+        if meaning != actions.AGENT:
+            report_change(name)
+
+
+def give_order(name, action, options, log):
+    """Have the daemon do an action; tell whether the agent has a part of its own to do afterwards."""
+    here, reason = os.uname()[1].lower(), "svcmgr %s" % action
+    to = here if action == "takeover" else options.get("to") or options.get("destination_node") or ""
+    is_local = bool(options.get("local"))
+    if action == "shutdown" and is_local:
+        if runs_here(name):  # a drain has frozen the node: only `force` lets the daemon stop the service
+            log.info(DAEMON.order("switch", name, reason, force=True))
+    elif action in ("switch", "takeover", "move"):
+        if action == "move" and not to:
+            raise DaemonError("name the node: move --to NODE")
+        log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else here)))
+    elif is_local and action in ("stop", "restart") and known(name).get("state") not in RUNS_HERE:
+        log.info("%s does not run here: nothing was done" % name)
+    else:
+        for wish in {"restart": ("stop", "start"), "shutdown": ("stop",)}.get(action, (action,)):
+            log.info(carry_out(wish, name, is_local and action != "restart"))
+    return action in ("freeze", "thaw", "shutdown")  # its own flag; standby resources
+
+
+def known(name):
+    """Return the daemon's record of a service here; raise DaemonError if it has none."""
     instance = DAEMON.instance(name)
     if instance is None:
         raise DaemonError("the heartbeat daemon does not know %s: hbmgr check says why" % name)
+    return instance
+
+
+def runs_here(name):
+    """Tell whether the daemon runs a service on this node; without a daemon, it does not."""
+    try:
+        return (DAEMON.instance(name) or {}).get("state") in RUNS_HERE
+    except DaemonSlow:
+        raise
+    except DaemonError:
+        return False
+
+
+def must_be_off(name):
+    """Raise DaemonError unless the daemon keeps a service stopped here, and no node is known to run it."""
+    instance = DAEMON.instance_now(name)
+    if instance is None:  # it was just created, or is not the heartbeat's
+        return
+    if instance.get("state") != "FROZEN_STOP" or set((instance.get("nodes") or {}).values()) & set(RUNS_HERE):
+        raise DaemonError("the heartbeat runs %s, or may start it: first type hbmgr off %s" % (name, name))
+
+
+def report_change(name):
+    """Ask the daemon to look at a service that the agent has changed."""
+    try:
+        DAEMON.ask({"request": "changed", "service": name}, ANSWER_S)
+    except DaemonError:  # a daemon looks at its start, and every minute
+        pass
+
+
+def carry_out(wish, name, is_local=False):
+    """Give the daemon the orders for start, stop, freeze or thaw; return the daemon's answer."""
+    instance = known(name)
     state = str(instance.get("state"))
     kept = (instance.get("wish") or {}).get("word")
     reason = "svcmgr %s" % wish
@@ -156,7 +254,7 @@ def carry_out(wish, name):
         frozen = sorted(node for node in nodes if nodes[node] == "FROZEN_START")
         if frozen:  # the daemon would keep the order, and stop it at the thaw
             raise DaemonError("%s is frozen on %s, and was not stopped: thaw it first" % (name, frozen[0]))
-    if wish in BOTH_NODES:
+    if wish in BOTH_NODES and not is_local:
         try:
             return DAEMON.order(BOTH_NODES[wish], name, reason)
         except UnknownVerb:
@@ -167,18 +265,11 @@ def carry_out(wish, name):
     elif wish == "start" and state == "FROZEN_STOP":
         verbs = ["unfreeze", "start"]
     texts = [DAEMON.order(verb, name, reason) for verb in verbs]
+    if wish == "stop" and is_local:
+        return "%s; this node takes it again after: hbmgr unfreeze %s" % (texts[-1], name)
     if wish == "thaw":  # the agent removes its own flag later, so the daemon still sees it
         return "%s: the heartbeat decides again" % name
     return texts[-1]
-
-
-def stop_soon(name):
-    """Ask the daemon to stop a service here because a monitored resource is down; do not wait."""
-    request = {"request": "command", "verb": "freeze-stop", "services": [name]}
-    try:
-        DAEMON.ask(dict(request, reason="a resource that the agent monitors is down"), ANSWER_S)
-    except DaemonSlow:
-        pass  # it answers when the service has stopped
 
 
 def seen(name, ask=DAEMON.instance):
@@ -188,10 +279,11 @@ def seen(name, ask=DAEMON.instance):
     except DaemonError as error:
         return "warn", [("warn", str(error))]
     notes = [("info", str(note)) for note in instance.get("notes") or []]
+    notes += [("warn", str(warning)) for warning in instance.get("warnings") or []]
     state = str(instance.get("state") or "unknown").lower()
     if state in ("started", "stopped"):
         return ("up" if state == "started" else "down"), notes
-    text = "cluster service status is %s" % SHOWN_AS.get(state, state)
+    text = "cluster service status is %s" % state
     return "warn", notes + [("warn", UNDETERMINED if state == "unknown" else text)]
 
 
@@ -207,6 +299,32 @@ def forget_old_status(picture, rid, name):
     lines = log if isinstance(log, list) else log.splitlines()
     if (shown.get("status"), lines) != (word, ["%s: %s" % each for each in texts]):
         os.unlink(picture)
+
+
+def is_openha_in_charge():
+    """Tell whether OpenHA is set up on this node and can run, while our daemon does not run."""
+    programs = [program for monitor, program in OPENHA if os.path.exists(monitor)]
+    if not programs:
+        return False
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        connection.settimeout(ANSWER_S)
+        if connection.connect_ex(SOCKET) not in (errno.ENOENT, errno.ECONNREFUSED):
+            return False
+    finally:
+        connection.close()
+    return any(os.access(program, os.X_OK) for program in programs) or any(
+        program_of(process) in programs for process in glob.glob("/proc/[0-9]*")
+    )
+
+
+def program_of(process):
+    """Return the first word of a process's command line; "" if the process has ended."""
+    try:
+        with open(process + "/cmdline", "rb") as file:
+            return file.read().split(b"\0")[0].decode("utf-8", "replace")
+    except (IOError, OSError):
+        return ""
 
 
 class Hb(resHb.Hb if resHb else object):
@@ -256,68 +374,55 @@ class Hb(resHb.Hb if resHb else object):
     # -- what a person asks of it ---------------------------------------------------------
 
     def on_add(self):
-        """Drop an outdated cached status and patch agent 1.5; called when the service is built."""
+        """Patch the service, and drop an outdated cached status; called when the service is built."""
         try:
+            if not self.disabled:
+                self.listen_to_people()
+                self.take_over_restarts()
             if hasattr(rcEnv, "paths"):  # 1.8 has a picture of the whole service
                 picture = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 forget_old_status(picture, self.rid, self.cluster_name())
-            if not hasattr(ex, "excEndAction"):
-                self.listen_to_people()
         except Exception:  # the service works without this
             pass
 
     def listen_to_people(self):
-        """Patch agent 1.5, which refuses start, stop and switch, to pass them to the daemon."""
-        service, act = self.svc, self.svc.action
+        """Patch the service's actions, so that the table decides on those of a person."""
+        service, by_agent = self.svc, self.svc.action
 
         def action(verb, *args, **kwargs):
-            if verb not in ("start", "stop", "switch") or self.is_not_a_persons() or service.frozen():
-                return act(verb, *args, **kwargs)
-            try:
-                self.pass_on(verb)
-            except ex.excError as error:
-                service.log.error(str(error))
-                return 1
-            return 0
+            options = options_of(service, args, kwargs)
+            is_ours = options.get("cluster") and verb not in ("resource_monitor", "toc")
+            # The agent calls `freeze` and `thaw` below, and refuses to move what it has frozen.
+            if is_ours or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):
+                return by_agent(verb, *args, **kwargs)
+            options["local"] = verb == "shutdown"  # each node does that at its halt
+            return act(
+                self.cluster_name(), verb, options, service.log, lambda: by_agent(verb, *args, **kwargs)
+            )
 
         service.action = action
 
-    def is_not_a_persons(self):
-        """Tell whether an action comes from the daemon, or concerns only a part of the service."""
-        options = getattr(self.svc, "options", None)
-        if getattr(self.svc, "cluster", False) or getattr(options, "cluster", False):
-            return True
-        words = ("parm_rid", "parm_tags", "parm_subsets", "rid", "tags", "subsets")
-        return any(getattr(options, word, None) for word in words)
+    def take_over_restarts(self):
+        """Patch the agent's resources, which restart themselves during a status: the daemon does that."""
+        self.svc.is_restarted_by_heartbeat = True
+        base = getattr(sys.modules.get("resources"), "Resource", None)
+        restart = getattr(base, "do_restart", None)
+        if restart is None or hasattr(base, "agents_restart"):
+            return
+
+        def do_restart(resource, *args, **kwargs):
+            is_standby = rcEnv.nodename in getattr(resource, "always_on", ())
+            if is_standby or not hasattr(resource.svc, "is_restarted_by_heartbeat"):
+                restart(resource, *args, **kwargs)
+
+        base.agents_restart, base.do_restart = restart, do_restart
 
     def pass_on(self, wish):
         """Give a person's order to the daemon, and wait for its end."""
-        if getattr(self.svc, "lockfd", None) is not None:
-            self.svc.svcunlock()  # the daemon calls the agent for it, which wants this lock
         try:
             self.log.info(carry_out(wish, self.cluster_name()))
         except DaemonError as error:
             raise ex.excError(str(error))
-
-    def obey(self, wish):
-        """Pass an action to the daemon, unless it comes from the daemon or is only partial."""
-        if self.is_not_a_persons():
-            return
-        self.pass_on(wish)
-        if hasattr(ex, "excEndAction"):
-            raise ex.excEndAction("heartbeat actions done")
-
-    def start(self):
-        """Start the service, on the node that the heartbeat chooses."""
-        self.obey("start")
-
-    def stop(self):
-        """Stop the service, and keep it stopped."""
-        self.obey("stop")
-
-    def switch(self):
-        """Let the other node run the service."""
-        self.obey("switch")
 
     def freeze(self):
         """Keep the service as it is; the agent sets its own flag afterwards."""
@@ -327,9 +432,18 @@ class Hb(resHb.Hb if resHb else object):
         """Let the heartbeat decide again."""
         self.pass_on("thaw")
 
-    def freezestop(self):
-        """Ask the daemon to stop the service here; this is the agent's monitor action."""
-        try:
-            stop_soon(self.cluster_name())
-        except DaemonError as error:
-            self.log.error(str(error))
+
+def options_of(service, args, kwargs):
+    """Return the options that are set for an action; each agent keeps them in other places."""
+    options = {}
+    own = dict((name, vars(service).get(name)) for name in ("cluster", "destination_node"))
+    for place in (own, getattr(service, "options", None), kwargs) + args[:1]:
+        found = place if isinstance(place, dict) else getattr(place, "__dict__", {})
+        options.update((name.replace("parm_", ""), value) for name, value in found.items() if value)
+    if args and isinstance(args[0], list) and args[0]:  # before 1.8 the first argument is the rids
+        options["rid"] = args[0]
+    return options
+
+
+if resHb and os.path.exists(KEPT) and is_openha_in_charge():
+    Hb = load("resHbOpenHA_kept", KEPT).Hb

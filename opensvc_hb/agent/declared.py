@@ -129,13 +129,21 @@ def _value(reading: ResolvedConfig, section: str, keyword: Keyword) -> Any:
 
 
 def limit_s(reading: ResolvedConfig, name: str) -> float:
+    return float(setting(reading, DEFAULT, name))
+
+
+def setting(reading: ResolvedConfig, section: str, name: str) -> Any:
+    """Return the value or default of a keyword that all sections share; raises ConfigurationError."""
     keyword = _BY_NAME[name]
-    entry = reading.entry(DEFAULT, keyword)
+    entry = reading.entry(section, keyword)
     if entry is None:
-        return float(keyword.default)
+        return keyword.default
     try:
-        return float(keyword.convert(reading.text(entry, keyword).text))
+        value = keyword.convert(reading.text(entry, keyword).text)
     except ValueError as error:
-        raise ConfigurationError(
-            reading.file.path, entry.line, f"{DEFAULT}.{entry.key}", str(error)
-        ) from None
+        what = str(error)
+    else:
+        if not keyword.candidates or value in keyword.candidates:
+            return value
+        what = f"'{value}' is none of {', '.join(keyword.candidates)}"
+    raise ConfigurationError(reading.file.path, entry.line, f"{entry.section}.{entry.key}", what)

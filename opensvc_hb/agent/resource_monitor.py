@@ -10,14 +10,15 @@ from __future__ import annotations
 import fcntl
 import os
 import time
-from typing import Callable, Iterator, List, Optional, Tuple
+from typing import Callable, Iterator, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.daemon_link import ask_daemon
 from opensvc_hb.agent.frozen import REFUSAL, is_frozen
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.lock import YIELDING
-from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.log import ServiceLog
+from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.sequences import START_ORDER, Options, order_for
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
@@ -121,16 +122,14 @@ def _gets_ready(member: ServiceResource, sleep: Callable[[float], None]) -> bool
         waited_s += READY_LOOK_S
 
 
-def run_prepare(loader: Loader, service: Service) -> int:
+def run_prepare(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callable[..., CommandResult]) -> int:
     """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
-    log = loader.log(service.name)
-    argv = service.defaults["pre_monitor_action"]
     if not argv:
         return 0
     log.info(" ".join(argv))
-    environment = {"OPENSVC_SVCNAME": service.name}
+    environment = {"OPENSVC_SVCNAME": svcname}
     try:
-        result = loader.run(argv, timeout_s=COMMAND_LIMIT_S, environment=environment)
+        result = run(argv, timeout_s=COMMAND_LIMIT_S, environment=environment)
     except ActionError as error:
         log.error(str(error))
         return 1

@@ -88,11 +88,11 @@ _SAYS: Mapping[str, Reported] = {
 ALARM = "alarm: "
 # Prefix of the message of a resource that was stopped cleanly; the rest names who is working on it.
 STOPPED = "stopped cleanly, not by the cluster"
-_NO_PARTS = ("hb#", "sync#", "stonith#")
+_NO_PARTS = ("hb#", "sync#", "stonith#", "task#")
 
 
 def parts_of(document: Mapping[str, Any]) -> Tuple[ResourceProbe, ...]:
-    """Return the resources in the agent's status document, except disabled, hb, sync and stonith ones."""
+    """Return the resources in the agent's status document, except disabled, hb, sync, stonith, task."""
     unknown = document.get("unknown", ())
     return tuple(
         ResourceProbe(

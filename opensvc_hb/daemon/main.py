@@ -109,7 +109,7 @@ def _live(
 
 def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Runner) -> Loaded:
     """Ask the agent which services there are, and join them with the cluster's files."""
-    seen = look_of(root.etc)
+    seen = look_of(root)
     before = look(root.var / STORE_NAME, root.run / STORE_NAME).instances
     service_history.learn(root, {name for name, record in before.items() if has_run(record)})
     loaded = replace(combine(root, node, files, declare_now(runner, at_once=True)), seen=seen)

@@ -12,13 +12,13 @@ from __future__ import annotations
 import logging
 import threading
 from pathlib import Path
-from typing import Callable, Mapping, Optional, Tuple
+from typing import Callable, Dict, Mapping, Optional, Tuple
 
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import AgentFlagsSeen
-from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.daemon.configuration.watch import DirectoryWatch
+from opensvc_hb.daemon.instance_warnings import warnings_of
 from opensvc_hb.files import WriteError
 from opensvc_hb.installed_agent import SLOW, choose, remember
 from opensvc_hb.paths import Root
@@ -39,7 +39,7 @@ class NodeAgent:
         self._told: Optional[AgentFlagsSeen] = None
         self._watched: Tuple[Path, ...] = ()
         self._watch: Optional[DirectoryWatch] = None
-        self._shown: Mapping[str, Instance] = {}
+        self._shown: Dict[str, Tuple[object, ...]] = {}
 
     def actions_max(self, configured: Optional[int]) -> Optional[int]:
         """Return the limit on parallel actions, None for no limit; an installed agent lowers the limit."""
@@ -75,12 +75,14 @@ class NodeAgent:
     def follow(self, state: NodeState, look_again: Callable[[str], None]) -> None:
         """Request a status check of each service whose cluster state has changed since the last call."""
         # For an agent that shows what the last look at a service saw; the others ask the daemon themselves.
-        if self._agent is None or not self._agent.shows_pictures or state.instances is self._shown:
+        if self._agent is None or not self._agent.shows_pictures:
             return
-        before, self._shown = self._shown, state.instances
         for name, instance in state.instances.items():
-            if instance.action is None and (name not in before or instance.state is not before[name].state):
-                look_again(state.config.services[name].svcname)
+            if instance.action is None and name in state.config.services:
+                shown = (instance.state, *warnings_of(state, instance))
+                if self._shown.get(name) != shown:
+                    self._shown[name] = shown
+                    look_again(state.config.services[name].svcname)
 
     def close(self) -> None:
         if self._watch is not None:

@@ -5,6 +5,7 @@ On stand-ins for agents 1.8 and 2.1; on a real agent by `make test-agents AGENT=
 
 import json
 from pathlib import Path
+from uuid import UUID
 
 import pytest
 from agent_lab import AgentLab
@@ -84,9 +85,7 @@ def test_a_service_in_an_installed_agent(lab):
     n1.agent("web", "thaw", *here).check()
     lab.wait_state("n1", "web", "STOPPED")
 
-    if lab.kind.family is Family.ONE:
-        n2.agent("web", "restart")
-        assert n2.state("web") == "STARTED", "what the heartbeat does not do is refused"
+    assert n2.agent("web", "pg_kill").status == 1, "what the heartbeat does not do is refused"
 
     # a person's word is for both nodes, wherever it is said
     n1.agent("web", "stop").check()
@@ -103,6 +102,93 @@ def test_a_service_in_an_installed_agent(lab):
     lab.wait_state("n1", "web", "STARTED")
     _wait_shown(lab, n1="up")
     assert lab.overlaps("web") == []
+
+
+def _runs_on(lab):
+    """Return the nodes that have the service's address."""
+    return [node.name for node in lab.nodes if "10.99.99.1/" in node.run(["ip", "-br", "address"]).out]
+
+
+def _edit(lab, old, new):
+    for node in lab.nodes:
+        (path,) = (it for it in (node.root / "etc/opensvc").glob("web.*") if it.suffix in (".env", ".conf"))
+        path.write_text(path.read_text().replace(old, new))
+        node.hbmgr("reload").check()
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_commands_work_on_either_node(lab):
+    """Each is judged by the address."""
+    n1, n2 = lab.nodes
+    steps = [
+        (n2, "switch --to n2", "n2"),
+        (n2, "switch --to n2", "n2"),
+        (n1, "switch --to n2", "n2"),
+        (n1, "switch", "n1"),
+        (n2, "restart", "n1"),
+        (n2, "shutdown" if lab.kind.family is Family.ONE else "shutdown --local", "n1"),
+    ]
+    if lab.kind.family is Family.TWO:
+        steps += [
+            (n2, "stop --local", "n1"),
+            (n2, "takeover", "n2"),
+            (n2, "move --to n1", "n1"),
+            (n1, "shutdown --local", "n2"),
+        ]
+    for node, words, place in steps:
+        result = node.agent("web", *words.split())
+        assert (result.status, _runs_on(lab)) == (0, [place]), f"{node.name}: {words}: {result}"
+    assert n1.agent("web", "unprovision").status == 1
+    assert (len(_runs_on(lab)), lab.overlaps("web")) == (1, [])
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_the_daemon_is_the_only_resource_monitor(lab):
+    """It restarts a resource once, then moves the service; the agent's screen says that it is unprotected."""
+    n1, n2 = lab.nodes
+    _edit(lab, "[ip#1]\n", "[ip#1]\nmonitor = true\nrestart = 1\n")
+    n1.agent(
+        "web", "stop", "--rid", "ip#1", *([] if lab.kind.family is Family.TWO else ["--cluster"])
+    ).check()
+    lab.wait(lambda: "restart 1/1" in n1.hbmgr("events", "web").out, "the daemon restarts it")
+    lab.wait(lambda: _runs_on(lab) == ["n1"], "it is back")
+    n1.run(["sh", "-c", "ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1"]).check()
+    lab.wait_state("n2", "web", "STARTED")
+    assert (_runs_on(lab), n1.state("web"), lab.overlaps("web")) == (["n2"], "FROZEN_STOP", [])
+    assert "the resource monitor stopped it" in " ".join(n1.hbmgr("status").out.split())
+    lab.wait(lambda: "unprotected: n1" in n2.agent("web", "print", "status").out, "the agent shows it")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [10.0])
+@pytest.mark.parametrize("lab", [REAL or "2.1"], indirect=True)
+def test_a_twin_in_a_namespace_is_a_service_of_its_own(lab):
+    """It is made while the daemons run. Whatever is done to it leaves the original alone."""
+    if lab.kind.family is not Family.TWO:
+        pytest.skip("only agent 2.1 has namespaces")
+    n1, n2 = lab.nodes
+    address = "[ip#1]\nipname = 10.99.99.2\nipdev = eth1\nnetmask = 24\n"
+    text = (
+        f"[DEFAULT]\nid = {UUID(int=2)}\nnodes = n1 n2\ncreate_pg = false\n{address}[hb#0]\ntype = openha\n"
+    )
+    for node in lab.nodes:
+        node.write("etc/opensvc/namespaces/test/svc/web.conf", text)
+    lab.wait(lambda: all("web@test" in node.hbmgr("status").out for node in lab.nodes), "both know it")
+
+    def twin_on():
+        return [it.name for it in lab.nodes if it.machine.is_on and "10.99.99.2/" in it.run(["ip", "a"]).out]
+
+    for node, words, places in [(n1, "start", ["n1"]), (n2, "takeover", ["n2"]), (n1, "stop", [])]:
+        node.agent("test/svc/web", words).check()
+        assert (twin_on(), _runs_on(lab)) == (places, ["n1"]), words
+    n2.agent("test/svc/web", "start").check()
+    n1.kill()
+    lab.wait(lambda: twin_on() == ["n2"], "it is taken over")
 
 
 @pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop

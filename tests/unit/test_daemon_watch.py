@@ -6,6 +6,7 @@ import threading
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.daemon.configuration.watch import DirectoryWatch, look_of
+from opensvc_hb.paths import Root
 
 
 def test_a_change_is_told_once_its_burst_is_over(tmp_path):
@@ -44,15 +45,32 @@ def test_a_watch_that_fails_says_what_reads_the_configuration_from_now_on(tmp_pa
 
 def test_what_came_before_the_watch_began_is_found(tmp_path):
     """A file that is copied while the daemon starts: it was read too early, and no change of it is told."""
-    before = look_of(tmp_path)
-    (tmp_path / "svc1.env").write_text("[DEFAULT]")
+    root = Root(tmp_path)
+    root.etc.mkdir(parents=True)
+    before = look_of(root)
+    (root.etc / "svc1.env").write_text("[DEFAULT]")
     found = queue.SimpleQueue()
-    watch = DirectoryWatch((tmp_path,), lambda: None, lambda: found.put(look_of(tmp_path) != before))
+    watch = DirectoryWatch((root.etc,), lambda: None, lambda: found.put(look_of(root) != before))
     watch.start()
     assert found.get(timeout=LIMIT_S)
     watch.close()
-    now = look_of(tmp_path)
-    assert now == look_of(tmp_path)
-    (tmp_path / "svc1.env").write_text("[DEFAULT]\nnodes = n1")
-    assert look_of(tmp_path) != now
-    assert look_of(tmp_path / "nowhere") == frozenset()
+    now = look_of(root)
+    assert now == look_of(root)
+    (root.etc / "svc1.env").write_text("[DEFAULT]\nnodes = n1")
+    assert look_of(root) != now
+    assert look_of(Root(tmp_path / "nowhere")) == frozenset()
+
+
+def test_a_namespace_that_is_made_later_is_watched(tmp_path):
+    """Agent 2.1 makes its directory with the first service."""
+    root, changes = Root(tmp_path), queue.SimpleQueue()
+    root.etc.mkdir(parents=True)
+    tell = lambda: changes.put(look_of(root))  # noqa: E731
+    watch = DirectoryWatch((root.etc,), tell, tell, root.namespace_folders)
+    watch.start()
+    changes.get(timeout=LIMIT_S)
+    (root.etc / "namespaces/test/svc").mkdir(parents=True)
+    changes.get(timeout=LIMIT_S)
+    (root.etc / "namespaces/test/svc/web.conf").write_text("[DEFAULT]")
+    assert f"{root.service_stem('web@test')}.conf" in {path for path, *_ in changes.get(timeout=LIMIT_S)}
+    watch.close()

@@ -6,6 +6,8 @@ The daemon is a socket that answers as `daemon/control/answers.py` does.
 import contextlib
 import json
 import os
+import re
+import runpy
 import shutil
 import socket
 import subprocess
@@ -18,12 +20,15 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
+from agents.commands import ACTIONS_OF, OPTIONS
 from agents.trees import make_tree
 from waiting import LIMIT_S
 
+from opensvc_hb.cli.hbmgr.agent_driver import KEPT
 from opensvc_hb.installed_agent import find_agent
 
 DRIVER = Path(__file__).parents[2] / "drivers/legacy/resHbOpenHA.py"
+ACTIONS = DRIVER.with_name("opensvc_hb_actions.py")
 SHORT_LIMIT = "\nANSWER_S = 0.5\n"
 PYTHON_2 = next(
     iter(sorted(Path.home().glob(".pyenv/versions/2.7*/bin/python2.7"))), shutil.which("python2.7")
@@ -47,7 +52,7 @@ class Daemon:
         self.path = str(path)
         self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
         self.orders = []
-        self.wish = None
+        self.wish, self.warnings, self.changes = None, [], 0
         self.verbs = {"on", "off", "start", "switch", "freeze-start", "freeze-stop", "unfreeze"}
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
@@ -68,14 +73,25 @@ class Daemon:
                 connection.sendall(json.dumps({"version": 1, **answer}).encode() + b"\n")
 
     def _answer(self, request):
-        one = {"service": "web", "state": self.state, "wish": self.wish, "notes": []}
+        one = {
+            "service": "web",
+            "state": self.state,
+            "wish": self.wish,
+            "notes": [],
+            "warnings": self.warnings,
+        }
+        if request.get("request") == "changed":
+            self.changes += 1
+            return {"ok": True}
         if request.get("request") == "instances":
             return {"ok": True, "instances": {"web": one}}
         if request.get("request") == "instance":
             return {"ok": True, "nodes": {os.uname().nodename.lower(): self.state, "n2": self.peer}, **one}
-        if request["verb"] not in self.verbs:
+        if request.get("verb") not in self.verbs:
             return {"ok": False, "code": 2, "error": "unknown verb"}
-        self.orders.append(request["verb"])
+        self.orders.append(
+            " ".join(filter(None, (request["verb"], request.get("to"), request.get("force") and "force")))
+        )
         return {"ok": not self.error, "text": "done", "error": self.error}
 
 
@@ -91,7 +107,10 @@ class Node:
         driver = DRIVER.read_text()
         assert SHORT_LIMIT in driver
         # the daemon of these tests is a thread of a busy process
-        (self.library / DRIVER.name).write_text(driver.replace(SHORT_LIMIT, f"\nANSWER_S = {LIMIT_S}\n"))
+        driver = driver.replace(SHORT_LIMIT, f"\nANSWER_S = {LIMIT_S}\n")
+        (self.library / DRIVER.name).rename(self.library / f"{DRIVER.name}{KEPT}")
+        (self.library / DRIVER.name).write_text(re.sub(r'"/(etc|usr)/', rf'"{top}/\1/', driver))
+        shutil.copy(ACTIONS, self.library)
         self.etc, self.var = top / "etc", top / "var"
         paths = self.library / "rcGlobalEnv.py"
         text = paths.read_text().replace('"/etc/opensvc"', repr(str(self.etc)))
@@ -128,12 +147,14 @@ def test_the_agent_shows_the_state_of_this_moment(tmp_path, version, python):
         "STARTED": ("up", ""),
         "STOPPED": ("down", ""),
         "FROZEN_STOP": ("warn", "cluster service status is frozen_stop"),
-        "FROZEN_START": ("warn", "cluster service status is start_ready"),
+        "FROZEN_START": ("warn", "cluster service status is frozen_start"),
         "UNKNOWN": ("warn", "unable to determine cluster service state"),
     }
     for daemon.state, (word, text) in shown.items():
         status, output = node.svcmgr("print", "status")
         assert (status, f"hb#0            .... {word} " in output, text in output) == (0, True, True), output
+    daemon.state, daemon.warnings = "STARTED", ["unprotected: n2 is silent"]
+    assert "unprotected: n2 is silent" in node.svcmgr("print", "status")[1]
 
 
 @pytest.mark.patient
@@ -147,10 +168,11 @@ def test_what_a_person_orders_reaches_the_daemon(tmp_path, version, python):
     assert node.svcmgr("start")[0] == 0
     daemon.state = "STARTED"
     assert node.svcmgr("switch", "--to", "n2")[0] == 0
-    assert daemon.orders == ["off", "on", "switch"]
+    assert node.svcmgr("restart")[0] == 0
+    assert daemon.orders == ["off", "on", "switch n2", "off", "on"]
     assert node.svcmgr("--cluster", "start")[0] == 0
-    assert node.svcmgr("restart")[0] == 1
-    assert len(daemon.orders) == 3
+    assert node.svcmgr("stopfs")[0] == 1
+    assert len(daemon.orders) == 5
     daemon.error = "web: no other node can take it"
     status, output = node.svcmgr("switch")
     assert (status, daemon.error in output) == (1, True)
@@ -236,6 +258,115 @@ def test_a_daemon_that_is_slow_costs_half_a_second_once(tmp_path, python):
     daemon.pause_s = 5.0
     tenths, word, fences = scene(answer_s=0.5)
     assert (5 <= int(tenths) < 20 * 5, word, fences) == (True, "warn", "False")
+
+
+STONITH = """
+import sys
+sys.path.insert(0, sys.argv[1])
+import resHbOpenHA
+hb = resHbOpenHA.Hb("hb#0", "web")
+print(hb.need_stonith())
+"""
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("place", ["etc/openha", "usr/local/cluster/conf"])
+def test_the_agents_own_driver_serves_openha_before_the_migration_and_after_the_way_back(
+    tmp_path, python, place
+):
+    """Otherwise `SVC.stonith` would no longer fence for it."""
+    node = Node(tmp_path, "1.8", python)
+    program = (
+        tmp_path / ("usr/lib/openha/bin" if place == "etc/openha" else "usr/local/cluster/bin") / "nmond"
+    )
+    for path in (tmp_path / place / "monitor", program):
+        path.parent.mkdir(parents=True)
+        path.touch(0o755)
+
+    def is_the_agents():
+        environment = {**os.environ, "OPENSVC_HB_SOCKET": str(node.socket)}
+        return b"own driver" in subprocess.check_output(
+            [python, "-c", STONITH, node.library], env=environment
+        )
+
+    assert is_the_agents()
+    program.chmod(0o644)
+    assert not is_the_agents(), "the node has moved, and our daemon is being restarted"
+    program.chmod(0o755)
+    Daemon(node.socket)
+    assert not is_the_agents(), "an upgrade has enabled OpenHA next to our daemon"
+
+
+OM = """
+import sys, opensvc_hb_hook, resHbOpenHA
+import core.objects.svc as svc
+resHbOpenHA.ANSWER_S = 60
+svc.VAR = "."
+svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}}
+svc.Svc.__getattr__ = lambda self, name: lambda: print("by the agent") or 0
+svc.Svc._act = lambda self, verb: print("by the agent") or 0
+options = dict(word.partition("=")[::2] if "=" in word else (word, True) for word in sys.argv[3:])
+sys.exit(svc.Svc(sys.argv[1], options).action(sys.argv[2]))
+"""
+HERE = os.uname().nodename.lower()
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize(
+    ("state", "typed", "result"),
+    [
+        ("STOPPED", "web stop", "off"),
+        ("STOPPED", "web stop local", ""),
+        ("STARTED", "web stop local", "freeze-stop"),
+        ("STARTED", "web stop upto=fs", "agent, changed"),
+        ("STARTED", "web stop node=n2", "agent"),
+        ("STOPPED", "web start local", "start"),
+        ("STOPPED", "web start disable_rollback", "refused"),
+        ("STOPPED", "web restart", "off, on"),
+        ("STOPPED", "web restart local", ""),
+        ("STOPPED", "web takeover", f"switch {HERE}"),
+        ("STOPPED", "web switch", f"switch {HERE}"),
+        ("STARTED", "web switch", "switch"),
+        ("STOPPED", "web move to=n2", "switch n2"),
+        ("STARTED", "web move", "refused"),
+        ("STARTED", "web shutdown local", "switch force, agent, changed"),
+        ("STOPPED", "web shutdown local", "agent, changed"),
+        ("STARTED", "web shutdown", "off, agent, changed"),
+        ("STARTED", "web delete", "refused"),
+        ("STOPPED", "web unprovision", "refused"),
+        ("FROZEN_STOP", "web delete", "agent, changed"),
+        ("STARTED", "web boot", ""),
+        ("STARTED", "web toc local", ""),
+        ("STARTED", "web pg_kill", "refused"),
+        ("STARTED", "web of_a_later_release", "refused"),
+        ("STARTED", "web sync_all", "agent"),
+        ("STARTED", "test/svc/web stop", "refused"),
+    ],
+)
+def test_what_an_action_of_agent_2_1_leads_to(tmp_path, state, typed, result):
+    """The daemon knows only the `web` of the root namespace."""
+    tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
+    daemon = Daemon(tmp_path / "hb.sock")
+    daemon.state = state
+    environment = {**os.environ, "PYTHONPATH": f"{tree}:{DRIVER.parent}", "OPENSVC_HB_SOCKET": daemon.path}
+    argv = [sys.executable, "-c", OM, *typed.split()]
+    ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)
+    assert "Traceback" not in ended.stderr, ended.stderr
+    more = {"agent": "by the agent" in ended.stdout, "changed": daemon.changes, "refused": ended.returncode}
+    assert ", ".join([*daemon.orders, *(word for word in more if more[word])]) == result
+
+
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+def test_each_action_and_option_of_the_agents_has_a_meaning(version):
+    """The manual names each action that is not simply left to the agent."""
+    table = runpy.run_path(str(ACTIONS))
+    options = {option for name, names in table.items() if name.endswith("_OPTIONS") for option in names}
+    manual = (DRIVER.parents[2] / "docs/agents.md").read_text()
+    assert set(OPTIONS[version].split()) <= options
+    for action in ACTIONS_OF[version].split():
+        meaning, instead = table["meaning_of"](action, {})
+        assert instead != table["UNKNOWN"], action
+        assert meaning in (table["AGENT"], table["PART"]) or f"`{action}" in manual, action
 
 
 NAMED = """

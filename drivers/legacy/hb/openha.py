@@ -8,7 +8,7 @@ import os
 import core.status
 from core.objects.svcdict import KEYS
 from core.resource import Resource
-from resHbOpenHA import DAEMON, DaemonError, forget_old_status, seen, stop_soon
+from resHbOpenHA import DAEMON, forget_old_status, seen
 
 DRIVER_GROUP = "hb"
 DRIVER_BASENAME = "openha"
@@ -43,8 +43,9 @@ class HbOpenha(Resource):
 
     @property
     def hb_name(self):
-        """The service's name in the heartbeat."""
-        return self.name or self.svc.name
+        """The service's name in the heartbeat; outside the root namespace it ends with `@NAMESPACE`."""
+        name, namespace = self.name or self.svc.name, self.svc.namespace
+        return "%s@%s" % (name, namespace) if namespace and namespace != "root" else name
 
     def on_add(self):
         """Drop an outdated cached status; the agent calls this while it builds the service."""
@@ -64,10 +65,3 @@ class HbOpenha(Resource):
         for level, text in texts:
             self.status_log(text, level)
         return {"up": core.status.UP, "down": core.status.DOWN}.get(word, core.status.WARN)
-
-    def freezestop(self):
-        """Ask the daemon to stop the service here; this is the agent's monitor action."""
-        try:
-            stop_soon(self.hb_name)
-        except DaemonError as error:
-            self.log.error(str(error))

@@ -60,8 +60,8 @@ class HbOpenHa(Resource):
         for note in answer.get("notes", ()):
             self.say(str(note))
         state = str(answer.get("state") or "UNKNOWN").lower()
-        if answer.get("marked") == "FROZEN_START" or state == "frozen_start":
-            state = "start_ready"
+        if answer.get("marked") == "FROZEN_START":
+            state = "frozen_start"
         self.passive = state in PASSIVE_STATES
         if state == "started":
             return Status.UP

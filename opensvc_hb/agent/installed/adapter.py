@@ -1,8 +1,8 @@
 """The installed OpenSVC agent, for the heartbeat daemon's runner: declares, starts, stops, tells the status.
 
 It calls the installed agent, and touches no resource itself. What a start or stop came to is read from the
-agent's refreshed status, never from an exit status. The agent looks after its own resources (`monitor`,
-`restart`), and tells the daemon by our driver when one is lost; so the daemon watches none of them.
+agent's refreshed status, never from an exit status. The daemon watches the monitored resources by that
+status, and restarts them with `--rid`; our driver keeps the agent from doing the same.
 
 Runs in: the runner process and the workers it forks; commands.
 """
@@ -14,6 +14,7 @@ import fcntl
 import functools
 import os
 import sys
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Callable, Dict, Iterator, List, Sequence, Tuple
@@ -21,16 +22,25 @@ from typing import Any, Callable, Dict, Iterator, List, Sequence, Tuple
 from opensvc_hb import service_history
 from opensvc_hb.agent.command import TimedOutError
 from opensvc_hb.agent.command import run as run_tool
-from opensvc_hb.agent.declared import Declaration, Declarations, declared, file_mark, limit_s, written_at
+from opensvc_hb.agent.declared import (
+    Declaration,
+    Declarations,
+    declared,
+    file_mark,
+    limit_s,
+    setting,
+    written_at,
+)
 from opensvc_hb.agent.drivers import FAULTS, fault_text
 from opensvc_hb.agent.foreign_script import ScriptEnd, run_program
 from opensvc_hb.agent.holdings import LOOK_UP_S, within_limit
 from opensvc_hb.agent.installed import commands
-from opensvc_hb.agent.installed.sections import applications_of, holdings_of, value_of
+from opensvc_hb.agent.installed.sections import applications_of, holdings_of, monitoring_of, value_of
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.marking import marked
 from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.agent.service_file.names import cluster_nodes, list_services, service_file
+from opensvc_hb.agent.resource_monitor import run_prepare
+from opensvc_hb.agent.service_file.names import cluster_nodes, is_service_name, list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.service_file.sections import WORDS
 from opensvc_hb.agent.unsectioned import Unsectioned
@@ -96,13 +106,15 @@ class InstalledAdapter:
             errors.append(f"{self._agent.name} {what}: make {self._root.etc} a link to it")
         # of two files with one name in the heartbeat the one that has run goes on
         ran = {one.svcname for one in service_history.read(self._root).values()}
-        for svcname in sorted(list_services(self._root), key=lambda svcname: svcname not in ran):
+        for svcname in sorted(self._services(), key=lambda svcname: svcname not in ran):
             try:
                 reading = self._reading(svcname)
                 one = declared(reading)
                 if one is None:
                     continue
                 self._must_be_alone(reading)
+                _, at, namespace = svcname.partition("@")
+                one = replace(one, name=one.name.removesuffix(at + namespace) + at + namespace)
             except HbError as error:
                 errors.extend(error.each_line())
                 continue
@@ -116,10 +128,20 @@ class InstalledAdapter:
             unread = self._unread(reading) or one.obstacle
             errors.extend(filter(None, (unread, self._started_at_boot(reading), *self._ignored(reading))))
             found[one.name] = replace(self._measured(one, reading), obstacle=unread)
+            try:
+                found[one.name] = replace(found[one.name], monitoring=monitoring_of(reading))
+            except ConfigurationError as error:
+                errors.append(f"{error}; no resource of {svcname} is watched")
         tasks = {name: functools.partial(self.look_up, one.svcname) for name, one in found.items()}
         for name, each in within_limit(tasks, look_up_s).items():
             found[name] = replace(found[name], holds=each.holdings)
         return Declarations(tuple(sorted(found.values(), key=lambda one: one.svcname)), tuple(errors))
+
+    def _services(self) -> List[str]:
+        """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
+        files = self._root.etc.glob("namespaces/*/svc/*.conf") if self._agent.family is Family.TWO else ()
+        names = [(path.stem, path.parents[1].name) for path in sorted(files)]
+        return [*list_services(self._root), *("@".join(it) for it in names if all(map(is_service_name, it)))]
 
     def declare_as(self, svcname: str, name: str, nodes: Tuple[str, ...]) -> Declaration:
         """Return the declaration of a service whose name and nodes come from the `services` file."""
@@ -150,7 +172,12 @@ class InstalledAdapter:
 
     def _reading(self, svcname: str) -> ResolvedConfig:
         """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
-        path = service_file(self._root, svcname)
+        is_plain = "@" not in svcname
+        path = (
+            service_file(self._root, svcname)
+            if is_plain
+            else Path(f"{self._root.service_stem(svcname)}.conf")
+        )
         file = read(path, words=WORDS)
         entry = file.lookup(DEFAULT, "nodes")
         if entry is None or not set("{*$") & set(entry.value):
@@ -238,7 +265,7 @@ class InstalledAdapter:
         if self._agent.is_frozen(svcname):
             ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
             return 1
-        _wait_for(self._agent.action_lock(svcname))
+        _is_held(self._agent.action_lock(svcname), waits=True)
         if not may_begin():
             return 1
         started_mark.remove_mark(self._root, svcname)
@@ -299,7 +326,7 @@ class InstalledAdapter:
             with contextlib.suppress(FileNotFoundError):
                 aside.rename(flag)
 
-    def _act(self, svcname: str, verb: str) -> int:
+    def _act(self, svcname: str, verb: str, rid: str = "") -> int:
         log = ServiceLog(svcname)
         try:
             self._must_be_there()
@@ -316,7 +343,7 @@ class InstalledAdapter:
             elif complaint:
                 complaints.append(complaint)
 
-        argv = commands.action(self._agent, svcname, verb)
+        argv = commands.action(self._agent, svcname, verb, rid)
         output = self._root.run / f"{svcname}.{verb}.out"
         with marked(self._root, svcname, verb), _called_by_us():
             end = self._run(argv, output, say)
@@ -327,15 +354,34 @@ class InstalledAdapter:
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int:
-        """Refuse: the agent restarts its own resources."""
-        ServiceLog(svcname).error(f"{rid}: {self._agent.name} looks after its resources itself")
-        return 1
-
-    def prepare(self, svcname: str) -> int:
-        """Do nothing: the agent prepares its own starts."""
+        """Start a resource again, and wait until it is up; a program may still run, so it stops first."""
+        log = ServiceLog(svcname)
+        for verb in ("stop", "start") if rid.startswith(("app#", "container#")) else ("start",):
+            if self._agent.is_frozen(svcname) or not may_begin() or self._act(svcname, verb, rid) != 0:
+                return 1
+        until = boottime() + READY_S
+        try:
+            while self._status(svcname)["resources"].get(rid, {}).get("status") != "up":
+                if boottime() >= until:
+                    raise ActionError(f"resource {rid} was started and is not up")
+                time.sleep(1.0)
+        except HbError as error:
+            log.error(str(error))
+            return 1
         return 0
 
-    announce = prepare
+    def prepare(self, svcname: str) -> int:
+        """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
+        try:
+            argv = setting(self._reading(svcname), DEFAULT, "pre_monitor_action")
+        except HbError as error:
+            ServiceLog(svcname).error(str(error))
+            return 1
+        return run_prepare(argv, ServiceLog(svcname), svcname, self._ask)
+
+    def announce(self, svcname: str) -> int:
+        """Do nothing: no agent can announce an address again."""
+        return 0
 
     # -- how it is -----------------------------------------------------------------------
 
@@ -344,7 +390,7 @@ class InstalledAdapter:
 
         Once the other resources are down, the agent skips a launcher that failed to stop, so we probe it.
         """
-        _wait_for(self._agent.action_lock(svcname))
+        _is_held(self._agent.action_lock(svcname), waits=True)
         is_marked = started_mark.is_marked(self._root, svcname)
         look = self._look(svcname, is_marked)
         for each in self._applications(svcname).values() if look.avail is not Avail.DOWN else ():
@@ -406,7 +452,13 @@ class InstalledAdapter:
 
     def status(self, svcname: str) -> Dict[str, Any]:
         """Return the agent's refreshed status, in the shape of our own document; raises HbError."""
-        return self.look_up(svcname).completed(self._status(svcname), self._root, svcname)
+        lock = self._agent.action_lock(svcname)
+        in_hand = _is_held(lock)
+        document = self._status(svcname)
+        document["in_hand"] = in_hand or _is_held(lock)  # what an action is changing has not failed
+        with contextlib.suppress(HbError):  # reported with the declarations
+            document["restarted"] = [each.rid for each in monitoring_of(self._reading(svcname)).resources]
+        return self.look_up(svcname).completed(document, self._root, svcname)
 
     def _status(self, svcname: str) -> Dict[str, Any]:
         self._must_be_there()
@@ -433,12 +485,16 @@ def _called_by_us() -> Iterator[None]:
         os.environ.pop(commands.CALLER, None)
 
 
-def _wait_for(lock: Path) -> None:
-    """Block until the agent's action releases this lock; the runner enforces the time limit."""
-    with contextlib.suppress(FileNotFoundError):
+def _is_held(lock: Path, waits: bool = False) -> bool:
+    """Tell whether an action of the agent holds this lock; with `waits`, return once it has released it."""
+    try:
         descriptor = os.open(lock, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            if not lock_now(descriptor, fcntl.LOCK_SH) and is_held_by_ours(descriptor):
-                fcntl.flock(descriptor, fcntl.LOCK_SH)
-        finally:
-            os.close(descriptor)
+    except FileNotFoundError:
+        return False
+    try:
+        is_held = not lock_now(descriptor, fcntl.LOCK_SH) and is_held_by_ours(descriptor)
+        if is_held and waits:  # the runner enforces the time limit
+            fcntl.flock(descriptor, fcntl.LOCK_SH)
+        return is_held
+    finally:
+        os.close(descriptor)

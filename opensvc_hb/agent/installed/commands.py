@@ -22,20 +22,27 @@ WAIT_LOCK = {"start": "5", "stop": "300"}
 _ERROR = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
 
 
-def action(agent: InstalledAgent, svcname: str, verb: str) -> List[str]:
-    """Return the agent's command line that starts or stops a service on behalf of the heartbeat."""
-    command = str(agent.command)
+def action(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -> List[str]:
+    """Return the agent's command line that starts or stops a service, or one resource, for the heartbeat."""
+    command, options = str(agent.command), ["--waitlock", WAIT_LOCK[verb], *(["--rid", rid] if rid else [])]
     if agent.family is Family.TWO:
-        return [command, svcname, verb, "--local", "--waitlock", WAIT_LOCK[verb]]
-    forced = ["--force"] if verb == "stop" and is_later(agent) else []
-    return [command, "-s", svcname, "--cluster", "--waitlock", WAIT_LOCK[verb], *forced, verb]
+        return [command, path_of(svcname), verb, "--local", *options]
+    # --force also stops the `always_on` resources
+    forced = ["--force"] if verb == "stop" and is_later(agent) and agent.is_frozen(svcname) else []
+    return [command, "-s", svcname, "--cluster", *options, *forced, verb]
+
+
+def path_of(svcname: str, kind: str = "svc") -> str:
+    """Return the name of an object for agent 2.1: `web@test` is `test/svc/web`."""
+    name, _, namespace = svcname.partition("@")
+    return f"{namespace}/{kind}/{name}" if namespace else name if kind == "svc" else f"{kind}/{name}"
 
 
 def status_question(agent: InstalledAgent, svcname: str) -> List[str]:
     """Return the command line for a refreshed status; agent 1.5 always refreshes it."""
     command = str(agent.command)
     if agent.family is Family.TWO:
-        return [command, svcname, "print", "status", "--format", "json", "--refresh"]
+        return [command, path_of(svcname), "print", "status", "--format", "json", "--refresh"]
     if is_later(agent):
         return [command, "-s", svcname, "print", "status", "--format", "json", "--refresh"]
     refreshed = [] if is_first(agent) else ["--refresh"]
@@ -47,7 +54,7 @@ def evaluated(agent: InstalledAgent, path: str, section: str, keyword: str) -> L
     if agent.family is Family.TWO:
         return [
             str(agent.command),
-            path,
+            path_of(path),
             "get",
             "--kw",
             f"{section}.{keyword}".removeprefix("DEFAULT."),
@@ -89,7 +96,7 @@ def read_status(svcname: str, printed: str, complaints: str = "") -> Dict[str, A
     except ValueError:
         told = None
     if isinstance(told, dict) and "resources" not in told:
-        told = told.get(svcname)
+        told = told.get(path_of(svcname))
     if not isinstance(told, dict) or not isinstance(told.get("resources"), dict):
         raise NoStatus(f"{svcname}: the agent did not tell its status: {_last_line(complaints + printed)}")
     resources = {str(rid): _resource(one) for rid, one in told["resources"].items() if isinstance(one, dict)}
@@ -108,7 +115,7 @@ def _resource(told: Mapping[str, Any]) -> Dict[str, Any]:
         "log": "".join(f"{text}\n" for text in texts),
         "optional": bool(told.get("optional")),
         "disable": bool(told.get("disable")),
-        "monitor": False,  # the agent looks after its own resources
+        "monitor": False,  # `restarted` of the document names what the daemon watches
     }
 
 

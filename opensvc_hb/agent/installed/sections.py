@@ -8,11 +8,13 @@ import socket
 from pathlib import Path
 from typing import Callable, Iterator, List, Optional, Tuple
 
-from opensvc_hb.agent.installed.commands import is_later
+from opensvc_hb.agent.declared import setting
+from opensvc_hb.agent.installed.commands import is_later, path_of
 from opensvc_hb.agent.service_file.keywords import scoped
 from opensvc_hb.agent.service_file.names import list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, read
 from opensvc_hb.installed_agent import InstalledAgent
@@ -27,6 +29,19 @@ _PRIVATE_ENGINE = ("docker_data_dir", "container_data_dir")
 _STAYS_UP = ("always_on", "standby", "disable", "disable_on")
 _NO = ("", "false", "no", "off", "0")
 HEARTBEAT = "openha"
+_WATCHED = (
+    "ip",
+    "volume",
+    "loop",
+    "drbd",
+    "vg",
+    "pool",
+    "disk",
+    "fs",
+    "share",
+    "container",
+    "app",
+)  # in order
 
 
 def refused_by_its_editor(root: Root, agent: InstalledAgent) -> Iterator[str]:
@@ -68,6 +83,7 @@ def holdings_of(
                 return text
         return ""
 
+    own, at, namespace = reading.svcname.partition("@")
     for section in _stopped_sections(reading):
         family, _, number = section.partition("#")
         kind = value_of(reading, section, "type").lower()
@@ -81,16 +97,16 @@ def holdings_of(
                 Holding(HoldingKind.VOLUME_GROUP, it) for it in value(section, "vgname", "name").split()
             )
         elif family == "volume" and evaluated is not None:
-            name = value(section, "name") or f"{reading.svcname}-vol-{number}"
+            name = value(section, "name") or f"{own}-vol-{number}"
             with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
-                file = read(Path(reading.file.path).parent / "vol" / f"{name}.conf", words=WORDS)
+                file = read(Path(reading.file.path).parents[bool(at)] / "vol" / f"{name}.conf", words=WORDS)
                 volume = ResolvedConfig(file, name, reading.node)
                 if value_of(volume, DEFAULT, "topology") != "flex":  # that may be up on every node
-                    yield from holdings_of(volume, evaluated, f"vol/{name}")
+                    yield from holdings_of(volume, evaluated, path_of(name + at + namespace, "vol"))
         elif family == "container" and kind == "kvm":
-            yield Holding(HoldingKind.MACHINE, value(section, "name") or reading.svcname)
+            yield Holding(HoldingKind.MACHINE, value(section, "name") or own)
         elif family == "container" and kind in ("docker", "podman") and not value(DEFAULT, *_PRIVATE_ENGINE):
-            name = value(section, "name") or f"{reading.svcname}.container.{number}"
+            name = value(section, "name") or f"{namespace and f'{namespace}..'}{own}.container.{number}"
             yield Holding(HoldingKind.CONTAINER, f"{kind}:{name}")
 
 
@@ -103,6 +119,28 @@ def applications_of(reading: ResolvedConfig) -> Iterator[Tuple[str, Application]
         if section.partition("#")[0] == "app" and command:
             units = _units_of(command[0])
             yield section, Application(units, () if units else command, has_section=False)
+
+
+def monitoring_of(reading: ResolvedConfig) -> Monitoring:
+    """Return what the daemon watches; as in the agents, `restart` without `monitor` never moves a service."""
+    watched = []
+    sections = [each for each in _stopped_sections(reading) if each.partition("#")[0] in _WATCHED]
+    for section in sorted(sections, key=lambda each: _WATCHED.index(each.partition("#")[0])):
+        is_here = {"nodes", reading.node} & set(setting(reading, section, "monitor_on"))
+        moves, restarts = (
+            bool(is_here or setting(reading, section, "monitor")),
+            setting(reading, section, "restart"),
+        )
+        if moves or restarts:
+            watched.append(Monitored(section, restarts, moves))
+    return Monitoring(
+        tuple(watched),
+        MonitorAction(setting(reading, DEFAULT, "monitor_action")),
+        float(setting(reading, DEFAULT, "restart_window")),
+        int(setting(reading, DEFAULT, "max_moves")),
+        float(setting(reading, DEFAULT, "move_window")),
+        bool(setting(reading, DEFAULT, "pre_monitor_action")),
+    )
 
 
 def _stopped_sections(reading: ResolvedConfig) -> List[str]:

@@ -184,8 +184,8 @@ class ResolvedConfig:
 
     def _word(self, name: str) -> Optional[str]:
         words: Mapping[str, Callable[[], str]] = {
-            "svcname": lambda: self.svcname,
-            "short_svcname": lambda: self.svcname.partition(".")[0],
+            "svcname": lambda: self.svcname.partition("@")[0],
+            "short_svcname": lambda: self.svcname.partition("@")[0].partition(".")[0],
             "nodename": lambda: self.node,
             "short_nodename": lambda: self.node.partition(".")[0],
             "clusternodes": lambda: " ".join(self.cluster_nodes or (self.node,)),

@@ -32,6 +32,8 @@ def on_other_nodes(sight: AlarmInput) -> Iterator[Alarm]:
             peer = state.peers.get(node)
             svcname = state.config.services[name].svcname
             file = f"{svcname}.{'conf' if svcname in sight.notices.conf_files else 'env'}"
+            if "@" in svcname:
+                file = "namespaces/{1}/svc/{0}.conf".format(*svcname.split("@"))
             text = _wrong_there(state, instance, peer, file) if peer is not None else ""
             if text:
                 yield Alarm(text, name)

@@ -103,7 +103,7 @@ def _errors_by_name(answer: Declared) -> Dict[str, str]:
 
 
 def _has_file(root: Root, svcname: str) -> bool:
-    return any(os.path.lexists(root.etc / f"{svcname}{ending}") for ending in (".env", ".conf"))
+    return any(os.path.lexists(root.service_stem(svcname) + ending) for ending in (".env", ".conf"))
 
 
 def _in_services(node: str, files: ClusterFiles, svcname: str) -> bool:

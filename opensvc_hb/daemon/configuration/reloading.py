@@ -12,6 +12,7 @@ import logging
 import queue
 import threading
 from dataclasses import replace
+from pathlib import Path
 from typing import Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
 
 from opensvc_hb import service_history
@@ -65,7 +66,7 @@ def keep_ran(root: Root, config: Config, has_run: Callable[[str], bool]) -> None
 
 def _suffix(root: Root, svcname: str) -> str:
     """Return the suffix of a service's file; "" if there is no file, or both .env and .conf exist."""
-    found = [suffix for suffix in (".env", ".conf") if (root.etc / f"{svcname}{suffix}").exists()]
+    found = [suffix for suffix in (".env", ".conf") if Path(root.service_stem(svcname) + suffix).exists()]
     return found[0] if len(found) == 1 else ""
 
 
@@ -154,7 +155,7 @@ class Configuration:
 
     def is_behind(self) -> bool:
         """Tell whether a service's file has changed since it was last read."""
-        return look_of(self._root.etc) != self._loaded.seen
+        return look_of(self._root) != self._loaded.seen
 
     def catch_up(self) -> None:
         """Reload if the services' files changed while they were not being watched."""
@@ -208,7 +209,7 @@ class Configuration:
         except HbError as error:
             self._refuse(error)
             return
-        seen = look_of(self._root.etc)
+        seen = look_of(self._root)
         keep_ran(self._root, before.config, self._has_run)  # who declares the services asks it
         answer = declare_now(self._runner)
         node, now = before.config.node, self._clock()

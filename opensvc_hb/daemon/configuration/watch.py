@@ -17,6 +17,8 @@ import threading
 from pathlib import Path
 from typing import Callable, FrozenSet, Sequence, Tuple
 
+from opensvc_hb.paths import Root
+
 log = logging.getLogger("configuration")
 
 QUIET_S = 0.3
@@ -28,18 +30,19 @@ _MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
 _IN_CLOEXEC = os.O_CLOEXEC
 
 
-# By name, size and time the files of a directory, as they were at a moment.
+# By path, size and time the services' files, as they were at a moment.
 Look = FrozenSet[Tuple[str, int, int]]
 
 
-def look_of(directory: Path) -> Look:
-    """Return name, size and mtime of a directory's files; an unreadable directory counts as empty."""
+def look_of(root: Root) -> Look:
+    """Return path, size and mtime of the services' files; an unreadable directory counts as empty."""
     found = set()
-    with contextlib.suppress(OSError), os.scandir(directory) as entries:
-        for entry in entries:
-            with contextlib.suppress(FileNotFoundError):
-                status = entry.stat()
-                found.add((entry.name, status.st_size, status.st_mtime_ns))
+    for directory in (root.etc, *root.namespace_folders()):
+        with contextlib.suppress(OSError), os.scandir(directory) as entries:
+            for entry in entries:
+                with contextlib.suppress(FileNotFoundError):
+                    status = entry.stat()
+                    found.add((entry.path, status.st_size, status.st_mtime_ns))
     return frozenset(found)
 
 
@@ -51,10 +54,12 @@ class DirectoryWatch:
         directories: Sequence[Path],
         changed: Callable[[], None],  # called on the watch thread after a burst of changes; must not wait
         begun: Callable[[], None] = lambda: None,  # called there once no change is missed any more
+        more: Callable[[], Sequence[Path]] = tuple,  # returns directories that come and go
     ) -> None:
         self._directories = tuple(directories)
         self._changed = changed
         self._begun = begun
+        self._more = more
         self._wake_reader, self._wake_writer = os.pipe()
         self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
 
@@ -79,6 +84,7 @@ class DirectoryWatch:
         except OSError as error:
             log.warning("changes of services are not noticed by themselves, use SIGHUP: %s", error)
             return
+        self._watch_more(descriptor)
         self._begun()
         poll = select.poll()
         poll.register(descriptor, select.POLLIN)
@@ -93,9 +99,14 @@ class DirectoryWatch:
                 pending = True
             elif pending:
                 pending = False
+                self._watch_more(descriptor)
                 self._changed()
         os.close(descriptor)
         os.close(self._wake_reader)
+
+    def _watch_more(self, descriptor: int) -> None:
+        for directory in self._more():  # the kernel ignores one that is watched already, or gone
+            ctypes.CDLL(None).inotify_add_watch(descriptor, os.fsencode(directory), _MASK)
 
     def _open(self) -> int:
         libc = ctypes.CDLL(None, use_errno=True)

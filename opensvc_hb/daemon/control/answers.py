@@ -66,6 +66,7 @@ class Sources:
     is_behind: Callable[[], bool] = lambda: False
     # returns until when another node had a service, seconds since 1970; None: never
     ran_elsewhere: Callable[[str], Optional[float]] = lambda _name: None
+    look_again: Callable[[str], None] = lambda _svcname: None  # has a service's status evaluated soon
 
 
 def whole_status(sources: Sources, state: NodeState) -> Dict[str, Any]:
@@ -265,6 +266,12 @@ class Answers:
         self._inbox.put(ev.ResourcesReported(name, avail, reports, restarts_spent=True))
         reply({"ok": True})
 
+    def _changed(self, request: Mapping[str, object], _peer: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "changed", "service": S}`: an installed agent has acted on the service."""
+        state = self._state()
+        self._sources.look_again(state.config.services[_instance_named(state, request).service].svcname)
+        reply({"ok": True})
+
     def _confirm_dead(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         collector = _Collector(1, reply)
         event = ev.PeerConfirmedDead(
@@ -361,6 +368,7 @@ _QUESTIONS: Mapping[str, Callable[[Answers, NodeState, Mapping[str, object]], Di
 _ORDERS: Mapping[str, Callable[[Answers, Mapping[str, object], PeerCredentials, ReplyTo], None]] = {
     "command": Answers._command,
     "monitor": Answers._monitor,
+    "changed": Answers._changed,
     "confirm-dead": Answers._confirm_dead,
     "leave": Answers._leave,
     "reload": Answers._reload,

@@ -29,6 +29,7 @@ from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
 from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import copy_words, newer_copies
+from opensvc_hb.daemon.instance_warnings import warnings_of
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.keyring import opened_by
 from opensvc_hb.linux.addresses import CARD_BYTES
@@ -301,6 +302,7 @@ def instance_document(state: NodeState, instance: Instance) -> Dict[str, Any]:
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": wish_document(instance.wish),
         "notes": _instance_notes(state),
+        "warnings": list(warnings_of(state, instance)),
         "copies": copy_words(state, instance),
         "newer_copies": newer_copies(state, instance),
         "cards": _cards(state, instance.service),

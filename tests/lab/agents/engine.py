@@ -36,6 +36,8 @@ def run(argv):
 
 
 class Address(object):
+    is_standby = False
+
     def __init__(self, rid, values):
         self.rid, self.name, self.device = rid, values["ipname"], values["ipdev"]
         self.label = "%s@%s" % (self.name, self.device)
@@ -53,6 +55,8 @@ class Address(object):
 
 
 class Launcher(object):
+    is_standby = False
+
     def __init__(self, rid, values):
         self.rid, self.script = rid, values["script"]
         self.label = os.path.basename(self.script)

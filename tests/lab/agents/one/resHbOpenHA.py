@@ -12,3 +12,6 @@ class Hb(resHb.Hb):
         self.cluster_files()
         self.status_log("open-ha is not installed")
         return rcStatus.WARN
+
+    def need_stonith(self):
+        return "as the agent's own driver says"

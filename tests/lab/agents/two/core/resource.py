@@ -2,7 +2,7 @@
 
 
 class Resource:
-    default_optional = False
+    default_optional = is_standby = False
 
     def __init__(self, rid=None, type=None, **ignored):
         self.rid, self.label, self.svc, self.disabled = rid, type, None, False

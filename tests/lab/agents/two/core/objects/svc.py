@@ -22,13 +22,14 @@ class Log:
 
 
 class BaseSvc:
-    monitor_action = None
+    kind = "svc"
 
-    def __init__(self, name, options):
-        self.name, self.options, self.log = name, options, Log()
-        self.var_d = f"{VAR}/svc/{name}"
+    def __init__(self, path, options):
+        self.namespace, _, self.name = path.rpartition("/svc/")
+        self.options, self.log = options, Log()
+        self.var_d = f"{VAR}/namespaces/{path}" if self.namespace else f"{VAR}/svc/{path}"
         os.makedirs(self.var_d, exist_ok=True)
-        self.cd = engine.read_config(f"/etc/opensvc/{name}.conf")
+        self.cd = engine.read_config(f"/etc/opensvc/{'namespaces/' if self.namespace else ''}{path}.conf")
         self.resources_by_id = {}
         builder.add_resources(self)
 
@@ -60,6 +61,9 @@ class Svc(BaseSvc):
     def stop(self):
         if not self.options.get("local"):
             self.freeze()  # an orchestrated stop does
+        return self._act("stop")
+
+    def shutdown(self):
         return self._act("stop")
 
     def restart(self):

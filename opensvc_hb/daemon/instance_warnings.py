@@ -1,0 +1,32 @@
+"""What must an agent's own screen say about the heartbeat of one service? Pure."""
+
+from __future__ import annotations
+
+from typing import Iterator
+
+from opensvc_hb.core import lease
+from opensvc_hb.core.instance import Instance
+from opensvc_hb.core.node_state import Liveness, NodeState
+from opensvc_hb.core.states import RUNNING, State
+from opensvc_hb.core.takeover_candidates import why_nobody
+from opensvc_hb.core.target import TargetState
+from opensvc_hb.core.target_sync import FAILED, is_bound
+
+_UNDER_WAY = (RUNNING - FAILED) | {State.START_READY}
+
+
+def warnings_of(state: NodeState, instance: Instance) -> Iterator[str]:
+    """Yield a line for a lost lease, for each silent node, and for a service that is down or unprotected."""
+    name = instance.service
+    if lease.is_known(state) and not lease.holds(state, state.last_at):
+        yield "this node has lost its lease, and may run nothing: see hbmgr status"
+    if instance.state is State.STARTED:
+        nobody = why_nobody(state, name)
+        yield from [f"unprotected: {nobody}"] if nobody else []
+        return
+    peers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
+    yield from (f"{peer.node} is silent" for peer in peers if peer.liveness is Liveness.UNKNOWN)
+    heard = [peer.table.get(name) for peer in peers if peer.liveness is Liveness.ALIVE]
+    is_wanted = not is_bound(instance) and (instance.wish is None or instance.wish.word is TargetState.ON)
+    if is_wanted and instance.verified and not {one.state for one in (instance, *heard) if one} & _UNDER_WAY:
+        yield f"{name} runs on no node that is heard: see hbmgr status"
