@@ -189,6 +189,12 @@ def name_problem(name: str) -> str:
     return ""
 
 
+def may_list(path: Path, svcname: str) -> bool:
+    """Tell whether the `services` file gives a service to the heartbeat; True if a line is invalid."""
+    lines, wrong, _ = read_right_services(path)
+    return bool(wrong) or any(svcname in (line.name, agent_service(line.script)) for line in lines)
+
+
 def agent_service(script: str) -> Optional[str]:
     """Return SVC if the script is a link `SVC.cluster` to svcmgr; otherwise None."""
     return _linked(script, CLUSTER_SUFFIX)

@@ -80,6 +80,8 @@ python3 packaging/write-commands %{buildroot}/usr/bin
 install -m 644 conf.d/hb.conf %{buildroot}/etc/opensvc/hb/
 install -m 644 conf.d/logrotate/opensvc-hb %{buildroot}/etc/logrotate.d/
 install -m 644 conf.d/systemd/* %{buildroot}%{units}/
+mkdir %{buildroot}%{units}/multi-user.target.wants
+ln -s ../opensvc-hb-boot.service %{buildroot}%{units}/multi-user.target.wants/
 install -D -m 644 conf.d/drbd/opensvc-hb.conf %{buildroot}%{units}/drbd@.service.d/opensvc-hb.conf
 install -D -m 644 conf.d/scopes/opensvc-hb.conf %{buildroot}%{units}/libpod-.scope.d/opensvc-hb.conf
 install -D -m 644 conf.d/scopes/opensvc-hb.conf %{buildroot}%{units}/machine-.scope.d/opensvc-hb.conf
@@ -126,6 +128,8 @@ done <debian/opensvc-hb-agent.links
 /usr/bin/svcmon
 /usr/bin/all*services
 %{modules}/drivers/resource
+%{units}/opensvc-hb-boot.service
+%{units}/multi-user.target.wants/opensvc-hb-boot.service
 %{units}/opensvc-hb-sync.service
 %{units}/opensvc-hb-sync.timer
 %{completions}/svc*

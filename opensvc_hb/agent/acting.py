@@ -35,6 +35,7 @@ from opensvc_hb.agent.status.parallel import answer_all
 from opensvc_hb.errors import NEEDS_A_PERSON
 from opensvc_hb.linux import lasting_mark, started_mark
 from opensvc_hb.linux.processes import boottime
+from opensvc_hb.services_table import may_list, services_path
 
 # Of the time limit of an action: so long what it stops may take to end by itself. In the rest it is killed,
 # and what it ran on is stopped.
@@ -122,7 +123,7 @@ class Acting:
         """Start the service on an autostart node without hb; otherwise start only standby resources."""
         if self.service.node not in [name.lower() for name in self.service.autostart_nodes]:
             return self.do("startstandby")
-        if self.service.of_group("hb"):
+        if self.service.of_group("hb") or may_list(services_path(self.loader.root), self.service.name):
             self.log.warning("cluster nodes should not be in autostart_nodes for HA configuration")
             return self.do("startstandby")
         status = 1

@@ -19,6 +19,7 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Seque
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import ResourcesReported
 from opensvc_hb.core.health import alarms_of
+from opensvc_hb.daemon.alarms.services import standby_alarms
 from opensvc_hb.core.states import Avail
 from opensvc_hb.daemon.status_schedule import MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
 from opensvc_hb.linux.processes import boottime
@@ -195,6 +196,7 @@ class Statuses:
         else:
             document = read_status(answer.text)
             report, alarms, holds = report_of(name, document), alarms_of(document), document.get("holds")
+            alarms += standby_alarms(answer.svcname, document)
         self._documents[answer.svcname] = _Document(says, made, began - answer.age_s, report, alarms, holds)
         if holds is not None:
             self._on_holdings(answer.svcname, holds)

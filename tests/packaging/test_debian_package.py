@@ -109,6 +109,7 @@ def test_it_installs_commands_drivers_units_and_documents(installed):
         "lib/systemd/system/opensvc-hb-web.service",
         "lib/systemd/system/opensvc.slice",
         "lib/systemd/system/opensvc-hb-sync.timer",
+        "lib/systemd/system/opensvc-hb-boot.service",
         "usr/bin/openha",
         f"{MODULES}/conf_d/hb.conf",
         "etc/logrotate.d/opensvc-hb",

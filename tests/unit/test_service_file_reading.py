@@ -160,7 +160,7 @@ def test_keywords_for_making_a_resource_change_nothing(site):
         ("[container#1]\ntype = lxd\n", "container type lxd: only agents after 1.8"),
         ("[volume#1]\nname = a\n", "[volume#N]: only agents after 1.8"),
         ("[ip#1]\ntype = netns\nipname = a\nipdev = lo\n", "ip type netns: only agents after 1.8"),
-        ("[task#1]\ncommand = a\n", "let cron do it"),
+        ("[task#1]\ncommand = a\n", "unit = NAME.timer"),
     ],
 )
 def test_what_has_no_driver_here_refuses_the_service(site, section, says):

@@ -178,7 +178,7 @@ RESETS = (
 
 # Families of sections that the agents up to 1.8 know and that have no driver here, and why.
 KNOWN_SECTIONS: Mapping[str, str] = {
-    "task": "tasks are not run here: let cron do it",
+    "task": "tasks are not run here: write a systemd timer, and an [app#N] with unit = NAME.timer",
     "vdisk": _ELSEWHERE,
     "vmdg": _ELSEWHERE,
 }

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Iterator
+from typing import Any, Iterator, Mapping, Tuple
 
-from opensvc_hb.core.health import named
+from opensvc_hb.core.health import Reported, named, parts_of
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.monitoring import MONITOR, monitor_rows
 from opensvc_hb.core.negotiation import held_back_by, unwatched
@@ -20,6 +20,7 @@ from opensvc_hb.daemon.alarms.causes import cause_of
 from opensvc_hb.daemon.alarms.commands import advised
 
 SETTLES_S = 10.0  # who is asked again has so long for an answer
+_STANDBY = "down, but must stay up on this node without the service (always_on)"
 _STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})
 _UP = frozenset({Avail.UP, Avail.MIXED})
 _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
@@ -118,7 +119,20 @@ def up_though_stopped(sight: AlarmInput) -> Iterator[Alarm]:
 def endangered(sight: AlarmInput) -> Iterator[Alarm]:
     """Report problems that resources find on this machine, such as a disk that the system mounts."""
     for name, texts in sorted(sight.notices.resources.items()):
-        yield from (Alarm(text, name) for text in texts)
+        instance = sight.state.instances.get(name)
+        # Where the service runs, its rules report what is down. After a boot, the start takes a moment.
+        is_idle = instance is not None and instance.state in _STOPPED and instance.action is None
+        is_due = is_idle and sight.now >= sight.state.started_at + SETTLES_S
+        yield from (Alarm(text, name) for text in texts if is_due or _STANDBY not in text)
+
+
+def standby_alarms(svcname: str, document: Mapping[str, Any]) -> Tuple[str, ...]:
+    """Return the alarm for the `always_on` resources that are down in a status document, if any."""
+    down = [part.rid for part in parts_of(document) if part.standby and part.says is Reported.DOWN]
+    if not down or document.get("in_hand"):
+        return ()
+    what = f"{', '.join(down)}: {_STANDBY}; to start it:"
+    return (TextWithCommand(what, f"svcmgr -s {svcname} startstandby"),)
 
 
 def lacking(sight: AlarmInput) -> Iterator[Alarm]:
