@@ -19,8 +19,8 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Seque
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import ResourcesReported
 from opensvc_hb.core.health import alarms_of
-from opensvc_hb.daemon.alarms.services import standby_alarms
 from opensvc_hb.core.states import Avail
+from opensvc_hb.daemon.alarms.services import standby_alarms
 from opensvc_hb.daemon.status_schedule import MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.wakeup import TimedQueue

@@ -57,9 +57,9 @@ def evaluate(
     apps = service.of_group("app")
     may_run = evaluate_apps or is_marked(loader.root, service.name)  # somebody may have started it by hand
     asks_apps = apps_are_asked(service, _needed(known[member.rid] for member in first), may_run)
-    if asks_apps:
-        take(apps)
-    elif not evaluate_apps:
+    take([member for member in apps if asks_apps or member.standby])  # a standby one is up on each node
+    apps = tuple(member for member in apps if member.rid not in known)
+    if not asks_apps and not evaluate_apps:
         asked = [member for member in apps if member.resource.tells_elsewhere]
         if stands_on_data(service.members) and is_due(loader.root, service.name):
             # any other may be up from when the service was here

@@ -1,0 +1,64 @@
+"""At a boot the embedded agent starts standby resources; one that stays down is an alarm."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from agent_site import BASE, Site
+from core_builders import NOW
+from test_daemon_alarms import pair, told
+
+from opensvc_hb.agent.actions import run_action
+from opensvc_hb.agent.sequences import Options
+from opensvc_hb.agent.status.looking import look_at
+from opensvc_hb.core.states import State
+from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.services import standby_alarms
+
+UNIT = Path(__file__).parents[2] / "conf.d/systemd/opensvc-hb-boot.service"
+FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
+
+
+def boot(site):
+    """Do for the service what the unit does."""
+    return run_action(site.loader, site.loader.service("svc"), "boot", Options())
+
+
+def test_neither_the_daemon_nor_the_boot_waits_for_the_unit():
+    """A start may take minutes, and may itself wait for the end of the boot."""
+    lines = UNIT.read_text().splitlines()
+    assert {"Type=simple", "ExecStart=-/usr/bin/allservices boot --parallel --cron"} < set(lines)
+    assert not [line for line in lines if line.startswith("Before=")]
+
+
+@pytest.mark.parametrize(
+    ("line", "done"),
+    [("svc /bin/true n1 n2 /bin/true", []), ("svc n1", []), ("db /bin/true n1 n2 /bin/true", ["start fs#1"])],
+)
+def test_a_boot_leaves_a_service_of_the_services_file_to_the_heartbeat(tmp_path, line, done):
+    """Its own file has no hb section; an invalid line may be meant for it."""
+    site = Site(tmp_path)
+    site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
+    site.root.hb.mkdir()
+    (site.root.hb / "services").write_text(f"{line}\n")
+    assert (boot(site), site.journal) == (0, done)
+
+
+def test_a_standby_script_is_an_alarm_until_the_boot_has_started_it(tmp_path):
+    """The script is probed although the service does not run here."""
+    site, script = Site(tmp_path), tmp_path / "proxy"
+    script.write_text("#!/bin/sh\ncase $1 in start) touch $0.up ;; status) test -e $0.up ;; esac\n")
+    script.chmod(0o755)
+    app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
+    site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
+    (alarm,) = standby_alarms("svc", look_at(site.loader, "svc"))
+    assert (alarm[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
+    notices = Notices(resources={"svc1": (alarm,)})
+    for state, age_s, is_told in [
+        (State.STOPPED, 60, True),
+        (State.STOPPED, 1, False),
+        (State.STARTED, 60, False),
+    ]:
+        assert (alarm in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
+    assert (boot(site), site.journal) == (0, [])
+    assert standby_alarms("svc", look_at(site.loader, "svc")) == ()
