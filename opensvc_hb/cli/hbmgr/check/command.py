@@ -7,7 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.declared import Declaration, Declarations
+from opensvc_hb.agent.installed.commands import ending
 from opensvc_hb.agent.service_file.names import strange_files
+from opensvc_hb.agent.unobeyed import unobeyed
 from opensvc_hb.cli.hbmgr.agent_driver import is_ours
 from opensvc_hb.cli.hbmgr.check.exposure import exposures
 from opensvc_hb.cli.hbmgr.check.heartbeat_disks import disk_obstacles
@@ -89,7 +91,7 @@ class _Check:
             self._judge(files, declared.services)
         if self._with_machine:
             self._look_at_node(declared.disabled)
-        hints = self._hints()
+        hints = (*self._unobeyed(), *self._hints())
         links, count = len(files.links) if files else 0, len(declared.services)
         return Findings(
             errors=tuple(self._errors),
@@ -176,8 +178,9 @@ class _Check:
                 (self._obstacles if finding.prevents else self._notes).append(finding.text)
         status = ask_daemon(self._place, {"request": "status"}).get("status", {})
         self._obstacles += ailing(self._place, status)
-        self._obstacles += unknown_there(status)
-        self._obstacles += named_apart(status)
+        suffix = ".env" if self._choice.driving is None else ending(self._choice.driving)
+        self._obstacles += unknown_there(status, suffix)
+        self._obstacles += named_apart(status, suffix)
         for line, is_meant in taken_by_nobody(status):
             (self._notes if is_meant else self._obstacles).append(line)
         why = "its file disables it, or its heartbeat: it is not taken over here"
@@ -185,6 +188,14 @@ class _Check:
         has_daemon = is_locked(str(self._place.lock))
         self._obstacles += openha_beside(self._place, running_programs(), has_daemon)
         self._obstacles += left_out_at_a_boot(self._place)
+
+    def _unobeyed(self) -> List[str]:
+        """Return the lines of services' files that are not obeyed, unless they are errors already."""
+        found = unobeyed(self._place, self._choice.driving) if self._choice.driver is not Driver.NONE else ()
+        wrong = {error.partition(" ")[0] for error in self._errors}
+        hints = [str(each) for each in found if f"{each.path}:{each.line}:" not in wrong]
+        self._notes += hints
+        return hints
 
     def _hints(self) -> Tuple[str, ...]:
         """Return the lines of services' files that an installed agent's `edit config` would reject."""
@@ -297,18 +308,18 @@ def taken_by_nobody(status: Mapping[str, Any]) -> Iterator[Tuple[str, bool]]:
                 yield f"{name}: nobody could take it now: {why}", there["state"] == "FROZEN_STOP"
 
 
-def named_apart(status: Mapping[str, Any]) -> List[str]:
+def named_apart(status: Mapping[str, Any], suffix: str = ".env") -> List[str]:
     """Report services that a peer also has, although their file on this node does not list that peer."""
     return [
         f"{name}: {node} has it as well, and its file here does not name {node}: one of the two runs it. "
-        f"Name both in DEFAULT.nodes on both, or remove {service['service']}.env where it is not to run"
+        f"Name both in DEFAULT.nodes on both, or remove {service['service']}{suffix} where it is not to run"
         for name, service in status.get("services", {}).items()
         for node in service["instances"]
         if node not in service["nodes"]
     ]
 
 
-def unknown_there(status: Mapping[str, Any]) -> List[str]:
+def unknown_there(status: Mapping[str, Any], suffix: str = ".env") -> List[str]:
     """Report services that a live peer does not know, and therefore cannot take over."""
     # A node that runs the C program says nothing of services that only this one has.
     found = []
@@ -321,6 +332,6 @@ def unknown_there(status: Mapping[str, Any]) -> List[str]:
                 svcname = service["service"]
                 found.append(
                     f"{name}: {node} does not know it, and cannot take it over: see what hbmgr check says "
-                    f"there, or send its file: scp -p /etc/opensvc/{svcname}.env {node}:/etc/opensvc/"
+                    f"there, or send its file: scp -p /etc/opensvc/{svcname}{suffix} {node}:/etc/opensvc/"
                 )
     return found

@@ -1,0 +1,90 @@
+"""Which lines of the services' files would change what runs, but are not obeyed on this node?
+
+Reads files and runs nothing. Called by `hbmgr check`, and by the adapter of a node without a usable agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Iterator, Optional, Tuple
+
+from opensvc_hb.agent.installed.commands import ending
+from opensvc_hb.agent.script_services import foreign_line
+from opensvc_hb.agent.service_file.names import list_services, service_file
+from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.errors import HbError
+from opensvc_hb.ini import Configuration, Entry, Notice, read
+from opensvc_hb.installed_agent import Family, InstalledAgent
+from opensvc_hb.paths import Root
+from opensvc_hb.values import Kind, meant
+
+_NO = ("", "false", "no", "off", "0", "n", "f")
+# The values that ask for what is done anyway; for other keywords these are `_NO`.
+_USUAL = {
+    "topology": ("", "failover"),
+    "cluster_type": ("", "failover"),
+    "placement": ("", "nodes order"),
+    "rollback": ("", "true", "yes", "on", "1", "y", "t"),
+}
+_PLACEMENT = "the heartbeat starts, stops and moves the service without regard to it"
+_AT_START = "the agent refuses a start that breaks it, but the heartbeat chooses a node without regard to it"
+_LIMITS = "no limit is set: write it into the application's systemd unit"
+# What happens instead, by keyword. An installed agent obeys the first table itself.
+_OF_AGENTS = {
+    "rollback": "a failed start is always rolled back",
+    "prkey": "disks are reserved with the node's key: write prkey into node.conf",
+    "dns_update": "no name server is updated",
+}
+_OF_CLUSTERS = {
+    **dict.fromkeys(("topology", "cluster_type", "scale"), "the service runs on one node at a time"),
+    **dict.fromkeys(("parents", "children", "slaves", "placement", "constraints"), _PLACEMENT),
+}
+
+
+def unobeyed(root: Root, agent: Optional[InstalledAgent]) -> Iterator[Notice]:
+    """Yield these lines; an installed `agent` alone manages the services without [hb#N]."""
+    for _, file, heartbeat in _files(root):
+        for section in file.sections if heartbeat or agent is None else ():
+            for entry in file.entries(section) if section != "env" else ():
+                instead, value = _instead(entry, agent), meant(entry.value, Kind.WORD).text.lower()
+                if instead and value not in _USUAL.get(entry.keyword, _NO):
+                    yield Notice(file.path, entry.line, f"{section}.{entry.key}", f"not obeyed: {instead}")
+
+
+def _instead(entry: Entry, agent: Optional[InstalledAgent]) -> str:
+    """Return what happens instead of what a keyword asks for; "" if it is obeyed."""
+    keyword = entry.keyword
+    if keyword.endswith("affinity"):
+        is_two = agent is not None and agent.family is Family.TWO
+        is_checked = not keyword.startswith("soft") if is_two else keyword == "anti_affinity"
+        return _AT_START if agent is not None and is_checked else _PLACEMENT
+    is_limit = keyword.startswith(("pg_", "container_cpu", "container_mem", "container_vmem"))
+    instead = _LIMITS if is_limit else _OF_AGENTS.get(keyword, "")
+    if instead and agent is not None and _knows(agent, keyword):
+        return ""
+    return instead or _OF_CLUSTERS.get(keyword, "")
+
+
+def _knows(agent: InstalledAgent, keyword: str) -> bool:
+    """Tell whether an agent has a keyword; 1.5 to 1.7 differ, so their reader of files is searched."""
+    if ending(agent) == ".conf":
+        return not keyword.startswith("container_")
+    with contextlib.suppress(OSError):
+        return keyword.encode() in (agent.library / "svcBuilder.py").read_bytes()
+    return False
+
+
+def without_failover(root: Root, why: str) -> Iterator[Notice]:
+    """Yield the [hb#N] of each service that nobody moves, because no usable agent is there (`why`)."""
+    for svcname, file, heartbeat in _files(root):
+        if heartbeat and foreign_line(root, svcname) is None:
+            what = f"{svcname} has no failover: {why}; what to do: docs/agents.md, Version 3"
+            yield Notice(file.path, file.section_lines[heartbeat], heartbeat, what)
+
+
+def _files(root: Root) -> Iterator[Tuple[str, Configuration, str]]:
+    """Yield each service's name, its file, and its hb section or ""."""
+    for svcname in list_services(root):
+        with contextlib.suppress(HbError):  # the agent's adapter reports it
+            file = read(service_file(root, svcname), words=WORDS)
+            yield svcname, file, next((it for it in file.sections if it.partition("#")[0] == "hb"), "")
