@@ -67,6 +67,8 @@ class Sources:
     # returns until when another node had a service, seconds since 1970; None: never
     ran_elsewhere: Callable[[str], Optional[float]] = lambda _name: None
     look_again: Callable[[str], None] = lambda _svcname: None  # has a service's status evaluated soon
+    # rewrites the commands in an answer for this node's agent
+    worded: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
 
 
 def whole_status(sources: Sources, state: NodeState) -> Dict[str, Any]:
@@ -97,7 +99,7 @@ class Answers:
 
     def handle(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         try:
-            self._answer(request, peer, reply)
+            self._answer(request, peer, lambda answer: reply(self._sources.worded(answer)))
         except _Refused as refused:
             reply(refusal(refused.code, refused.why))
 

@@ -1,0 +1,33 @@
+"""How is a command in an alarm or an answer typed on a node with an installed agent?
+
+All texts name the embedded agent's commands, as `svcmgr -s SVC ...`. The daemon rewrites them here, before
+a status or an answer leaves it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Mapping, Optional
+
+from opensvc_hb.installed_agent import Family, InstalledAgent
+from opensvc_hb.paths import Root
+
+_COMMAND = re.compile(r"svcmgr -s ([\w./-]+) (?:(?:--cluster )?(start|stop)\b)?")
+
+
+def worded(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a status or an answer with the commands of this agent; None is the embedded one."""
+    if agent is None:
+        return document
+
+    def typed(found: re.Match[str]) -> str:
+        svcname, verb = found.groups()
+        if agent.family is Family.TWO:  # it has no --cluster: the variable takes a command past our hook
+            return f"OPENSVC_HB_CALLER=1 om {svcname} {verb} --local" if verb else f"om {svcname} "
+        is_in_path = agent.tree.parent.name != "opt"
+        return found.group() if is_in_path else f"{agent.command.parent}/{found.group()}"
+
+    text = _COMMAND.sub(typed, json.dumps(document))
+    rewritten: Mapping[str, Any] = json.loads(text.replace("tail /var/log/opensvc/", f"tail {root.log}/"))
+    return rewritten
