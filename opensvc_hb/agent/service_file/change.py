@@ -106,7 +106,7 @@ def change_file(loader: Loader, svcname: str, edit: Callable[[str], str], dry_ru
         must_be_right(loader, svcname, before.path, text)
         if not dry_run:
             now = before.path.stat()
-            mode = _mode_for(text, before.path, stat.S_IMODE(now.st_mode))
+            mode = mode_for(text, before.path, stat.S_IMODE(now.st_mode))
             replace_file(before.path, data, mode, (now.st_uid, now.st_gid))
         return True
 
@@ -132,7 +132,7 @@ def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: b
         must_be_right(loader, svcname, path, text)
         if not dry_run:
             path.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(path, TextFile(text).to_bytes(text), _mode_for(text, path, NEW_FILE_MODE))
+            replace_file(path, TextFile(text).to_bytes(text), mode_for(text, path, NEW_FILE_MODE))
         return path
 
 
@@ -145,7 +145,7 @@ def must_be_new(loader: Loader, svcname: str) -> None:
             raise ServiceExistsError(path)
 
 
-def _mode_for(text: str, path: Path, mode: int) -> int:
+def mode_for(text: str, path: Path, mode: int) -> int:
     """Return a file's mode; a file with a password is not readable for everybody."""
     has_password = bool(mode & stat.S_IROTH) and password_in(parse(text, str(path), WORDS)) is not None
     return SECRET_FILE_MODE if has_password else mode

@@ -6,16 +6,18 @@ what only commands need.
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import NoReturn
 
 from opensvc_hb.cli.command_end import run_to_end
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.ownership import UNIT_KINDS
+from opensvc_hb.ownership import LAUNCHER_MARK, UNIT_KINDS
 
 
 def main() -> NoReturn:
     """Run the command line and exit; if called through a link named after a unit, act as its launcher."""
+    sys.argv[0] = os.environ.pop(LAUNCHER_MARK, sys.argv[0])
     if sys.argv[0].endswith(UNIT_KINDS):
         from opensvc_hb.cli.unit_launcher import main as launch
 

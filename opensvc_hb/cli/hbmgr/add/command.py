@@ -21,6 +21,7 @@ from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, order,
 from opensvc_hb.cli.hbmgr.setup import node_steps, questions
 from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.installed_agent import choose
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.paths import Root, node_name
 
@@ -32,7 +33,7 @@ def add(options: argparse.Namespace, place: Root) -> ExitCode:
     code = adding.do()
     if code is ExitCode.DONE and adding.starts:
         code = order(options, place, {"request": "command", "verb": "on", "services": [options.service]})
-        if code is ExitCode.DONE:
+        if code is ExitCode.DONE and choose(place).driving is None:  # an installed agent has its schedule
             _send_copies(options.service)
     if options.format == "json" and not adding.starts:
         print_json({"ok": code is ExitCode.DONE, "file": adding.text, "said": adding.said})
@@ -129,13 +130,19 @@ class _Adding:
             *(kind, program, known),
             *(options.disk or "", self._file_system(looked), options.mount or ""),
             {address: self._interfaces(address, looked) for address in options.ip},
+            looked[self._own].get("dialect", ""),
         )
 
     def _look(self, programs: bool = False) -> Dict[str, Dict[str, Any]]:
         kind, program = self._program()
         request = {"do": "service look", "service": self._options.service, "kind": kind, "program": program}
         request.update(disk=self._options.disk, programs=programs)
-        return {node: ask(request) for node, ask in self._asks.items()}
+        looked = {node: ask(request) for node, ask in self._asks.items()}
+        agents = {node: seen.get("dialect") or "embedded" for node, seen in looked.items()}
+        if len(set(agents.values())) > 1:
+            have = ", ".join(f"{agent} on {node}" for node, agent in agents.items())
+            raise SetupRefused(f"the nodes' agents read different files ({have}): install the same on all")
+        return looked
 
     def do(self) -> ExitCode:
         """Show the file and the steps, validate the file on all nodes, and write it."""

@@ -13,13 +13,19 @@ import subprocess
 from pathlib import Path
 from typing import Any, Callable, Dict, Iterator, List, Mapping, Optional, Sequence, Tuple
 
+from opensvc_hb.agent.command import run
 from opensvc_hb.agent.declare import clash_of
+from opensvc_hb.agent.installed.commands import ending
+from opensvc_hb.agent.installed.sections import value_of
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.preflight import concerns_of_text
 from opensvc_hb.agent.resource import Resource, Status
+from opensvc_hb.agent.service_file import change
 from opensvc_hb.agent.service_file.change import BadNameError, RefusedTextError, create_file, must_be_new
 from opensvc_hb.agent.service_file.names import SUFFIXES, is_service_name
+from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.cli.hbmgr.add import installed
 from opensvc_hb.cli.hbmgr.add.plan import keywords_of
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, question
 from opensvc_hb.cli.hbmgr.setup.discovery import addresses_here, holds
@@ -27,14 +33,16 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.core.history import UP
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
-from opensvc_hb.ini import parse
-from opensvc_hb.installed_agent import Family, choose
+from opensvc_hb.ini import parse, read
+from opensvc_hb.installed_agent import Driver, InstalledAgent, choose
 from opensvc_hb.links.machine import LASTING, device_facts
 from opensvc_hb.linux.belongings import UNDECLARED
+from opensvc_hb.linux.external_manager import ReportedState
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.linux.machine_files import disk_files
 from opensvc_hb.linux.mounts import parse_mountinfo
 from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.systemd_unit import Unit
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import CLUSTER_SUFFIX
 
@@ -74,6 +82,9 @@ def look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     """Return this node's addresses and, if requested, its running programs and its disks."""
     loader = Loader(place, node)
     must_be_new(loader, request["service"])
+    choice = choose(place)
+    if choice.driver is Driver.NONE:
+        raise StepFailed(f"no agent would run the service: {choice.why}; see docs/agents.md")
     if request["kind"] == "unit" and _NEEDED_HERE.fullmatch(request["program"]):
         raise StepFailed(
             f"{request['program']} must run on each node: the cluster would stop it on all but one"
@@ -81,6 +92,7 @@ def look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     seen: Dict[str, Any] = {
         "addresses": addresses_here(),
         "environment": loader.node_configuration.environment,
+        "dialect": installed.dialect(choice.driving) if choice.driving is not None else "",
         "programs": {kind: _listed(kind) for kind in _LISTS} if request["programs"] else {},
         "disks": _disks() if request["programs"] else {},
         "known": _known(request["kind"], request["program"]),
@@ -168,7 +180,9 @@ def judge(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     # If the service `starts` on this node, the start removes what else would start the application;
     # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and
     # sends it later.
-    name, loader = request["service"], Loader(place, node)
+    name, loader, agent = request["service"], Loader(place, node), choose(place).driving
+    if agent is not None:
+        return _judge_for(agent, place, _new(place, node, request))
     try:
         path = create_file(loader, name, request["text"], _suffix(place), dry_run=True)
     except RefusedTextError as refused:
@@ -203,6 +217,36 @@ def judge(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     }
 
 
+def _new(place: Root, node: str, request: Mapping[str, Any]) -> ResolvedConfig:
+    """Read the text of a service as its file on this node."""
+    path = place.etc / f"{request['service']}{_suffix(place)}"
+    return ResolvedConfig(parse(request["text"], str(path), WORDS), request["service"], node)
+
+
+def _judge_for(agent: InstalledAgent, place: Root, new: ResolvedConfig) -> Dict[str, Any]:
+    """Do as `judge`, for an installed agent."""
+    errors = list(installed.errors_of(place, agent, new))
+    is_machine = value_of(new, "container#1", "type") == "kvm"
+    waits = f"{agent.name} fails a start unless the guest answers to ping and to root's ssh, by its name"
+    return {"errors": errors, "warnings": [waits] * is_machine, "runs": not errors and bool(_stops(new))}
+
+
+def _stops(new: ResolvedConfig) -> List[Sequence[str]]:
+    """Return the commands that stop those applications of an installed agent's service that run here."""
+    found: List[Sequence[str]] = []
+    for script, is_unit in installed.scripts_of(new):
+        if is_unit and Unit(script, run).ask().says is not ReportedState.DOWN:
+            found.append(("systemctl", "stop", script))
+        elif not is_unit and Path(script).exists() and run((script, "status"), LOOK_S).status == 0:
+            found.append((script, "stop"))
+    kind, name = (value_of(new, "container#1", keyword) for keyword in ("type", "name"))
+    if kind == "podman" and name in _listed("container"):
+        found.append(("podman", "stop", name))
+    if kind == "kvm" and name in _listed("vm"):
+        found.append((*_VIRSH, "shutdown", name))
+    return found
+
+
 def _application(loader: Loader, request: Mapping[str, Any]) -> Optional[Resource]:
     """Return the application of a service that has no file yet."""
     path = loader.root.etc / f"{request['service']}{_suffix(loader.root)}"
@@ -215,7 +259,9 @@ def write(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     """Write the file, and have the daemon read it."""
     from opensvc_hb.cli.configure import link_command
 
-    loader = Loader(place, node)
+    loader, agent = Loader(place, node), choose(place).driving
+    if agent is not None:
+        return _write_for(agent, place, _new(place, node, request), request)
     machine = _application(loader, request) if request["definition"] else None
     if machine is not None:  # the first start here makes libvirt know it
         replace_file(Path(machine.files_to_push()[0]), request["definition"].encode(), 0o600)
@@ -225,17 +271,38 @@ def write(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     return {"path": str(path)}
 
 
-def remove(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
+def _write_for(
+    agent: InstalledAgent, place: Root, new: ResolvedConfig, request: Mapping[str, Any]
+) -> Dict[str, Any]:
+    """Do as `write`, for an installed agent."""
+    if not is_service_name(new.svcname):
+        raise BadNameError(new.svcname)
+    if request["definition"]:
+        machine = Path(f"/etc/libvirt/qemu/{value_of(new, 'container#1', 'name')}.xml")
+        replace_file(machine, request["definition"].encode(), 0o600)
+    installed.make_links(agent, new)
+    # Agent 2.1 may have fetched the file from a node that has it already, and then freezes the service.
+    path, text = Path(new.file.path), request["text"]
+    replace_file(path, text.encode(), change.mode_for(text, path, change.NEW_FILE_MODE))
+    _reload(place)
+    agent.service_flag(new.svcname).unlink(missing_ok=True)
+    return {"path": new.file.path}
+
+
+def remove(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     """Remove the file and the links to the command; data and logs stay."""
     name = request["service"]
     if not is_service_name(name):
         raise BadNameError(name)
-    removed = []
+    removed, agent = [], choose(place).driving
     for path in (place.etc / f"{name}{suffix}" for suffix in SUFFIXES):
         if path.exists():
+            with contextlib.suppress(HbError):  # an invalid file names no links
+                if agent is not None:
+                    installed.remove_links(agent, ResolvedConfig(read(path, words=WORDS), name, node))
             path.unlink()
             removed.append(str(path))
-    for link in (place.etc / name, place.etc / f"{name}{CLUSTER_SUFFIX}"):
+    for link in (place.etc / f"{name}{suffix}" for suffix in ("", CLUSTER_SUFFIX, ".stonith")):
         if link.is_symlink():
             link.unlink()
     _reload(place)
@@ -273,6 +340,13 @@ def node_of(place: Root, name: str) -> str:
 
 def stop(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
     """Stop an application that runs outside the cluster, in the way its new service would stop it."""
+    if choose(place).driving is not None:
+        new = _new(place, node, request)
+        for argv in _stops(new):
+            _must(*argv)
+        if _stops(new):
+            raise StepFailed("the application has not ended yet: repeat this command when it has")
+        return {}
     application = _application(Loader(place, node), request)
     if application is not None:
         application.stop_by = boottime() + float(application.context.default("stop_timeout") or 0.0)
@@ -325,7 +399,7 @@ def _must(*argv: str) -> None:
 
 def _suffix(place: Root) -> str:
     agent = choose(place).agent
-    return SUFFIXES[agent is not None and agent.family is Family.TWO]
+    return SUFFIXES[0] if agent is None else ending(agent)
 
 
 def _reload(place: Root) -> None:

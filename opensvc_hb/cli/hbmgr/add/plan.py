@@ -1,11 +1,14 @@
-"""Which text does the file of a new service get? It is laid out as if written by hand. Pure."""
+"""Which text does the file of a new service get? It is laid out as if written by hand."""
 
 from __future__ import annotations
 
 import ipaddress
 import shlex
+import uuid
 from collections import Counter
 from typing import Any, Dict, List, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.linux.systemd_unit import unit_name
 
 
 class Program(NamedTuple):
@@ -44,13 +47,17 @@ class Wanted(NamedTuple):
     fs_type: str = ""
     mount: str = ""
     interfaces: Mapping[str, Mapping[str, str]] = {}  # of each of its addresses, by node
+    dialect: str = ""  # of the installed agent, as `installed.dialect` returns it; "" for the embedded one
 
 
 def file_text(wanted: Wanted) -> str:
     """Return the service's file."""
+    # Later agents take the node's environment. Without an id, agent 2.1 would add another one on each node.
+    heads = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
+    head = heads.get(wanted.dialect, f"service_type = {wanted.environment}\n")
     parts = [
-        f"[DEFAULT]\nservice_type = {wanted.environment}\nnodes = {' '.join(wanted.nodes)}",
-        "[hb#0]\ntype = OpenHA",
+        f"[DEFAULT]\n{head}nodes = {' '.join(wanted.nodes)}",
+        f"[hb#0]\ntype = {'openha' if wanted.dialect in heads else 'OpenHA'}",
     ]
     for number, (address, by_node) in enumerate(wanted.interfaces.items(), 1):
         parts.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(by_node)}")
@@ -59,6 +66,10 @@ def file_text(wanted: Wanted) -> str:
     if wanted.kind:
         program = PROGRAMS[wanted.kind]
         named = {key: text.format(wanted.program) for key, text in program.keywords.items()}
+        if wanted.dialect and wanted.kind == "unit":  # a link in SVC.d
+            named = {"script": unit_name(wanted.program), **_SEQUENCE}
+        elif wanted.dialect == "1.8" and wanted.kind == "image":
+            named = {"type": "docker", "run_image": wanted.program}
         lines = map(" = ".join, {**named, **wanted.known, **_WATCHED}.items())
         parts.append("\n".join([f"[{program.section}]", *lines]))
     return "\n\n".join(parts) + "\n"
