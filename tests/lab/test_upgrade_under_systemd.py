@@ -123,3 +123,33 @@ def test_a_boot_beside_agent_2_1_starts_both(workdir, needs_root):
     with SystemdNode(system, "n1") as node:
         assert node.run("systemctl is-active opensvc-hb opensvc-agent").split() == ["active", "active"]
         assert "ordering cycle" not in node.status("systemd-analyze verify default.target 2>&1")
+
+
+def test_a_boot_starts_standby_resources_and_autostart_services_once(workdir, needs_root):
+    """The heartbeat's service stays down; neither an upgrade nor a restart of the daemon repeats the boot."""
+    system = CleanSystem(workdir / "n1")
+    system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
+    subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
+    install = "dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb"
+    system.run(install)
+    standby = "\n[app#2]\nscript = /srv/proxy\nstart = 2\nstop = 2\ncheck = 2\nalways_on = nodes\n"
+    alone = "[DEFAULT]\nnodes = n1\nautostart_node = n1\n[app#1]\nunit = late\n"
+    for place, text in {
+        "etc/opensvc/hb/nodes": "n1\nn2\n",
+        "etc/opensvc/hb/monitor": MONITOR,
+        "etc/opensvc/web.env": SERVICE.format(name="web") + standby,
+        "etc/opensvc/alone.conf": alone,
+        "etc/systemd/system/late.service": AGENT_UNIT,
+        "srv/web": LAUNCHER.format(name="web"),
+        "srv/proxy": LAUNCHER.format(name="proxy"),
+    }.items():
+        (system.root / place).write_text(text)
+    system.run("chmod +x /srv/web /srv/proxy && hbmgr keygen")
+    with SystemdNode(system, "n1") as node:
+        node.wait("/srv/proxy status && systemctl is-active --quiet late && echo both", "both")
+        node.wait("systemctl show --property SubState opensvc-hb-boot", "exited")
+        node.run("/srv/proxy status && ! /srv/web status && systemctl is-active opensvc-hb")
+        assert "ordering cycle" not in node.status("systemd-analyze verify default.target 2>&1")
+        node.run(f"/srv/proxy stop && {install} && systemctl restart opensvc-hb", APT_LIMIT_S)
+        node.wait("hbmgr status", "svcmgr -s web startstandby")
+        node.run("! /srv/proxy status && svcmgr -s web startstandby && /srv/proxy status")
