@@ -10,10 +10,10 @@ import json
 import re
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.installed_agent import Family, InstalledAgent
+from opensvc_hb.installed_agent import Family, InstalledAgent, path_of
 from opensvc_hb.paths import Root
 
-_COMMAND = re.compile(r"svcmgr -s ([\w./-]+) (?:(?:--cluster )?(start|stop)\b)?")
+_COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop)\b)?")
 
 
 def worded(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -22,9 +22,9 @@ def worded(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, A
         return document
 
     def typed(found: re.Match[str]) -> str:
-        svcname, verb = found.groups()
+        path, verb = path_of(found[1]), found[2]
         if agent.family is Family.TWO:  # it has no --cluster: the variable takes a command past our hook
-            return f"OPENSVC_HB_CALLER=1 om {svcname} {verb} --local" if verb else f"om {svcname} "
+            return f"OPENSVC_HB_CALLER=1 om {path} {verb} --local" if verb else f"om {path} "
         is_in_path = agent.tree.parent.name != "opt"
         return found.group() if is_in_path else f"{agent.command.parent}/{found.group()}"
 

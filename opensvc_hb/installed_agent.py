@@ -126,6 +126,12 @@ class Choice(NamedTuple):
         return self.agent if self.driver is Driver.INSTALLED else None
 
 
+def path_of(svcname: str, kind: str = "svc") -> str:
+    """Return the name of an object for agent 2.1: `web@test` is `test/svc/web`."""
+    name, _, namespace = svcname.partition("@")
+    return f"{namespace}/{kind}/{name}" if namespace else name if kind == "svc" else f"{kind}/{name}"
+
+
 def find_agent(top: Path) -> Optional[InstalledAgent]:
     """Return the agent that is installed below a root directory, None for none."""
     for place in TREES:

@@ -24,8 +24,9 @@ RESOURCE_MARK = "OPENSVC_HB_RESOURCE"  # the resource that the action was at, fo
 # Drawn for each start, and known to what that has begun, and to root (`linux/lasting_mark`).
 START_MARK = "OPENSVC_HB_START"
 
-# How the names of systemd's units end that a service can have.
 LAUNCHER_MARK = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr is called, if an agent has resolved that link
+
+# How the names of systemd's units end that a service can have.
 UNIT_KINDS = (".service", ".socket", ".timer", ".path")
 
 # Set for a stop action of the guardian's: what runs has moments to end, and not its `stop_timeout`.

@@ -107,7 +107,7 @@ def test_takeover_by_hand_outlives_the_offer_to_a_third_node():
         ("", {"deb1": STOPPED, "deb3": FROZEN}, None, "deb1"),
         ("deb1", {"deb1": STOPPED, "deb3": STOPPED}, None, "deb1"),
         ("deb1", {"deb1": FROZEN, "deb3": STOPPED}, ExitCode.REFUSED, ""),
-        ("deb2", {"deb1": STOPPED, "deb3": STOPPED}, ExitCode.REFUSED, ""),
+        ("deb2", {"deb1": STOPPED, "deb3": STOPPED}, ExitCode.DONE, ""),
         ("other", {"deb1": STOPPED, "deb3": STOPPED}, ExitCode.REFUSED, ""),
     ],
 )

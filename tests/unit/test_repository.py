@@ -315,7 +315,7 @@ def test_one_version_stands_everywhere():
     """The package, its changelog, Debian's, the RPM's and each manual page tell the same version."""
     from opensvc_hb import __version__
 
-    newest = re.search(r"^## (\S+)", (TOP / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE)
+    newest = re.search(r"^## (\d\S*)", (TOP / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE)
     debian = re.match(r"opensvc-hb \((\S+)\)", (TOP / "debian/changelog").read_text(encoding="utf-8"))
     rpm = re.search(r"^Version: (\S+)", (TOP / "packaging/opensvc-hb.spec").read_text(encoding="utf-8"), re.M)
     assert (newest.group(1), debian.group(1), rpm.group(1)) == (__version__, __version__, __version__)

@@ -14,7 +14,7 @@ import re
 from typing import Any, Dict, List, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.installed_agent import Family, InstalledAgent
+from opensvc_hb.installed_agent import Family, InstalledAgent, path_of
 
 CALLER = "OPENSVC_HB_CALLER"  # set in the environment of what we call: our hook in agent 2.1 lets it pass
 # Seconds that an action waits for another one of the same service; a start has waited already.
@@ -30,12 +30,6 @@ def action(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -> Lis
     # --force also stops the `always_on` resources
     forced = ["--force"] if verb == "stop" and is_later(agent) and agent.is_frozen(svcname) else []
     return [command, "-s", svcname, "--cluster", *options, *forced, verb]
-
-
-def path_of(svcname: str, kind: str = "svc") -> str:
-    """Return the name of an object for agent 2.1: `web@test` is `test/svc/web`."""
-    name, _, namespace = svcname.partition("@")
-    return f"{namespace}/{kind}/{name}" if namespace else name if kind == "svc" else f"{kind}/{name}"
 
 
 def status_question(agent: InstalledAgent, svcname: str) -> List[str]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Callable, Iterator, List, Optional, Tuple
 
 from opensvc_hb.agent.declared import setting
-from opensvc_hb.agent.installed.commands import is_later, path_of
+from opensvc_hb.agent.installed.commands import is_later
 from opensvc_hb.agent.service_file.keywords import scoped
 from opensvc_hb.agent.service_file.names import list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
@@ -17,7 +17,7 @@ from opensvc_hb.agent.service_file.sections import WORDS
 from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, read
-from opensvc_hb.installed_agent import InstalledAgent
+from opensvc_hb.installed_agent import InstalledAgent, path_of
 from opensvc_hb.linux.belongings import Application
 from opensvc_hb.linux.systemd_unit import names_of
 from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
