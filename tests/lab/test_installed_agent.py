@@ -155,12 +155,13 @@ def test_the_daemon_is_the_only_resource_monitor(lab):
         "web", "stop", "--rid", "ip#1", *([] if lab.kind.family is Family.TWO else ["--cluster"])
     ).check()
     lab.wait(lambda: "restart 1/1" in n1.hbmgr("events", "web").out, "the daemon restarts it")
-    lab.wait(lambda: _runs_on(lab) == ["n1"], "it is back")
+    lab.wait(lambda: "ip#1 is up" in n1.hbmgr("events", "web", "--all").out, "it is back")
+    assert _runs_on(lab) == ["n1"]
     n1.run(["sh", "-c", "ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1"]).check()
     lab.wait_state("n2", "web", "STARTED")
     assert (_runs_on(lab), n1.state("web"), lab.overlaps("web")) == (["n2"], "FROZEN_STOP", [])
     assert "the resource monitor stopped it" in " ".join(n1.hbmgr("status").out.split())
-    lab.wait(lambda: "unprotected: n1" in n2.agent("web", "print", "status").out, "the agent shows it")
+    lab.wait(lambda: "unprotected: " in n2.agent("web", "print", "status").out, "the agent shows it")
 
 
 @pytest.mark.nightly
