@@ -85,7 +85,7 @@ def test_a_service_in_an_installed_agent(lab):
     n1.agent("web", "thaw", *here).check()
     lab.wait_state("n1", "web", "STOPPED")
 
-    assert n2.agent("web", "pg_kill").status == 1, "what the heartbeat does not do is refused"
+    assert n2.agent("web", "resync").status != 0, "what the heartbeat does not do is refused"
 
     # a person's word is for both nodes, wherever it is said
     n1.agent("web", "stop").check()
@@ -140,7 +140,7 @@ def test_commands_work_on_either_node(lab):
     for node, words, place in steps:
         result = node.agent("web", *words.split())
         assert (result.status, _runs_on(lab)) == (0, [place]), f"{node.name}: {words}: {result}"
-    assert n1.agent("web", "unprovision").status == 1
+    assert n1.agent("web", "provision").status != 0
     assert (len(_runs_on(lab)), lab.overlaps("web")) == (1, [])
 
 

@@ -59,7 +59,7 @@ class Svc(BaseSvc):
         return self._act("start")
 
     def stop(self):
-        if not self.options.get("local"):
+        if not self.options.get("local") and not self.options.get("rid"):
             self.freeze()  # an orchestrated stop does
         return self._act("stop")
 
