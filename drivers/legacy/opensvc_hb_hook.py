@@ -90,12 +90,21 @@ def passed_on(service, verb, options, by_agent):
     from resHbOpenHA import act, actions, options_of
 
     chosen = options_of(service, (options,), {})
+    if verb == "stop" and chosen.get("node") == "*":  # one node after the other would chase the service
+        del chosen["node"]
     if actions.meaning_of(verb, chosen)[0] == actions.AGENT:  # these also work on a file with errors
         return by_agent()
     if not any(section.partition("#")[0] == "hb" for section in service.cd):
         return by_agent()
     heartbeats = [each for each in service.get_resources("hb") if not each.disabled]
-    return act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent) if heartbeats else by_agent()
+    if not heartbeats:
+        return by_agent()
+    if verb == "shutdown":
+        flag = service.freezer.node_flag
+        chosen["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
+    status = act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent)
+    # After one "shutdown failed" the agent's daemon would wait for ever at each later shutdown.
+    return 0 if verb == "shutdown" and os.environ.get("OSVC_ACTION_ORIGIN") == "daemon" else status
 
 
 COMPLETED = {

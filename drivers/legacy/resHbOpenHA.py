@@ -164,7 +164,9 @@ def act(name, action, options, log, by_agent):
     try:
         if meaning == actions.REFUSED:
             raise DaemonError("%s is managed by a heartbeat: %s" % (name, instead.format(name)))
-        if meaning == actions.WHEN_OFF:
+        if meaning == actions.PART and action in ("start", "restart") and runs_elsewhere(name):
+            log.warning("%s runs on %s: what you start here runs twice" % (name, runs_elsewhere(name)))
+        elif meaning == actions.WHEN_OFF:
             must_be_off(name)
         elif meaning == actions.WHEN_IDLE and runs_here(name):
             log.info("%s runs here already" % name)
@@ -187,8 +189,10 @@ def give_order(name, action, options, log):
     to = here if action == "takeover" else options.get("to") or options.get("destination_node") or ""
     is_local = bool(options.get("local"))
     if action == "shutdown" and is_local:
-        if runs_here(name):  # a drain has frozen the node: only `force` lets the daemon stop the service
-            log.info(DAEMON.order("switch", name, reason, force=True))
+        if runs_here(name):
+            log.info(shut_down(name, reason, options.get("is_drained")))
+    elif action == "start" and is_local and runs_elsewhere(name):
+        raise DaemonError("%s runs on %s: to bring it here, type takeover" % (name, runs_elsewhere(name)))
     elif action in ("switch", "takeover", "move"):
         if action == "move" and not to:
             raise DaemonError("name the node: move --to NODE")
@@ -199,6 +203,25 @@ def give_order(name, action, options, log):
         for wish in {"restart": ("stop", "start"), "shutdown": ("stop",)}.get(action, (action,)):
             log.info(carry_out(wish, name, is_local and action != "restart"))
     return action in ("freeze", "thaw", "shutdown")  # its own flag; standby resources
+
+
+def shut_down(name, reason, is_drained):
+    """Hand a service over; a drained node stops it even if no other node can take it."""
+    try:  # only `force` lets the daemon stop a service on a frozen node
+        return DAEMON.order("switch", name, reason, force=True)
+    except DaemonError:
+        if not is_drained:  # the daemon would start it here again
+            raise
+        return DAEMON.order("stop", name, reason, force=True)
+
+
+def runs_elsewhere(name):
+    """Return another node that runs a service; "" if the daemon knows none, or does not answer."""
+    try:
+        nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
+    except DaemonError:
+        return ""
+    return next((node for node in nodes if node != os.uname()[1].lower() and nodes[node] in RUNS_HERE), "")
 
 
 def known(name):

@@ -1,4 +1,4 @@
-"""What has a unit declared since its start? A deployment may rename a container, or drop a dependency.
+"""What has a unit, or an installed agent's service, declared since its start? A deployment may change that.
 
 What was declared then may still run, so it stays the service's until the next stop. The note only adds to the
 current declarations: if it is lost, nothing else changes. Runs in: the process of an action.
@@ -15,27 +15,27 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.ownership import Holding, HoldingKind
 
 
-def _path(runtime: str, unit: str) -> str:
-    return f"{runtime}/{unit}.declared"
+def _path(runtime: str, owner: str) -> str:
+    return f"{runtime}/{owner}.declared"
 
 
-def read(runtime: str, unit: str) -> Tuple[Holding, ...]:
+def read(runtime: str, owner: str) -> Tuple[Holding, ...]:
     try:
-        noted = json.loads(text_of(_path(runtime, unit)) or "[]")
+        noted = json.loads(text_of(_path(runtime, owner)) or "[]")
         return tuple(Holding(HoldingKind[kind], name) for kind, name in noted)
     except (ValueError, KeyError, TypeError):
         return ()
 
 
-def note(runtime: str, unit: str, holdings: Iterable[Holding]) -> None:
-    known = read(runtime, unit)
+def note(runtime: str, owner: str, holdings: Iterable[Holding]) -> None:
+    known = read(runtime, owner)
     now = tuple(dict.fromkeys((*known, *holdings)))
     if now != known:
         with contextlib.suppress(OSError):  # the next status tries again
-            run_file.put(_path(runtime, unit), json.dumps([(it.kind.name, it.name) for it in now]).encode())
+            run_file.put(_path(runtime, owner), json.dumps([(it.kind.name, it.name) for it in now]).encode())
 
 
-def forget(runtime: str, units: Iterable[str]) -> None:
-    for unit in units:
+def forget(runtime: str, owners: Iterable[str]) -> None:
+    for owner in owners:
         with contextlib.suppress(OSError):
-            run_file.remove(_path(runtime, unit))
+            run_file.remove(_path(runtime, owner))

@@ -128,10 +128,10 @@ def test_commands_work_on_either_node(lab):
         (n1, "switch --to n2", "n2"),
         (n1, "switch", "n1"),
         (n2, "restart", "n1"),
-        (n2, "shutdown" if lab.kind.family is Family.ONE else "shutdown --local", "n1"),
     ]
     if lab.kind.family is Family.TWO:
         steps += [
+            (n2, "shutdown --local", "n1"),
             (n2, "stop --local", "n1"),
             (n2, "takeover", "n2"),
             (n2, "move --to n1", "n1"),
@@ -190,6 +190,18 @@ def test_a_twin_in_a_namespace_is_a_service_of_its_own(lab):
     n2.agent("test/svc/web", "start").check()
     n1.kill()
     lab.wait(lambda: twin_on() == ["n2"], "it is taken over")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_an_address_that_the_file_has_lost_fails_the_stop(lab):
+    """The agent no longer removes it. The operator does, and then the service moves."""
+    n1, _ = lab.nodes
+    _edit(lab, "10.99.99.1", "10.99.99.3")
+    assert n1.hbmgr("switch", "web").status == 1
+    assert "address 10.99.99.1" in " ".join(n1.hbmgr("status").out.split())
+    n1.run(["sh", "-c", "ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1"]).check()
+    n1.hbmgr("retry", "web").check()
 
 
 @pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop

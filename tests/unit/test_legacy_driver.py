@@ -53,7 +53,7 @@ class Daemon:
         self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
         self.orders = []
         self.wish, self.warnings, self.changes = None, [], 0
-        self.verbs = {"on", "off", "start", "switch", "freeze-start", "freeze-stop", "unfreeze"}
+        self.verbs = {"on", "off", "start", "stop", "switch", "freeze-start", "freeze-stop", "unfreeze"}
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
         self._listener.listen(16)
@@ -92,6 +92,8 @@ class Daemon:
         self.orders.append(
             " ".join(filter(None, (request["verb"], request.get("to"), request.get("force") and "force")))
         )
+        if (request["verb"], self.peer) == ("switch", "UNKNOWN"):
+            return {"ok": False, "error": "nobody could take it"}
         return {"ok": not self.error, "text": "done", "error": self.error}
 
 
@@ -320,7 +322,9 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "web stop local", "freeze-stop"),
         ("STARTED", "web stop upto=fs", "agent, changed"),
         ("STARTED", "web stop node=n2", "agent"),
+        ("STARTED", "web stop node=*", "off"),
         ("STOPPED", "web start local", "start"),
+        ("FROZEN_STOP STARTED", "web start local", "refused"),
         ("STOPPED", "web start disable_rollback", "refused"),
         ("STOPPED", "web restart", "off, on"),
         ("STOPPED", "web restart local", ""),
@@ -330,6 +334,8 @@ HERE = os.uname().nodename.lower()
         ("STOPPED", "web move to=n2", "switch n2"),
         ("STARTED", "web move", "refused"),
         ("STARTED", "web shutdown local", "switch force, agent, changed"),
+        ("STARTED UNKNOWN", "web shutdown local", "switch force, refused"),
+        ("STARTED UNKNOWN", "web shutdown local drained", "switch force, stop force, agent, changed"),
         ("STOPPED", "web shutdown local", "agent, changed"),
         ("STARTED", "web shutdown", "off, agent, changed"),
         ("STARTED", "web delete", "refused"),
@@ -344,10 +350,13 @@ HERE = os.uname().nodename.lower()
     ],
 )
 def test_what_an_action_of_agent_2_1_leads_to(tmp_path, state, typed, result):
-    """The daemon knows only the `web` of the root namespace."""
+    """The daemon knows only the `web` of the root namespace. A second state is that of the other node."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     daemon = Daemon(tmp_path / "hb.sock")
-    daemon.state = state
+    daemon.state, daemon.peer, *_ = *state.split(), "STOPPED"
+    if "drained" in typed:
+        (tmp_path / "node").mkdir()
+        (tmp_path / "node/frozen").touch()
     environment = {**os.environ, "PYTHONPATH": f"{tree}:{DRIVER.parent}", "OPENSVC_HB_SOCKET": daemon.path}
     argv = [sys.executable, "-c", OM, *typed.split()]
     ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)

@@ -49,7 +49,7 @@ from opensvc_hb.core.states import Avail
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, Configuration, read
 from opensvc_hb.installed_agent import SLOW, Family, InstalledAgent, find_agent
-from opensvc_hb.linux import run_file, started_mark
+from opensvc_hb.linux import former_holdings, run_file, started_mark
 from opensvc_hb.linux.belongings import Belongings
 from opensvc_hb.linux.external_manager import MOMENTS_S
 from opensvc_hb.linux.locks import is_held_by_ours, lock_now
@@ -64,6 +64,7 @@ LAUNCHER_S = 8.0
 LAUNCHER_STOP_S = 60.0  # for the containers that a script's own stop has left
 # Only a stop that succeeds proves that the agent has ended a service.
 _THROUGH_AGENT = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
+_KEPT = (HoldingKind.ADDRESS, HoldingKind.MOUNT_POINT, HoldingKind.VOLUME_GROUP)
 DISKS_BEFORE_TWO = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
 NOT_RUNNING = (1, 3)  # exit statuses of a launcher's `status` that say down
 
@@ -246,7 +247,8 @@ class InstalledAdapter:
             reading = self._reading(svcname)
         except HbError:  # reported elsewhere; the agent may read it
             return Unsectioned((*_THROUGH_AGENT, NOT_LOOKED_UP), {})
-        in_file = dict.fromkeys((*_THROUGH_AGENT, *holdings_of(reading, evaluated)))
+        former = former_holdings.read(str(self._root.run), svcname)  # the agent no longer stops these
+        in_file = dict.fromkeys((*_THROUGH_AGENT, *holdings_of(reading, evaluated), *former))
         return Unsectioned.of(tuple(in_file), self._applications(svcname))
 
     def _applications(self, svcname: str) -> Dict[str, Belongings]:
@@ -270,6 +272,7 @@ class InstalledAdapter:
             return 1
         started_mark.remove_mark(self._root, svcname)
         run_file.remove(self._unproven(svcname))
+        former_holdings.forget(str(self._root.run), [svcname])
         status = self._act(svcname, "start")
         if status == 0:
             started_mark.set_mark(self._root, svcname)
@@ -440,11 +443,13 @@ class InstalledAdapter:
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return ProbeResult(Avail.UNKNOWN, str(error))
-        document = found.completed(document, self._root, svcname)
+        document = self._completed(svcname, document, found)
         health = health_of(parts_of(document), is_marked)
         late = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
         # The agent's "down" is no proof: 1.5 and 1.6 say so of a mounted file system whose `dev` is a link.
         look = found.left() if health.avail is Avail.DOWN else ProbeResult(health.avail)
+        if look.avail is Avail.DOWN:
+            former_holdings.forget(str(self._root.run), [svcname])
         return ProbeResult(look.avail, look.because or named(health.ailing), late, document)
 
     def gather(self, svcnames: Sequence[str]) -> None:
@@ -456,9 +461,17 @@ class InstalledAdapter:
         in_hand = _is_held(lock)
         document = self._status(svcname)
         document["in_hand"] = in_hand or _is_held(lock)  # what an action is changing has not failed
+        return self._completed(svcname, document, self.look_up(svcname))
+
+    def _completed(self, svcname: str, document: Dict[str, Any], found: Unsectioned) -> Dict[str, Any]:
+        """Add what the daemon watches, and note what a running service holds: its file may lose a section."""
         with contextlib.suppress(HbError):  # reported with the declarations
             document["restarted"] = [each.rid for each in monitoring_of(self._reading(svcname)).resources]
-        return self.look_up(svcname).completed(document, self._root, svcname)
+        if started_mark.is_marked(self._root, svcname):
+            former_holdings.note(
+                str(self._root.run), svcname, (it for it in found.holdings if it.kind in _KEPT)
+            )
+        return found.completed(document, self._root, svcname)
 
     def _status(self, svcname: str) -> Dict[str, Any]:
         self._must_be_there()

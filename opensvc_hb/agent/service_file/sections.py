@@ -184,7 +184,7 @@ DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
     ),
     scoped(
         "max_moves",
-        "How often the monitor may move the service within move_window.",
+        "The monitor moves no service that has moved this often, for any reason, within move_window.",
         convert=moves,
         kind=Kind.NUMBER,
         default=2,

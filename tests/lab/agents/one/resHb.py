@@ -26,6 +26,8 @@ class Log(object):
     def info(self, text, *values):
         self._write("INFO", text, *values)
 
+    warning = info
+
     def error(self, text, *values):
         self._write("ERROR", text, *values)
 

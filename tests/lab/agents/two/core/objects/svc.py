@@ -3,6 +3,7 @@
 import json
 import os
 import sys
+from types import SimpleNamespace
 
 import core.status
 import engine
@@ -17,6 +18,8 @@ class Log:
     def info(self, text, *values):
         sys.stderr.write("  " + (text % values if values else text) + "\n")
 
+    warning = info
+
     def error(self, text, *values):
         sys.stderr.write("E " + (text % values if values else text) + "\n")
 
@@ -27,6 +30,7 @@ class BaseSvc:
     def __init__(self, path, options):
         self.namespace, _, self.name = path.rpartition("/svc/")
         self.options, self.log = options, Log()
+        self.freezer = SimpleNamespace(node_flag=f"{VAR}/node/frozen")
         self.var_d = f"{VAR}/namespaces/{path}" if self.namespace else f"{VAR}/svc/{path}"
         os.makedirs(self.var_d, exist_ok=True)
         self.cd = engine.read_config(f"/etc/opensvc/{'namespaces/' if self.namespace else ''}{path}.conf")
