@@ -92,11 +92,11 @@ install -m 644 docs/man/*.1 %{buildroot}%{manual}/man1/
 install -m 644 docs/man/*.5 %{buildroot}%{manual}/man5/
 gzip --no-name --best %{buildroot}%{manual}/man?/*
 rm -r docs/man
-# the same links as in the Debian package
-while read -r target link; do
+# the same links of commands and manual pages as in the Debian package
+grep ^usr/ debian/opensvc-hb-agent.links | while read -r target link; do
     ln -s "$(basename "$target")$(test -e %{buildroot}/$target || echo .gz)" \
         "%{buildroot}/$link$(test -e %{buildroot}/$target || echo .gz)"
-done <debian/opensvc-hb-agent.links
+done
 
 %files
 %license LICENSE

@@ -80,8 +80,8 @@ def test_what_is_still_held_keeps_the_other_node_off(lab):
     lab.wait_state("n2", "web", "STARTED")
 
 
-def test_what_a_killed_start_has_taken_keeps_the_other_node_off(lab):
-    """Daemon, guardian and all actions die at once: the next daemon finds an address that no file names."""
+def test_what_a_killed_start_may_have_taken_is_stopped_and_named(lab):
+    """Daemon, guardian and all actions die at once: the script may have an address that no file names."""
     takes = lab.workdir / "takes.sh"
     takes.write_text(TAKES)
     takes.chmod(0o755)
@@ -94,9 +94,13 @@ def test_what_a_killed_start_has_taken_keeps_the_other_node_off(lab):
     n1.run(["pkill", "-9", "-f", "opensvc_hb|takes.sh|sleep 1000"]).check()
     n1.start_daemon()
     n2.hbmgr("unfreeze", "web").check()
-    page = lab.wait(lambda: "10.9.8.7" in (page := n1.hbmgr("status").out) and page, "it is named")
-    assert "its start has left address 10.9.8.7 on eth1" in " ".join(page.split())
-    assert n2.state("web") == "STOPPED"
+
+    def events():
+        return " ".join(n1.hbmgr("events", "web", "--all").out.split())
+
+    lab.wait(lambda: "stop done" in events(), "the script's stop has run")
+    assert "perhaps the work of ip, as no stop has succeeded" in events()
+    assert "ipname = 10.9.8.7" in n1.hbmgr("check").err
 
 
 def test_a_launcher_that_is_ready_later(lab):

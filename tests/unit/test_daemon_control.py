@@ -275,12 +275,14 @@ def test_an_idle_client_is_dropped(path):
 
 def test_the_longest_idle_connection_makes_place(path):
     """With all places taken by idle clients, a new one is served, and the longest idle one goes."""
-    with serving(path, limits=Limits(connections=4)), contextlib.ExitStack() as stack:
+    with serving(path, limits=Limits(connections=4)) as served, contextlib.ExitStack() as stack:
         held = []
         for number in range(4):
             connection, answers = stack.enter_context(connected(path))
             connection.sendall(line_of("echo", text=str(number)))
             answers.readline()
+            # its thread notes that only after it has sent the answer
+            wait_for(lambda: all(each.idle_since for each in list(served.server._clients)), "it is idle")
             held.append(connection)
         assert ask(path, "echo", text="new")["text"] == "new"
         assert is_closed(held[0])
