@@ -46,6 +46,7 @@ SILENT_S = 30.0
 NOT_RUNNING = "open-ha daemons are not running"
 UNDETERMINED = "unable to determine cluster service state"
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
+IDLE = ("STOPPED", "FROZEN_STOP")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
 MOVES = ("start", "stop", "restart", "switch")
 BOTH_NODES = {"start": "on", "stop": "off"}
@@ -197,7 +198,7 @@ def give_order(name, action, options, log):
         if action == "move" and not to:
             raise DaemonError("name the node: move --to NODE")
         log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else here)))
-    elif is_local and action in ("stop", "restart") and known(name).get("state") not in RUNS_HERE:
+    elif is_local and action in ("stop", "restart") and known(name).get("state") in IDLE:
         log.info("%s does not run here: nothing was done" % name)
     else:
         for wish in {"restart": ("stop", "start"), "shutdown": ("stop",)}.get(action, (action,)):

@@ -320,6 +320,7 @@ HERE = os.uname().nodename.lower()
         ("STOPPED", "web stop", "off"),
         ("STOPPED", "web stop local", ""),
         ("STARTED", "web stop local", "freeze-stop"),
+        ("START_FAILED", "web stop local", "freeze-stop"),
         ("STARTED", "web stop upto=fs", "agent, changed"),
         ("STARTED", "web stop node=n2", "agent"),
         ("STARTED", "web stop node=*", "off"),
