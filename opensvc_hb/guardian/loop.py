@@ -67,7 +67,9 @@ class GuardianParts:
     Args:
         release: the `installation` that this process runs from.
         is_started: tells whether a service was started here; takes a svcname.
-        note_ended: records for the daemon that a service was shown gone; takes a svcname.
+        note_ended: records for the daemon that a service was shown gone; takes a svcname, and
+            whether a stop has succeeded.
+        was_shown_gone: tells whether an earlier guardian has recorded that.
     """
 
     processes: ServiceProcesses
@@ -77,7 +79,8 @@ class GuardianParts:
     make_stops: Callable[[Callable[[StopEnded], None]], Stops]
     release: str
     is_started: Callable[[str], bool]
-    note_ended: Callable[[str], None]
+    note_ended: Callable[[str, bool], None]
+    was_shown_gone: Callable[[str], bool]
 
 
 class GuardianLoop:
@@ -102,7 +105,7 @@ class GuardianLoop:
         self._stops = parts.make_stops(self._stop_ended)
         self._door = Door(listener, selector, self._obey, self._closed, clock)
         self._release = parts.release
-        self._note_end = parts.note_ended
+        self._note_end, self._was_shown_gone = parts.note_ended, parts.was_shown_gone
         self._clock = clock
         self._rest = rest
         self._watch = GuardianMemory()
@@ -223,11 +226,10 @@ class GuardianLoop:
 
     def _note_ended(self, services: Sequence[Tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
-        ended = [(service, svcname) for service, svcname in services if service not in self._ended_well]
-        for _service, svcname in ended:
-            self._note_end(svcname)  # its checks may read stale files, or it may have none
-        if ended:
-            names = tuple(service for service, _ in ended)
+        for service, svcname in services:  # its checks may read stale files, or it may have none
+            self._note_end(svcname, service in self._ended_well)
+        names = tuple(service for service, _ in services if service not in self._ended_well)
+        if names:
             self._tell(names, f"the guardian finds nothing left of {describe(names)}")
 
     def _begin(self, order: GuardOrder, deeds: Sequence[object], now: float) -> None:
@@ -387,6 +389,8 @@ class GuardianLoop:
         if not order.services:
             self._notice.call_off("the daemon has ended it")
         self._ended_well &= kept
+        if before is None:  # a new daemon guards what its store lists, until the agent has answered
+            self._ended_well.update(name for name, svcname in order.services if self._was_shown_gone(svcname))
         for name in [name for name in self._killing if name not in kept]:
             del self._killing[name]
         self._stops.drop_waiting(kept)

@@ -30,7 +30,7 @@ from opensvc_hb.linux import priority as realtime
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.locks import take_alone
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import is_marked, set_ended
+from opensvc_hb.linux.started_mark import is_marked, set_ended, was_shown_gone
 from opensvc_hb.paths import Root
 
 PRIORITY = realtime.PRIORITY + 1  # above the daemon's: a daemon that spins is among what it ends
@@ -95,7 +95,8 @@ def _parts(root: Root, log: Log, selector: selectors.BaseSelector) -> GuardianPa
         make_stops=make_stops,
         release=installation(),
         is_started=lambda svcname: is_marked(root, svcname),
-        note_ended=lambda svcname: set_ended(root, svcname),
+        note_ended=lambda svcname, was_stopped: set_ended(root, svcname, was_stopped),
+        was_shown_gone=lambda svcname: was_shown_gone(root, svcname),
     )
 
 

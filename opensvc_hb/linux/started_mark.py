@@ -17,7 +17,7 @@ from opensvc_hb.paths import Root
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 FIRST_PROCESS = Path("/proc/1/stat")
-_ENDED = "ended "
+_ENDED, _STOPPED = "ended ", "stopped "
 _LONGEST = 256  # bytes that are read of a mark
 
 
@@ -52,16 +52,22 @@ def remove_mark(root: Root, svcname: str) -> None:
     run_file.remove(_path(root, svcname))
 
 
-def set_ended(root: Root, svcname: str) -> None:
-    """Record that the guardian has shown the service gone, although no stop has succeeded."""
+def set_ended(root: Root, svcname: str, was_stopped: bool = False) -> None:
+    """Record that the guardian has shown the service gone, and whether a stop has succeeded."""
+    word = _STOPPED if was_stopped else _ENDED
     remove_mark(root, svcname)
     with contextlib.suppress(OSError):  # then the service's own checks decide
-        run_file.add(_path(root, svcname), f"{_ENDED}{this_life()}\n".encode("ascii"))
+        run_file.add(_path(root, svcname), f"{word}{this_life()}\n".encode("ascii"))
 
 
 def has_ended(root: Root, svcname: str) -> bool:
     """Tell whether the guardian has ended the service; its checks may then read stale lock files."""
     return _says(root, svcname, _ENDED)
+
+
+def was_shown_gone(root: Root, svcname: str) -> bool:
+    """Tell whether a guardian has shown the service gone, and nobody has started it since."""
+    return has_ended(root, svcname) or _says(root, svcname, _STOPPED)
 
 
 def is_marked(root: Root, svcname: str) -> bool:
