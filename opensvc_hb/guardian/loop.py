@@ -114,6 +114,8 @@ class GuardianLoop:
         self._rest_awaited = False
         self._untold: Deque[wire.Acted] = deque(maxlen=UNTOLD_MAX)
         self._ended_well: Set[str] = set()
+        # The first order, until it is renewed: a new daemon guards what its store lists before it has looked.
+        self._inherited: Dict[str, str] = {}
         self._killing: Dict[str, KillInstance] = {}
         self._kill_done_by = 0.0
         self._alone_until = clock() + FIRST_DAEMON_WITHIN_S
@@ -187,6 +189,11 @@ class GuardianLoop:
                 self._eyes.aim(svcnames, self._know.held if self._know is not None else {}, is_open)
                 if now < order.at(KILL_SHARE):  # later the kill itself tells, and comes first
                     self._eyes.learn(svcnames)
+            if now >= order.at(STOP_SHARE):
+                self._ended_well.update(
+                    it for it, name in self._inherited.items() if self._was_shown_gone(name)
+                )
+                self._inherited = {}
             seen = self._look(order, now) if now >= order.at(STOP_SHARE) else {}
             gone = shown_gone(self._watch, seen)
             self._watch, deeds, next_at = next_deeds(self._watch, seen, now)
@@ -378,7 +385,7 @@ class GuardianLoop:
         before, was_ending = self._watch.order, bool(self._watch.done)
         self._watch = ordered(self._watch, order)
         is_renewed = before is not None and before.services is order.services and order.until > before.until
-        if is_renewed and not (was_ending or self._ended_well or self._is_ending):
+        if is_renewed and not (was_ending or self._ended_well or self._inherited or self._is_ending):
             return  # most are so: each beat of a node that runs something
         kept = {name for name, _ in order.services} if before is not None else set()
         if before is None or order.until > before.until:
@@ -389,8 +396,7 @@ class GuardianLoop:
         if not order.services:
             self._notice.call_off("the daemon has ended it")
         self._ended_well &= kept
-        if before is None:  # a new daemon guards what its store lists, until the agent has answered
-            self._ended_well.update(name for name, svcname in order.services if self._was_shown_gone(svcname))
+        self._inherited = dict(order.services) if before is None else self._inherited if kept else {}
         for name in [name for name in self._killing if name not in kept]:
             del self._killing[name]
         self._stops.drop_waiting(kept)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import selectors
 import socket
 
+import pytest
+
 from opensvc_hb.core.guardian import END_SHARE, KILL_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianLoop, GuardianParts
@@ -88,7 +90,7 @@ class Said(list):
         return None
 
 
-def guard(folder, processor, order, happens, held=()):
+def guard(folder, processor, order, happens, held=(), was_shown_gone=False):
     """Have a guardian obey an order until its daemon is gone, and nothing is left; return what it said.
 
     `happens` is a generator function of what sends a line of the daemon, None for its end: it goes on
@@ -112,7 +114,8 @@ def guard(folder, processor, order, happens, held=()):
             lambda ended: Stops(folder, selector, ended, processor.clock),
             "release",
             lambda _svcname: False,
-            lambda _svcname: None,
+            lambda _svcname, _was_stopped: None,
+            lambda _svcname: was_shown_gone,
         )
         loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)
         daemon.connect(address)
@@ -164,3 +167,26 @@ def test_a_guardian_that_slept_until_the_reset_says_what_is_held(tmp_path):
     said = guard(tmp_path, processor, wire.Ordered(2, order), happens, held)
     (reset,) = (line for line in said if "is still held here" in line)
     assert reset.endswith("held here: mount point /proc of web: the node is not reset: reset = none")
+
+
+@pytest.mark.parametrize(("was_shown_gone", "is_renewed"), [(True, False), (False, False), (True, True)])
+def test_what_an_earlier_guardian_has_shown_gone_is_no_reason_for_a_reset(
+    tmp_path, was_shown_gone, is_renewed
+):
+    """A slow new daemon guards it until the agent answers. After a renewal the service may run again."""
+    processor = OneProcessor()
+    processor.others_s = DIES_AFTER_S  # no process is left
+
+    def happens(send):
+        if is_renewed:
+            yield send(wire.Renewed(3, processor.now + 2 * T))
+        processor.now += 3 * T
+        yield
+        yield
+        yield
+        yield send(wire.Ordered(4, GuardOrder(processor.now, T)))
+        yield send(None)
+
+    order = wire.Ordered(2, GuardOrder(processor.now + T, T, WEB))
+    said = guard(tmp_path, processor, order, happens, {"web": (WHOLE_SCRIPT,)}, was_shown_gone)
+    assert any("the node is not reset" in line for line in said) is (is_renewed or not was_shown_gone), said
