@@ -33,6 +33,7 @@ SOCKET = os.environ.get("OPENSVC_HB_SOCKET") or "/run/opensvc/hb.sock"
 PROTOCOL = 1
 USAGE = 2
 """The code with which the daemon answers an unknown request."""
+NO_SUCH_SERVICE = 3
 
 ANSWER_S = 0.5
 """How long a status waits for the daemon."""
@@ -245,9 +246,11 @@ def runs_here(name):
 
 def must_be_off(name):
     """Raise DaemonError unless the daemon keeps a service stopped here, and no node is known to run it."""
-    instance = DAEMON.instance_now(name)
-    if instance is None:  # it was just created, or is not the heartbeat's
+    instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
+    if instance.get("code") == NO_SUCH_SERVICE:  # it was just created, or is not the heartbeat's
         return
+    if not instance.get("ok"):
+        raise DaemonError("%s (%s): type the command again later" % (UNDETERMINED, instance.get("error")))
     if instance.get("state") != "FROZEN_STOP" or set((instance.get("nodes") or {}).values()) & set(RUNS_HERE):
         raise DaemonError("the heartbeat runs %s, or may start it: first type hbmgr off %s" % (name, name))
 

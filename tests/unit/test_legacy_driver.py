@@ -83,6 +83,8 @@ class Daemon:
         if request.get("request") == "changed":
             self.changes += 1
             return {"ok": True}
+        if self.state in ("STARTS_UP", "STRANGER"):
+            return {"ok": False, "code": 8 if self.state == "STARTS_UP" else 3, "error": self.state}
         if request.get("request") == "instances":
             return {"ok": True, "instances": {"web": one}}
         if request.get("request") == "instance":
@@ -341,6 +343,8 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "web shutdown", "off, agent, changed"),
         ("STARTED", "web delete", "refused"),
         ("STOPPED", "web unprovision", "refused"),
+        pytest.param("STARTS_UP", "web unprovision", "refused", id="the daemon is starting"),
+        pytest.param("STRANGER", "web provision", "agent, changed", id="the daemon has no such service"),
         ("FROZEN_STOP", "web delete", "agent, changed"),
         ("STARTED", "web boot", ""),
         ("STARTED", "web toc local", ""),
