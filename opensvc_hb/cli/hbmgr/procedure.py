@@ -1,0 +1,119 @@
+"""How do `add`, `remove`, `drill` and `setup` change a cluster? By a plan that they show first.
+
+A command checks all nodes, and lists the steps that are still missing. So the same command again continues
+an interrupted one, or finds nothing to do. After a failure or a signal the steps are undone in reverse order.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import signal
+import sys
+from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Sequence
+
+from opensvc_hb.cli.command_end import os_error_text
+from opensvc_hb.cli.hbmgr.asking import print_json, tell
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.printable import visible
+
+_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+class Step(NamedTuple):
+    """One change of a plan."""
+
+    text: str  # the end of the sentence "This will ...", such as "stop nginx on n1"
+    do: Callable[[], object]
+    undo: Optional[Callable[[], object]] = None  # also called if `do` has failed half-way
+    is_final: bool = False  # once this step has begun, no step is undone
+
+
+class Unfinished(HbError):
+    """A step failed or was interrupted; the text says where things stand."""
+
+
+class Procedure:
+    """One run of a command: its output, its result, and its steps."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self._is_json: bool = options.format == "json"
+        self.may_ask = sys.stdin.isatty() and not self._is_json
+        self.said: List[str] = []
+        self.result: Dict[str, object] = {}  # further keys of the JSON document
+        self.changed = False
+
+    def run(self, work: Callable[[], ExitCode]) -> ExitCode:
+        """Run the whole command; with --format json, print one document, also for an error."""
+        if not self._is_json:
+            return work()
+        try:
+            code = work()
+        except (HbError, OSError) as error:
+            code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
+            self.result["error"] = _reason(error)
+            print(f"hbmgr: {_reason(error)}", file=sys.stderr)
+        outcome = {"ok": code is ExitCode.DONE, "code": int(code), "changed": self.changed}
+        print_json({"text": "\n".join(self.said), **self.result, **outcome})
+        return code
+
+    def say(self, text: str) -> None:
+        """Print a line, or keep it for the JSON document."""
+        self.said.append(visible(text))
+        if not self._is_json:
+            with contextlib.suppress(OSError):  # a lost terminal must not end a step or its undoing
+                tell(self.said[-1], sys.stdout)
+
+    def show(self, steps: Sequence[Step]) -> None:
+        """Print the numbered plan."""
+        self.result["plan"] = [step.text for step in steps]
+        self.say("\n".join(["This will:", *(f"{at:3}. {step.text}" for at, step in enumerate(steps, 1))]))
+
+    def carry_out(self, steps: Sequence[Step]) -> None:
+        """Do the steps in their order; raise Unfinished if one fails or a signal arrives."""
+        begun = 0
+        try:
+            with _signals(signal.default_int_handler):
+                for step in steps:
+                    self.say(f"[{begun + 1}/{len(steps)}] {step.text}")
+                    begun, self.changed = begun + 1, True
+                    step.do()
+        except (HbError, OSError, KeyboardInterrupt) as error:
+            with _signals(lambda _number, _frame: self.say("wait: the steps are being undone")):
+                standing = self._undo(steps[:begun], len(steps))
+            what = "was interrupted" if isinstance(error, KeyboardInterrupt) else f"failed: {_reason(error)}"
+            unfinished = Unfinished(f"step {max(begun, 1)} {what}\n{standing}")
+            unfinished.exit_code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
+            raise unfinished from error
+
+    def _undo(self, begun: Sequence[Step], planned: int) -> str:
+        """Undo the steps that were begun, if that is possible; return where things stand."""
+        again = "The same command continues from there"
+        if any(step.is_final for step in begun):
+            return f"{len(begun) - 1} of {planned} steps are done, and stay so. {again}"
+        for at, step in reversed(list(enumerate(begun, 1))):
+            if step.undo is not None:
+                self.say(f"undoing step {at}: {step.text}")
+                try:
+                    step.undo()
+                except (HbError, OSError) as error:  # an earlier step may rely on this one
+                    return f"step {at} was not undone, nor any before it: {_reason(error)}. {again}"
+        self.changed = False
+        return "all steps were undone"
+
+
+@contextlib.contextmanager
+def _signals(handler: Callable[..., object]) -> Iterator[None]:
+    """Handle the signals that would end the command; one that is ignored, as under nohup, stays so."""
+    before = {number: signal.getsignal(number) for number in _SIGNALS}
+    for number in (number for number in _SIGNALS if before[number] is not signal.SIG_IGN):
+        signal.signal(number, handler)
+    try:
+        yield
+    finally:
+        for number, old in before.items():
+            signal.signal(number, old)
+
+
+def _reason(error: BaseException) -> str:
+    return os_error_text(error) if isinstance(error, OSError) else str(error)

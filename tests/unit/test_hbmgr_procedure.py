@@ -1,0 +1,75 @@
+"""A command shows its plan, carries it out, and undoes it after a failure or a signal."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import signal
+
+import pytest
+
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
+from opensvc_hb.errors import ExitCode, HbError
+
+
+def procedure(form="text"):
+    return Procedure(argparse.Namespace(format=form))
+
+
+def step(log, name, **more):
+    return Step(name, lambda: log.append(name), lambda: log.append(f"undo {name}"))._replace(**more)
+
+
+def fail():
+    raise HbError("n2: the disk is full")
+
+
+def test_the_plan_is_numbered_and_each_step_is_announced(capsys):
+    log, run = [], procedure()
+    steps = [step(log, "stop it"), step(log, "copy it")]
+    run.show(steps)
+    run.carry_out(steps)
+    assert capsys.readouterr().out == "This will:\n  1. stop it\n  2. copy it\n[1/2] stop it\n[2/2] copy it\n"
+    assert (log, run.changed) == (["stop it", "copy it"], True)
+
+
+def test_a_failure_undoes_the_failed_step_and_the_earlier_ones_in_reverse_order():
+    log, run = [], procedure()
+    with pytest.raises(Unfinished, match=r"^step 2 failed: n2: the disk is full\nall steps were undone$"):
+        run.carry_out([step(log, "a"), step(log, "b", do=fail), step(log, "c")])
+    assert (log, run.changed) == (["a", "undo b", "undo a"], False)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(number):
+    def send():
+        os.kill(os.getpid(), number)
+
+    log, before = [], signal.signal(number, signal.SIG_DFL)
+    try:
+        with pytest.raises(Unfinished, match="step 2 was interrupted"):
+            procedure().carry_out([step(log, "a"), step(log, "b", do=send, undo=send)])
+        assert (log, signal.getsignal(number)) == (["a", "undo a"], signal.SIG_DFL)
+    finally:
+        signal.signal(number, before)
+
+
+def test_a_step_that_cannot_be_undone_keeps_the_earlier_ones():
+    log, run = [], procedure()
+    with pytest.raises(Unfinished, match="step 2 was not undone, nor any before it: n2: the disk is full"):
+        run.carry_out([step(log, "a"), step(log, "b", undo=fail), step(log, "c", do=fail)])
+    assert (log, run.changed) == (["a", "b", "undo c"], True)
+
+
+def test_nothing_is_undone_after_a_final_step():
+    log = []
+    with pytest.raises(Unfinished, match="2 of 3 steps are done, and stay so"):
+        procedure().carry_out([step(log, "a"), step(log, "b", is_final=True), step(log, "c", do=fail)])
+    assert log == ["a", "b"]
+
+
+def test_an_error_is_a_json_document(capsys):
+    assert procedure("json").run(fail) is ExitCode.FAILED
+    expected = {"ok": False, "code": 1, "changed": False, "error": "n2: the disk is full", "text": ""}
+    assert json.loads(capsys.readouterr().out) == expected
