@@ -83,10 +83,8 @@ def _device_of(number: str, sys_path: Path) -> str:
 def number_of(path: Optional[str]) -> Optional[str]:
     """Return `major:minor` of a block device; "" for any other file, None if the path is missing."""
     try:
-        info = None if path is None else os.stat(path)  # noqa: PTH116 - its mode and numbers are wanted
+        info = os.stat(path or "")  # noqa: PTH116 - its mode and numbers are wanted
     except OSError:
-        return None
-    if info is None:
         return None
     return f"{os.major(info.st_rdev)}:{os.minor(info.st_rdev)}" if stat.S_ISBLK(info.st_mode) else ""
 

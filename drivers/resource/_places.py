@@ -94,8 +94,8 @@ class _RealPaths:
         return self._links[folder]
 
 
-def not_mounted(context: ResourceContext, proc_path: Path = Path("/proc")) -> Tuple[str, ...]:
-    mounts = read_mounts(proc_path)
+def not_mounted(context: ResourceContext) -> Tuple[str, ...]:
+    mounts = read_mounts()
     mounted = (other for other in context.service_resources() if other.group == "fs")
     wanted = [str(other.options["mnt"]) for other in mounted if "mnt" in other.options]
     return tuple(mnt for mnt in wanted if not mounts_at(mounts, mnt))

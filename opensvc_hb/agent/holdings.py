@@ -54,11 +54,8 @@ def _undeclared(member: ServiceResource) -> Tuple[Holding, ...]:
         return ()
     if member.group == "share" or not (declares or is_called or is_ours(member.resource)):
         return (Holding(HoldingKind.UNSEEN, member.rid),)
-    return (
-        (Holding(HoldingKind.LAUNCHER, member.rid),)
-        if is_called and "unit" not in member.resource.options
-        else ()
-    )
+    is_script = is_called and "unit" not in member.resource.options
+    return (Holding(HoldingKind.LAUNCHER, member.rid),) if is_script else ()
 
 
 def belongings_of(service: Optional[Service]) -> Dict[str, Belongings]:

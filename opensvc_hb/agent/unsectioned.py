@@ -56,8 +56,6 @@ class Unsectioned(NamedTuple):
             ]
         except ActionError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))
-        return (
-            ProbeResult(Avail.MIXED, f"still here: {', '.join(map(str, found))}")
-            if found
-            else ProbeResult(Avail.DOWN)
-        )
+        if not found:
+            return ProbeResult(Avail.DOWN)
+        return ProbeResult(Avail.MIXED, f"still here: {', '.join(map(str, found))}")

@@ -22,13 +22,14 @@ log = logging.getLogger("daemon")
 
 def become_realtime(before: Sequence[realtime.Grant]) -> str:
     """Give the threads real-time priority; return one line on what was granted, including `before`."""
-    report = realtime.become_realtime(before=before)
+    grants = realtime.become_realtime(before=before)
     _hasten_threads()
-    for grant in report.refused:
-        log.info("goes on without %s: %s", grant.what, grant.detail)
+    for grant in grants:
+        if not grant.granted:
+            log.info("goes on without %s: %s", grant.what, grant.detail)
     return "; ".join(
         f"{grant.what}: {grant.detail}" if grant.granted else f"no {grant.what}: {grant.detail}"
-        for grant in report.grants
+        for grant in grants
     )
 
 

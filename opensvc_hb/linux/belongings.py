@@ -46,9 +46,8 @@ def container_list(text: str) -> Tuple[Holding, ...]:
         if parts[2] in ("NAME", "PROJECT"):
             raise ValueError(f"replace {parts[2]} by the name that `docker ps` or `docker compose ls` shows")
         is_project = parts[1] == "compose"
-        found.append(
-            Holding(HoldingKind.PROJECT, parts[2]) if is_project else Holding(HoldingKind.CONTAINER, word)
-        )
+        kind = HoldingKind.PROJECT if is_project else HoldingKind.CONTAINER
+        found.append(Holding(kind, parts[2] if is_project else word))
     return tuple(found)
 
 
@@ -152,11 +151,10 @@ class Belongings:
     @property
     def restarts_container(self) -> bool:
         """Whether the unit runs a container, and has a `Restart=` that the cluster's drop-in overrides."""
-        files = map(self._file, self.units)
         return any(
             set(file.values("Restart")) - {"no"}
             and any(argv and argv[0].endswith(("docker", "podman")) for argv in file.commands("ExecStart"))
-            for file in files
+            for file in map(self._file, self.units)
         )
 
     @functools.cached_property
@@ -168,9 +166,8 @@ class Belongings:
             *self.containers_of(self.pulled_in),
         )
 
-    @property
-    def _all_containers(self) -> List[Holding]:
-        return [thing for thing in self.holdings if thing.kind in CONTAINER_KINDS]
+    def _all_containers(self) -> Containers:
+        return Containers([thing for thing in self.holdings if thing.kind in CONTAINER_KINDS], self._run)
 
     # -- what patterns find ----------------------------------------------------------------------
 
@@ -181,9 +178,8 @@ class Belongings:
         for unit in (*self.units, *self.pulled_in):
             file = self._file(unit)
             reader = Reader(unit, file.folder, file.variables)
-            found += (
-                [HandOff(unit, "PAMName", remedy="the unit without PAMName=")] if file.last("PAMName") else []
-            )
+            if file.last("PAMName"):
+                found.append(HandOff(unit, "PAMName", remedy="the unit without PAMName="))
             for argv in file.commands("ExecStartPre", "ExecStart", "ExecStartPost"):
                 found += reader.of_command(argv)
         return tuple(dict.fromkeys(found))
@@ -234,7 +230,7 @@ class Belongings:
         found: List[str] = []
         with contextlib.suppress(ActionError):  # the status reports a manager that does not answer
             found += self._undeclared(of_service)
-            for each in Containers(self._all_containers, self._run).found():
+            for each in self._all_containers().found():
                 found += starts_by_itself(each)
         return tuple(found)
 
@@ -269,7 +265,7 @@ class Belongings:
         for unit in filter(self._is_permitted, (*self.units, *self.pulled_in)):
             more = pulled if unit in self.units else ()
             former_holdings.note(self._runtime, unit, (*self.containers_of([unit]), *more))
-        Containers(self._all_containers, self._run).take_policies()
+        self._all_containers().take_policies()
 
     def crashed(self, svcname: str, must_run: bool) -> Tuple[str, bool]:
         """Return which container has failed since the service's start, and whether it was a clean stop.

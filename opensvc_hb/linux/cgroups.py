@@ -15,6 +15,7 @@ import os
 from pathlib import Path
 from typing import Callable, Optional, Protocol
 
+from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.scope import enter_scope, move_to_scope, under_systemd
 from opensvc_hb.ownership import scope_part
 
@@ -73,11 +74,7 @@ class ServiceGroups:
         left = self._place
         if group == left:
             return
-        descriptor = os.open(group / _MEMBERS, os.O_WRONLY | os.O_CLOEXEC)
-        try:
-            os.write(descriptor, _MYSELF)
-        finally:
-            os.close(descriptor)
+        write_to(group / _MEMBERS, _MYSELF)
         self._place = group
         if left != self._home:
             with contextlib.suppress(OSError):

@@ -10,6 +10,7 @@ import select
 import socket
 import subprocess
 import threading
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
@@ -45,38 +46,29 @@ def start_program(
     )
 
 
+@dataclass(eq=False)
 class Child:
     """A process of ours that reads lines from its standard input and writes lines, as long as it is needed.
 
     If it ends or cannot be started, it is restarted after a pause. All callbacks run in this object's thread.
     """
 
-    def __init__(
-        self,
-        name: str,
-        argv: Sequence[str],
-        environment: Mapping[str, str],
-        # returns the lines that it is told now, None where it is not needed, and ends when it has done what
-        # it was told. Asked when the process is to begin, and after each `wake`.
-        says: Callable[[], Optional[bytes]],
-        heard: Callable[[bytes], None],
-        ended: Callable[[str], None],  # gets the reason why a needed process is gone, to follow its name
-        again_s: float,  # the pause
-    ) -> None:
-        self._argv = tuple(argv)
-        self._environment = dict(environment)
-        self._says = says
-        self._heard = heard
-        self._ended = ended
-        self._again_s = again_s
-        self._bell: Optional[PolledBell] = None
-        self._is_closed = False
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+    name: str
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    # returns the lines that it is told now, None where it is not needed, and ends when it has done what
+    # it was told. Asked when the process is to begin, and after each `wake`.
+    says: Callable[[], Optional[bytes]]
+    heard: Callable[[bytes], None]
+    ended: Callable[[str], None]  # gets the reason why a needed process is gone, to follow its name
+    again_s: float  # the pause
+    _bell: Optional[PolledBell] = None
+    _is_closed = False
 
     def start(self) -> None:
         """Start the thread, which starts the process once it is needed."""
         self._bell = PolledBell()
-        self._thread.start()
+        threading.Thread(target=self._run, args=(self._bell,), name=self.name, daemon=True).start()
 
     def wake(self) -> None:
         """Make the thread call `says` again; never blocks."""
@@ -88,18 +80,17 @@ class Child:
         self._is_closed = True
         self.wake()
 
-    def _run(self) -> None:
-        assert self._bell is not None, "it was started"
+    def _run(self, bell: PolledBell) -> None:
         try:
-            self._keep(self._bell)
+            self._keep(bell)
         except Exception:  # the top of the thread
-            log.exception("the thread that keeps a process ended: %s", " ".join(self._argv))
+            log.exception("the thread that keeps a process ended: %s", " ".join(self.argv))
         finally:
-            self._bell.close()
+            bell.close()
 
     def _keep(self, bell: PolledBell) -> None:
         while True:
-            lines = self._says()
+            lines = self.says()
             if lines is None and self._is_closed:
                 return
             if lines is None:
@@ -108,17 +99,17 @@ class Child:
             ours, theirs = socket.socketpair()
             try:
                 with theirs:
-                    process = start_program(self._argv, (), self._environment, theirs.fileno())
+                    process = start_program(self.argv, (), self.environment, theirs.fileno())
             except OSError as error:
                 ours.close()
                 why = f"cannot be started: {error.strerror or error}"
             else:
                 why = self._talk(bell, Channel(ours), process, lines)
             if why:
-                self._ended(why)
+                self.ended(why)
                 if self._is_closed:
                     return
-                self._pause(bell, self._again_s)
+                self._pause(bell, self.again_s)
 
     def _talk(
         self, bell: PolledBell, channel: Channel, process: subprocess.Popen[bytes], first: bytes
@@ -138,9 +129,9 @@ class Child:
             poll.register(channel, select.POLLIN | (select.POLLOUT if channel.waiting_bytes else 0))
             poll.poll()
             for line in channel.hear():
-                self._heard(line)
+                self.heard(line)
             bell.hush()
-            lines = self._says()
+            lines = self.says()
         channel.close()
         status = process.wait()
         return f"was killed by signal {-status}" if status < 0 else f"has ended with status {status}"

@@ -111,12 +111,11 @@ class Containers(ExternallyManaged):
         failed = [each for each in found if each.has_failed and each.finished_at >= since]
         self.has_failed = bool(failed)
         why = ", ".join(f"{each.name} is {each.state} ({each.exit_code})" for each in failed)
-        if any(each.is_alive for each in found):
-            says = (
-                ReportedState.UNKNOWN if self._without else ReportedState.DOWN if failed else ReportedState.UP
-            )
-            return ManagerReply(says, why or self._without)
-        return ManagerReply(ReportedState.DOWN, self._without)
+        if not any(each.is_alive for each in found):
+            return ManagerReply(ReportedState.DOWN, self._without)
+        if self._without:
+            return ManagerReply(ReportedState.UNKNOWN, why or self._without)
+        return ManagerReply(ReportedState.DOWN if failed else ReportedState.UP, why)
 
     def processes(self) -> Tuple[Process, ...]:
         return processes_of({each.id for each in self.found()})

@@ -13,7 +13,6 @@ from typing import Any, Callable, List, Mapping, Optional, Sequence, Tuple
 from urllib.parse import quote
 
 from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
-from opensvc_hb.linux.processes import boottime
 
 LOOK_LIMIT_S = 10.0  # how long a whole look may take: a status has a bounded time
 START_LIMIT_S = 180.0  # how long the daemon may take to start a container: all of a node may start at once
@@ -95,12 +94,9 @@ class View:
 class Engine:
     """One docker daemon. Every request may raise the errors of `docker_api`."""
 
-    def __init__(
-        self, socket_path: str, look_limit_s: float = LOOK_LIMIT_S, clock: Callable[[], float] = boottime
-    ) -> None:
+    def __init__(self, socket_path: str, look_limit_s: float = LOOK_LIMIT_S) -> None:
         self.socket_path = socket_path
         self._look_limit_s = look_limit_s
-        self._clock = clock
 
     @property
     def url(self) -> str:
@@ -181,7 +177,7 @@ class Engine:
         self._talk(ACT_LIMIT_S).ask("DELETE", f"/containers/{container_id}")
 
     def _talk(self, limit_s: Optional[float]) -> Conversation:
-        return Conversation(self.socket_path, limit_s, self._clock)
+        return Conversation(self.socket_path, limit_s)
 
 
 def starts_by_itself(container: Container) -> Tuple[str, ...]:
@@ -199,7 +195,7 @@ def container_of(told: Mapping[str, Any]) -> Container:
     return Container(
         id=str(told["Id"]),
         name=str(told.get("Name") or "").lstrip("/"),
-        image_id=_without_kind(str(told.get("Image") or "")),
+        image_id=str(told.get("Image") or "").removeprefix(_KIND),
         state=str(state.get("Status") or "exited"),
         restart_policy=str(policy),
         exit_code=int(state.get("ExitCode") or 0),
@@ -221,16 +217,15 @@ def _time_of(text: str) -> float:
     parts = re.fullmatch(r"(2.{18})(\.\d+)?(Z|[+-].{5})", text)
     if parts is None:
         return 0.0
-    return datetime.fromisoformat(parts[1] + parts[3].replace("Z", "+00:00")).timestamp() + float(
-        parts[2] or 0
-    )
+    whole = datetime.fromisoformat(parts[1] + parts[3].replace("Z", "+00:00"))
+    return whole.timestamp() + float(parts[2] or 0)
 
 
 def _image(told: Mapping[str, Any]) -> Image:
     tags: Sequence[str] = told.get("RepoTags") or ()
     digests: Sequence[str] = told.get("RepoDigests") or ()
     return Image(
-        id=_without_kind(str(told["Id"])),
+        id=str(told["Id"]).removeprefix(_KIND),
         tags=tuple(tag for tag in tags if not tag.startswith("<none>")),
         digests=tuple(digest for digest in digests if not digest.startswith("<none>")),
     )
@@ -238,10 +233,6 @@ def _image(told: Mapping[str, Any]) -> Image:
 
 def _plain_id(text: str) -> str:
     """Return the hexadecimal digits of an id, "" for any other text."""
-    digits = _without_kind(text)
+    digits = text.removeprefix(_KIND)
     is_id = 4 <= len(digits) <= 64 and all(digit in "0123456789abcdef" for digit in digits)
     return digits if is_id else ""
-
-
-def _without_kind(text: str) -> str:
-    return text[len(_KIND) :] if text.startswith(_KIND) else text

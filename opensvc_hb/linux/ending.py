@@ -10,10 +10,17 @@ import contextlib
 import os
 import select
 import signal
-from typing import Callable, Iterable, List, Optional, Sequence
+from typing import Callable, Iterable, Iterator, List, Sequence
 
 from opensvc_hb.linux.kernel_files import command_line
-from opensvc_hb.linux.processes import Process, boottime, list_processes, look_at, signal_process
+from opensvc_hb.linux.processes import (
+    Process,
+    boottime,
+    list_processes,
+    look_at,
+    signal_process,
+    with_descendants,
+)
 
 TOLD_GRACE_S = 10.0  # who watches a stop is told of a longer wait
 KILLED_WITHIN_S = 5.0
@@ -25,23 +32,19 @@ POLL_MAX_MS = (1 << 31) - 1  # the kernel counts no further, 24 days; no action 
 
 def end_with_descendants(pid: int, grace_s: float) -> None:
     """End a process and its descendants; those that outlive SIGTERM by `grace_s` are killed."""
-    with contextlib.ExitStack() as opened:
-        end_all(_opened(pid, opened), grace_s)
+    processes = list_processes()
+    tree = with_descendants([pid], processes) if pid in processes else []
+    with _opened(processes[each] for each in tree) as running:
+        left = running
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            send(left, number)
+            left = left_after(left, grace_s)
 
 
 def send(descriptors: Iterable[int], number: int) -> None:
     for descriptor in descriptors:
         with contextlib.suppress(ProcessLookupError):  # it ended by itself meanwhile
             signal.pidfd_send_signal(descriptor, number)
-
-
-def end_all(running: List[int], grace_s: float) -> None:
-    """End the processes of these pidfds; those that outlive SIGTERM by `grace_s` are killed."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        send(running, number)
-        running = left_after(running, grace_s)
-        if not running:
-            return
 
 
 def end_those(
@@ -75,8 +78,7 @@ def _outlive(find: Callable[[], Sequence[Process]], number: int, limit_s: float)
 
 def wait_for_ends(processes: Iterable[Process], limit_s: float) -> None:
     """Wait up to `limit_s` for these processes to end; they need not be our children."""
-    with contextlib.ExitStack() as opened:
-        running = [descriptor for each in processes if (descriptor := _open(each, opened)) is not None]
+    with _opened(processes) as running:
         left_after(running, limit_s)
 
 
@@ -110,27 +112,21 @@ def is_ours(words: Sequence[str]) -> bool:
     )
 
 
-def _open(process: Process, opened: contextlib.ExitStack) -> Optional[int]:
-    """Return a pidfd of a process, None if it has ended; `opened` closes it."""
-    try:
-        descriptor = os.pidfd_open(process.pid)
-    except OSError:
-        return None
-    opened.callback(os.close, descriptor)
-    now = look_at(process.pid)
-    return descriptor if now is not None and now.started_ticks == process.started_ticks else None
-
-
-def _opened(pid: int, opened: contextlib.ExitStack) -> List[int]:
-    """Return pidfds of a process and its descendants, parents first; `opened` closes them."""
-    processes = list_processes()
-    if pid not in processes:
-        return []
-    tree = [pid]
-    for known in tree:  # grows while we go through it
-        tree.extend(p.pid for p in processes.values() if p.parent == known and p.pid not in tree)
-    found = (_open(processes[number], opened) for number in tree)
-    return [descriptor for descriptor in found if descriptor is not None]
+@contextlib.contextmanager
+def _opened(processes: Iterable[Process]) -> Iterator[List[int]]:
+    """Yield the pidfds of those processes that have not ended, and close them afterwards."""
+    running = []
+    with contextlib.ExitStack() as opened:
+        for process in processes:
+            try:
+                descriptor = os.pidfd_open(process.pid)
+            except OSError:
+                continue
+            opened.callback(os.close, descriptor)
+            now = look_at(process.pid)
+            if now is not None and now.started_ticks == process.started_ticks:
+                running.append(descriptor)
+        yield running
 
 
 def left_after(descriptors: List[int], limit_s: float) -> List[int]:

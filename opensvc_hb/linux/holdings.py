@@ -67,7 +67,10 @@ class NodeHoldings:
         held: List[Holding] = []
         for holding in wanted:
             if holding.kind not in read:
-                read[holding.kind] = readers[holding.kind]()
+                try:
+                    read[holding.kind] = readers[holding.kind]()
+                except OSError:
+                    read[holding.kind] = None
             names = read[holding.kind]
             if names is None or _comparable(holding) in names:
                 held.append(holding)
@@ -75,19 +78,13 @@ class NodeHoldings:
 
     def _mount_points(self) -> Names:
         """Return all mount points, from the fifth field of mountinfo; see proc(5)."""
-        try:
-            lines = (self._proc / "self/mountinfo").read_text(errors="surrogateescape").splitlines()
-        except OSError:
-            return None
+        lines = (self._proc / "self/mountinfo").read_text(errors="surrogateescape").splitlines()
         fields = (line.split(" ") for line in lines)
         return frozenset(unescaped(each[4]) for each in fields if len(each) > 4)
 
     def _node_addresses(self, with_names: bool) -> Names:
         """Return each address with and without its interface; `with_names` adds recorded host names."""
-        try:
-            network = self._network()
-        except OSError:
-            return None
+        network = self._network()
         addresses = [(str(held.address), held.interface) for held in network.addresses]
         places = {f"{address} on {interface}" for address, interface in addresses}
         notes = all_notes(self._runtime) if with_names else ()
@@ -95,10 +92,7 @@ class NodeHoldings:
         return frozenset(places | named | {address for address, _ in addresses})
 
     def _volume_groups(self) -> Names:
-        try:
-            return frozenset(volume_group(device) for device in (self._sys / "block").iterdir())
-        except OSError:
-            return None
+        return frozenset(volume_group(device) for device in (self._sys / "block").iterdir())
 
     def _pools(self) -> Names:
         """Return the imported ZFS pools; each has a folder in /proc (OpenZFS, spa_stats.c)."""
@@ -106,15 +100,10 @@ class NodeHoldings:
             return frozenset(pool.name for pool in (self._proc / "spl/kstat/zfs").iterdir())
         except FileNotFoundError:
             return frozenset()  # without ZFS there is none
-        except OSError:
-            return None
 
     def _arrays(self) -> Names:
         """Return the UUIDs of the assembled md arrays; None if udev has no link for one of them."""
-        try:
-            devices = [each for each in (self._sys / "block").iterdir() if each.name.startswith("md")]
-        except OSError:
-            return None
+        devices = [each for each in (self._sys / "block").iterdir() if each.name.startswith("md")]
         assembled = {each.name for each in devices if text_of(each / "md/array_state") not in ("", "clear")}
         links = self._dev / "disk/by-id"
         names = {
@@ -125,10 +114,7 @@ class NodeHoldings:
         return frozenset(names[device] for device in assembled) if assembled <= names.keys() else None
 
     def _loop_files(self) -> Names:
-        try:
-            devices = [d for d in (self._sys / "block").iterdir() if d.name.startswith("loop")]
-        except OSError:
-            return None
+        devices = [d for d in (self._sys / "block").iterdir() if d.name.startswith("loop")]
         return frozenset(text_of(device / "loop/backing_file") for device in devices)
 
 

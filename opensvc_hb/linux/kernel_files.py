@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
-from typing import List, Union
+from typing import Iterator, List, Tuple, Union
 
 
 def names_in(folder: Union[str, Path]) -> List[str]:
@@ -25,6 +26,27 @@ def bytes_of(path: Union[str, Path]) -> bytes:
 def text_of(path: Union[str, Path]) -> str:
     """Return the text of a file without trailing newlines; "" if it cannot be read."""
     return os.fsdecode(bytes_of(path)).rstrip("\n")
+
+
+def write_to(path: Union[str, Path], content: bytes) -> None:
+    """Write to a file of the kernel, which is never created; raises OSError."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        os.write(descriptor, content)
+    finally:
+        os.close(descriptor)
+
+
+def all_pids() -> List[int]:
+    return [int(name) for name in names_in("/proc") if name.isdigit()]
+
+
+def open_files(pid: int) -> Iterator[Tuple[str, str]]:
+    """Yield the link in /proc and the target of each file that a process has open."""
+    for name in names_in(f"/proc/{pid}/fd"):
+        link = f"/proc/{pid}/fd/{name}"
+        with contextlib.suppress(OSError):  # it is closed by now
+            yield link, os.readlink(link)  # noqa: PTH115  # text
 
 
 def command_line(pid: int) -> List[str]:

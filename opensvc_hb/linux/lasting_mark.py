@@ -19,10 +19,10 @@ import functools
 import os
 import time
 from pathlib import Path
-from typing import Callable, Dict, FrozenSet, Iterable, List, NamedTuple, Optional, Sequence, Set, Tuple
+from typing import Callable, Dict, FrozenSet, Iterable, NamedTuple, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.linux.ending import is_ours
-from opensvc_hb.linux.kernel_files import command_line, names_in
+from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, text_of, write_to
 from opensvc_hb.linux.processes import Process, Processes, list_processes, look_at, ticks_now, with_ancestors
 from opensvc_hb.ownership import (
     ACTION_MARK,
@@ -185,10 +185,7 @@ def _link(path: str) -> Optional[str]:
 
 def _session_of(pid: str) -> str:
     """Return the login session of a process, "" if the kernel does not report it."""
-    try:
-        return Path(f"/proc/{pid}/sessionid").read_text(encoding="ascii").strip()
-    except OSError:
-        return ""
+    return text_of(f"/proc/{pid}/sessionid")
 
 
 @functools.cache
@@ -199,11 +196,7 @@ def _own_session() -> str:
 
 def _write(pid: str, number: int) -> None:
     with contextlib.suppress(OSError):  # an ordinary user's daemon, or a process that has ended
-        descriptor = os.open(f"/proc/{pid}/timerslack_ns", os.O_WRONLY | os.O_CLOEXEC)
-        try:
-            os.write(descriptor, b"%d" % number)
-        finally:
-            os.close(descriptor)
+        write_to(f"/proc/{pid}/timerslack_ns", b"%d" % number)
 
 
 class Marks:
@@ -265,11 +258,7 @@ class Marks:
         """Tell whether either mark shows that the service's start created a process; `learn` first."""
         if _is_started(self.of(pid), svcname, rid):
             return True
-        try:
-            with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:  # noqa: PTH123  # all processes are read
-                environment = file.readall()
-        except OSError:
-            return False  # it has ended
+        environment = bytes_of(f"/proc/{pid}/environ")  # empty if it has ended
         is_named = f"{SERVICE_MARK}={svcname}\0".encode(errors="surrogateescape") in environment
         return is_named and _is_started(self.told(pid, environment.split(b"\0")), svcname, rid)
 
@@ -278,11 +267,8 @@ class Marks:
         process = look_at(pid)
         if process is None or process.started_ticks < self._since_ticks:
             return True
-        try:
-            status = Path(f"/proc/{pid}/status").read_bytes()
-        except OSError:
-            return True
-        return any(b"\nUid:\t%d\t" % uid in status for uid in (0, os.getuid()))
+        status = bytes_of(f"/proc/{pid}/status")
+        return not status or any(b"\nUid:\t%d\t" % uid in status for uid in (0, os.getuid()))
 
 
 def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[Process, ...]:
@@ -331,15 +317,11 @@ def began_by(runtime: str) -> Dict[str, Set[str]]:
     """Return, for each service, the resources whose start has left a living process."""
     marks = Marks(runtime)
     found: Dict[str, Set[str]] = {}
-    for pid in _pids() if marks.learn() else ():
+    for pid in all_pids() if marks.learn() else ():
         mark = marks.of(pid)
         if mark is not None and not mark.by_stop:
             found.setdefault(mark.svcname, set()).add(mark.rid)
     return found
-
-
-def _pids() -> List[int]:
-    return [int(name) for name in names_in("/proc") if name.isdigit()]
 
 
 def _is_started(mark: Optional[Mark], svcname: str, rid: Optional[str]) -> bool:

@@ -30,11 +30,13 @@ class LineSplitter:
         if b"\n" in data:
             *lines, rest = bytes(self._rest).split(b"\n")
             self._rest = bytearray(rest)
-        if self._longest is not None:
-            lines = [piece for line in lines for piece in self._pieces(line, self._longest)]
-        while self._longest is not None and len(self._rest) > self._longest:
-            lines.append(bytes(self._rest[: self._longest]))
-            del self._rest[: self._longest]
+        longest = self._longest
+        if longest is None:
+            return lines
+        lines = [line[at : at + longest] for line in lines for at in range(0, len(line) or 1, longest)]
+        while len(self._rest) > longest:
+            lines.append(bytes(self._rest[:longest]))
+            del self._rest[:longest]
         return lines
 
     @property
@@ -46,12 +48,6 @@ class LineSplitter:
         rest = bytes(self._rest)
         self._rest.clear()
         return rest
-
-    @staticmethod
-    def _pieces(line: bytes, longest: int) -> List[bytes]:
-        if len(line) <= longest:
-            return [line]
-        return [line[at : at + longest] for at in range(0, len(line), longest)]
 
 
 class Channel:

@@ -14,6 +14,8 @@ import stat
 from pathlib import Path
 from typing import Callable, Iterator, Optional, Tuple, Union
 
+from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
+
 OWNER_ONLY = 0o600
 
 
@@ -101,31 +103,24 @@ def _take_shown(path: Path, take: Callable[[int], bool]) -> Optional[int]:
 def is_held_by_ours(descriptor: int) -> bool:
     """Tell whether a process of this user holds a file's lock; other users' locks are not waited for."""
     wanted = os.fstat(descriptor)
-    return any(_has_open(pid, wanted, is_locked=True) for pid in _own_processes())
+    # proc(5): it has a line for each lock that was taken by this very descriptor
+    facts = (f"/proc/{pid}/fdinfo/{it}" for pid in _own_processes() for it in _descriptors_of(pid, wanted))
+    return any("\nlock:" in text_of(path) for path in facts)
 
 
 def has_open(pid: int, path: Path) -> bool:
-    return _has_open(pid, path.stat())
+    return any(_descriptors_of(pid, path.stat()))
 
 
-def _has_open(pid: int, wanted: os.stat_result, is_locked: bool = False) -> bool:
-    with contextlib.suppress(OSError):  # it has ended, or is not ours to see
-        for name in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208  # names only
-            with contextlib.suppress(OSError):
-                if not os.path.samestat(os.stat(f"/proc/{pid}/fd/{name}"), wanted):  # noqa: PTH116
-                    continue
-                # proc(5): it has a line for each lock that was taken by this very descriptor
-                facts = Path(f"/proc/{pid}/fdinfo/{name}").read_text(encoding="ascii") if is_locked else ""
-                if not is_locked or "\nlock:" in facts:
-                    return True
-    return False
+def _descriptors_of(pid: int, wanted: os.stat_result) -> Iterator[str]:
+    """Yield the descriptors by which a process has a file open; none if it has ended, or is not ours."""
+    for name in names_in(f"/proc/{pid}/fd"):
+        with contextlib.suppress(OSError):
+            if os.path.samestat(os.stat(f"/proc/{pid}/fd/{name}"), wanted):  # noqa: PTH116
+                yield name
 
 
 def _own_processes() -> Iterator[int]:
     """Yield this user's pids, by their Uid line: /proc/PID belongs to root for some programs."""
     line = f"\nUid:\t{os.getuid()}\t{os.geteuid()}\t"
-    for name in os.listdir("/proc"):  # noqa: PTH208  # names only
-        if name.isdecimal():
-            with contextlib.suppress(OSError):
-                if line in Path(f"/proc/{name}/status").read_text(errors="replace"):
-                    yield int(name)
+    return (pid for pid in all_pids() if line in text_of(f"/proc/{pid}/status"))

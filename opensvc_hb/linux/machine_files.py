@@ -27,11 +27,8 @@ def machine_processes(name: str, top: str = "") -> Tuple[Process, ...]:
     """Return a machine's qemu process, if it runs; not every machine has a control group of its own."""
     pid = text_of(f"{top}/run/libvirt/qemu/{name}.pid")
     words = command_line(int(pid)) if pid.isdigit() else []
-    found = (
-        look_at(int(pid))
-        if any(name == word or word.split(",")[0] == f"guest={name}" for word in words)
-        else None
-    )
+    is_it = any(name == word or word.split(",")[0] == f"guest={name}" for word in words)
+    found = look_at(int(pid)) if is_it else None
     return (found,) if found is not None and found.lives else ()
 
 

@@ -13,6 +13,8 @@ import os
 from pathlib import Path
 from typing import Any
 
+from opensvc_hb.linux.libc import libc
+
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 _MADV_POPULATE_READ = 22
 _M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
@@ -24,9 +26,7 @@ def give_back() -> None:
 
     Call this before locking memory: afterwards only large blocks can go. Source: mallopt(3), malloc_trim(3).
     """
-    import ctypes  # nobody else needs it
-
-    library = ctypes.CDLL(None)
+    library = libc()
     with contextlib.suppress(AttributeError):  # another C library has other ways
         library.mallopt(_M_MMAP_THRESHOLD, _LARGE_BYTES)
         library.mallopt(_M_ARENA_MAX, 1)

@@ -22,29 +22,26 @@ class NotToldError(Exception):
         super().__init__("the server that knows its name (see /etc/nsswitch.conf) does not answer in time")
 
 
-class _Question:
+class _Question(threading.Thread):
     """One question, and the thread that asks it."""
 
     def __init__(self, ask: Callable[[], Any]) -> None:
+        super().__init__(name="names", daemon=True)
         self._ask = ask
-        self._answer: Any = None
-        self._error: Exception = NotToldError()
-        self._has_answer = False
-        self.thread = threading.Thread(target=self._run, name="names", daemon=True)
-        self.thread.start()
+        self._answer: Any = NotToldError()
+        self.start()
 
-    def _run(self) -> None:
+    def run(self) -> None:
         try:
             self._answer = self._ask()
-            self._has_answer = True
         except KeyError as error:
-            self._error = error
+            self._answer = error
 
     def answer(self) -> Any:
         """Return the result; raises KeyError for an unknown name, NotToldError if still pending."""
-        if self._has_answer:
-            return self._answer
-        raise self._error
+        if isinstance(self._answer, Exception):
+            raise self._answer
+        return self._answer
 
 
 _lock = threading.Lock()
@@ -73,12 +70,12 @@ def user_name(number: int) -> str:
 def _tell(kind: str, about: object, ask: Callable[[], Any]) -> Any:
     key = (kind, about)
     with _lock:
-        others_hang = any(question.thread.is_alive() for question in _asked.values())
+        others_hang = any(question.is_alive() for question in _asked.values())
         question = _asked.get(key) or _Question(ask)
         _asked[key] = question
-    question.thread.join(HURRIED_S if others_hang else WAIT_S)
+    question.join(HURRIED_S if others_hang else WAIT_S)
     with _lock:
-        if not question.thread.is_alive():
+        if not question.is_alive():
             _answered[key] = question
             _asked.pop(key, None)
         return _answered.get(key, question).answer()

@@ -89,11 +89,12 @@ def add_address(
         body += _attribute(IFA_LABEL, label.encode() + b"\0")
     if not is_preferred:
         body += _attribute(IFA_LIFETIMES, _LIFETIMES.pack(0, _FOR_EVER, 0, 0))
-    _change(NEW_ADDRESS, CREATE | EXCLUSIVE, body)
+    _asked(NEW_ADDRESS, REQUEST | ACKNOWLEDGE | CREATE | EXCLUSIVE, body)
 
 
 def delete_address(index: int, family: int, packed: bytes, prefix_length: int) -> None:
-    _change(DELETE_ADDRESS, 0, _ADDRESS.pack(family, prefix_length, 0, 0, index) + _of_address(packed))
+    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _of_address(packed)
+    _asked(DELETE_ADDRESS, REQUEST | ACKNOWLEDGE, body)
 
 
 def attributes(data: bytes) -> Attributes:
@@ -126,48 +127,35 @@ def _aligned(length: int) -> int:
 def _listing(kind: int, body: bytes, within_s: float) -> List[bytes]:
     for _ in range(_ATTEMPTS - 1):
         try:
-            return list(_asked(kind, REQUEST | DUMP, body, within_s))
+            return _asked(kind, REQUEST | DUMP, body, within_s)
         except InterruptedListing:
             continue
-    return list(_asked(kind, REQUEST | DUMP, body, within_s))
+    return _asked(kind, REQUEST | DUMP, body, within_s)
 
 
-def _change(kind: int, flags: int, body: bytes) -> None:
-    for _ in _asked(kind, REQUEST | ACKNOWLEDGE | flags, body):
-        pass
-
-
-def _asked(kind: int, flags: int, body: bytes, within_s: float = ANSWER_WITHIN_S) -> Iterator[bytes]:
-    """Yield the body of each message of the kernel's answer; raises NetlinkError if it refuses."""
+def _asked(kind: int, flags: int, body: bytes, within_s: float = ANSWER_WITHIN_S) -> List[bytes]:
+    """Return the body of each message of the kernel's answer; raises NetlinkError if it refuses."""
+    bodies: List[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE) as end:
         end.settimeout(within_s)
         end.bind((0, 0))
         end.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 1, 0) + body)
         while True:
-            yield from (messages := _Messages(end.recv(_RECEIVE_BYTES)))
-            if messages.ended:
-                return
+            for answer_kind, answer in _messages(end.recv(_RECEIVE_BYTES)):
+                if answer_kind in (ERROR, DONE):
+                    code = -_CODE.unpack_from(answer)[0] if len(answer) >= _CODE.size else 0
+                    if code:
+                        raise NetlinkError(code, os.strerror(code))
+                    return bodies
+                bodies.append(answer)
 
 
-class _Messages:
-    """The bodies in one datagram from the kernel; `ended` once it said that no more follows."""
-
-    def __init__(self, data: bytes) -> None:
-        self._data = data
-        self.ended = False
-
-    def __iter__(self) -> Iterator[bytes]:
-        at = 0
-        while at + _HEADER.size <= len(self._data) and not self.ended:
-            length, kind, flags, _sequence, _port = _HEADER.unpack_from(self._data, at)
-            body = self._data[at + _HEADER.size : at + length]
-            if flags & DUMP_INTERRUPTED:
-                raise InterruptedListing(4, "changed during the listing")
-            if kind in (ERROR, DONE):
-                self.ended = True
-                code = -_CODE.unpack_from(body)[0] if len(body) >= _CODE.size else 0
-                if code:
-                    raise NetlinkError(code, os.strerror(code))
-            else:
-                yield body
-            at += _aligned(max(length, _HEADER.size))
+def _messages(data: bytes) -> Iterator[Tuple[int, bytes]]:
+    """Yield the kind and the body of each message in one datagram from the kernel."""
+    at = 0
+    while at + _HEADER.size <= len(data):
+        length, kind, flags, _sequence, _port = _HEADER.unpack_from(data, at)
+        if flags & DUMP_INTERRUPTED:
+            raise InterruptedListing(4, "changed during the listing")
+        yield kind, data[at + _HEADER.size : at + length]
+        at += _aligned(max(length, _HEADER.size))

@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import os
 import struct
+from pathlib import Path
 from typing import Mapping, Sequence
 
 LOCKS: Mapping[str, Sequence[str]] = {
@@ -26,12 +27,8 @@ def at_work() -> str:
 
 def _is_locked(path: str) -> bool:
     """Tell whether somebody has an exclusive lock on a file."""
-    with contextlib.suppress(OSError):  # another distribution's
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            asked = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
-            kind = struct.unpack(_FLOCK, fcntl.fcntl(descriptor, fcntl.F_GETLK, asked))[0]
-        finally:
-            os.close(descriptor)
+    with contextlib.suppress(OSError), Path(path).open("rb") as file:  # it may be another distribution's
+        asked = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
+        kind = struct.unpack(_FLOCK, fcntl.fcntl(file, fcntl.F_GETLK, asked))[0]
         return bool(kind != fcntl.F_UNLCK)
     return False

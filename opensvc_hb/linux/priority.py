@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence, Tuple
 
+from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.memlock import lock_all
 
 # Above ordinary real-time users' lowest, far below the kernel's own threads (50) and watchdogs (99).
@@ -36,23 +37,6 @@ class Grant:
     what: str
     granted: bool
     detail: str
-
-
-@dataclass(frozen=True)
-class RealtimeReport:
-    """What was asked for, in order."""
-
-    grants: Tuple[Grant, ...]
-
-    @property
-    def refused(self) -> Tuple[Grant, ...]:
-        return tuple(grant for grant in self.grants if not grant.granted)
-
-    def __str__(self) -> str:
-        return "; ".join(
-            f"{grant.what}: {grant.detail if grant.granted else f'refused ({grant.detail})'}"
-            for grant in self.grants
-        )
 
 
 def _ask(what: str, detail: str, action: Callable[[], None]) -> Grant:
@@ -80,11 +64,7 @@ def set_priority(nice: int, process_id: int = 0) -> None:
     """
     os.setpriority(os.PRIO_PROCESS, process_id, nice)
     with contextlib.suppress(FileNotFoundError):
-        descriptor = os.open(f"/proc/{process_id or 'self'}/autogroup", os.O_WRONLY | os.O_CLOEXEC)
-        try:
-            os.write(descriptor, str(nice).encode())
-        finally:
-            os.close(descriptor)
+        write_to(f"/proc/{process_id or 'self'}/autogroup", str(nice).encode())
 
 
 def hurry_threads() -> Grant:
@@ -131,24 +111,22 @@ def shield_from_memory_killer() -> Grant:
     return _ask("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
 
 
-def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> RealtimeReport:
+def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> Tuple[Grant, ...]:
     """Request real-time priority, OOM protection and, unless `before` has that result, locked memory."""
     asked = before or (lock_memory(),)
-    return RealtimeReport((make_thread_realtime(priority), *asked, shield_from_memory_killer()))
+    return (make_thread_realtime(priority), *asked, shield_from_memory_killer())
 
 
-def become_ordinary() -> RealtimeReport:
+def become_ordinary() -> Tuple[Grant, ...]:
     """Return to ordinary priority, in a child that works for a service."""
 
     def schedule() -> None:
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
         os.setpriority(os.PRIO_PROCESS, 0, 0)
 
-    return RealtimeReport(
-        (
-            _ask("ordinary scheduling", "nice 0", schedule),
-            _ask("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
-        )
+    return (
+        _ask("ordinary scheduling", "nice 0", schedule),
+        _ask("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
     )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from typing import FrozenSet, Mapping, NamedTuple, Optional
+from typing import FrozenSet, Iterable, List, Mapping, NamedTuple, Optional
 
 # Where programs are: the variable PATH of cron, systemd or a user may lack some of these.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -75,6 +75,14 @@ def with_ancestors(pid: int) -> FrozenSet[int]:
         process = look_at(pid)
         pid = process.parent if process is not None else 0
     return frozenset(line)
+
+
+def with_descendants(pids: Iterable[int], processes: Processes) -> List[int]:
+    """Return these pids and those of all their descendants, parents first."""
+    tree = list(pids)
+    for known in tree:  # grows while we go through it
+        tree += [each.pid for each in processes.values() if each.parent == known and each.pid not in tree]
+    return tree
 
 
 def signal_process(process: Process, number: int) -> None:

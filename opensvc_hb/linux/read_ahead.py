@@ -13,10 +13,6 @@ _ASKED_BYTES = 1 << 17  # of more that is asked for at once the kernel reads the
 def read_ahead(programs: Sequence[str]) -> None:
     """Start reading these programs, given by name or path, into the page cache; do not wait."""
     for path in map(shutil.which, programs):
-        with contextlib.suppress(OSError):
-            descriptor = os.open(path or "", os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                for at in range(0, os.fstat(descriptor).st_size, _ASKED_BYTES):
-                    os.posix_fadvise(descriptor, at, _ASKED_BYTES, os.POSIX_FADV_WILLNEED)
-            finally:
-                os.close(descriptor)
+        with contextlib.suppress(OSError), open(path or "", "rb", buffering=0) as file:  # noqa: PTH123  # text
+            for at in range(0, os.fstat(file.fileno()).st_size, _ASKED_BYTES):
+                os.posix_fadvise(file.fileno(), at, _ASKED_BYTES, os.POSIX_FADV_WILLNEED)

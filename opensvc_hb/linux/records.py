@@ -43,7 +43,8 @@ def _reader(kind: Any) -> Callable[[Any], Any]:
         return _tuple_reader(parts)
     if origin is abc.Mapping:
         read = _reader(parts[1])
-        return lambda value: {_text(name): read(item) for name, item in _a(dict, value, "an object").items()}
+        text = _reader(str)
+        return lambda value: {text(name): read(item) for name, item in _a(dict, value, "an object").items()}
     if issubclass(kind, enum.Enum):
         return lambda value: _member(kind, value)
     if issubclass(kind, tuple):
@@ -91,11 +92,6 @@ def _a(kind: type, value: Any, words: str) -> Any:
     if not isinstance(value, kind):
         raise ValueError(f"not {words}")  # noqa: TRY004  # of a line, not of a caller
     return value
-
-
-def _text(value: Any) -> str:
-    text: str = _scalar(str, value)
-    return text
 
 
 def _member(kind: Any, value: Any) -> Any:

@@ -9,16 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import os
 from pathlib import Path
 
 from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.paths import Root
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 FIRST_PROCESS = Path("/proc/1/stat")
 _ENDED, _STOPPED = "ended ", "stopped "
-_LONGEST = 256  # bytes that are read of a mark
 
 
 @functools.cache
@@ -75,13 +74,5 @@ def is_marked(root: Root, svcname: str) -> bool:
 
 
 def _says(root: Root, svcname: str, prefix: str) -> bool:
-    try:
-        descriptor = os.open(_path(root, svcname), os.O_RDONLY | os.O_CLOEXEC)
-    except OSError:
-        return False
-    try:
-        return os.read(descriptor, _LONGEST).strip() == f"{prefix}{this_life()}".encode("ascii")
-    except OSError:
-        return False
-    finally:
-        os.close(descriptor)
+    mark = bytes_of(_path(root, svcname)).strip()
+    return bool(mark) and mark == f"{prefix}{this_life()}".encode("ascii")

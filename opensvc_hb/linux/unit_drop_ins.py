@@ -19,7 +19,7 @@ from typing import Callable, Dict, Mapping, Optional, Sequence
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux import unit_groups
 from opensvc_hb.linux.external_manager import NotDoneError
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.systemd_unit import HANDOVER, ORDER_LIMIT_S, Run
 from opensvc_hb.ownership import Holding, HoldingKind
 
@@ -100,22 +100,18 @@ class DropIns:
     def _write(self, holding: Holding, svcname: str) -> bool:
         """Write the unit's drop-in; tell whether it has changed."""
         unit, is_named = holding.name, holding.kind is HoldingKind.UNIT
-        data = (
-            (_TEXT + (_OF_SERVICE[holding.kind] if unit.endswith(".service") else ""))
-            .format(
-                head=_HEAD,
-                svcname=svcname,
-                role=_ROLES[holding.kind],
-                unless="" if is_named else ", or lists it in node_units",
-                behind=HANDOVER,
-                permit=unit_groups.permit_path(self._runtime, unit).replace("%", "%%"),
-            )
-            .encode()
-        )
+        text = _TEXT + (_OF_SERVICE[holding.kind] if unit.endswith(".service") else "")
+        data = text.format(
+            head=_HEAD,
+            svcname=svcname,
+            role=_ROLES[holding.kind],
+            unless="" if is_named else ", or lists it in node_units",
+            behind=HANDOVER,
+            permit=unit_groups.permit_path(self._runtime, unit).replace("%", "%%"),
+        ).encode()
         path = self.path_of(unit)
-        with contextlib.suppress(OSError):
-            if path.read_bytes() == data:
-                return False
+        if bytes_of(path) == data:
+            return False
         path.parent.mkdir(parents=True, exist_ok=True)
         replace_file(path, data, 0o644)
         return True

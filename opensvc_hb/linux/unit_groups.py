@@ -14,7 +14,7 @@ import os
 from typing import FrozenSet, Iterable, List, Mapping, Optional, Tuple
 
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.processes import Process, look_at
 from opensvc_hb.ownership import UNIT_HOLDINGS, Holding
 
@@ -99,11 +99,6 @@ def _groups_of(unit: str, tree: str) -> List[str]:
 
 
 def _pids_below(folder: str) -> List[int]:
-    pids: List[int] = []
-    for place, _, _ in os.walk(folder):
-        try:
-            with open(f"{place}/{_MEMBERS}", encoding="ascii") as file:  # noqa: PTH123
-                pids.extend(int(line) for line in file)
-        except OSError:
-            pass  # it has gone, or the group above tells its members
-    return [pid for pid in pids if pid]
+    # A group may have gone, or the group above tells its members.
+    words = (word for place, _, _ in os.walk(folder) for word in text_of(f"{place}/{_MEMBERS}").split())
+    return [pid for pid in map(int, words) if pid]

@@ -19,7 +19,7 @@ def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_resu
     whole: Set[int] = set()  # devices that take writes: folders mostly lie on the same one
     for folder in folders:
         try:
-            place = _existing(folder)
+            place = next((each for each in (folder, *folder.parents) if each.exists()), folder)
             facts, device = look_at(place), place.stat().st_dev
             is_given_up = device not in whole and _is_given_up(device)
             whole.add(device)
@@ -34,14 +34,9 @@ def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_resu
     return ""
 
 
-def _is_given_up(device: int, table: Path = Path("/proc/self/mountinfo")) -> bool:
+def _is_given_up(device: int) -> bool:
     """Tell whether the kernel refuses writes to a device's file system after an error."""
     place = f" {os.major(device)}:{os.minor(device)} "
-    lines = [line for line in table.read_text(errors="replace").splitlines() if place in line]
+    table = Path("/proc/self/mountinfo").read_text(errors="replace")
+    lines = [line for line in table.splitlines() if place in line]
     return any(mount.is_given_up for mount in parse_mountinfo("\n".join(lines)))
-
-
-def _existing(folder: Path) -> Path:
-    while not folder.exists() and folder != folder.parent:
-        folder = folder.parent
-    return folder

@@ -220,16 +220,15 @@ permitted = [
 os.getsid(0) == os.getpid() or os.setsid()  # as whoever is started by an init
 before = (lock_memory(), hurry_threads())
 report = become_realtime(before=before)
-assert [grant.what for grant in report.grants] == [
+assert [grant.what for grant in report] == [
     "real-time priority", "locked memory", "priority of the other threads", "out-of-memory shield"]
-assert all(grant.granted for grant, may_have in zip(report.grants, permitted) if may_have), report
-priority, memory, others, shield = report.grants
+assert all(grant.granted for grant, may_have in zip(report, permitted) if may_have), report
+priority, memory, others, shield = report
 if others.granted:
     assert os.getpriority(os.PRIO_PROCESS, 0) == -15
     if os.path.exists("/proc/self/autogroup"):
         assert open("/proc/self/autogroup").read().endswith(" nice -15\\n")
-assert all(grant.detail for grant in report.grants), report
-assert len(report.refused) == sum(not grant.granted for grant in report.grants)
+assert all(grant.detail for grant in report), report
 if priority.granted:
     assert os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK == os.SCHED_RR
     assert os.sched_getparam(0).sched_priority == 10
@@ -245,15 +244,15 @@ child = os.fork()
 if child == 0:
     assert os.sched_getscheduler(0) == os.SCHED_OTHER
     ordinary = become_ordinary()
-    assert ordinary.grants[0].granted, ordinary
-    assert ordinary.grants[1].granted, ordinary
+    assert ordinary[0].granted, ordinary
+    assert ordinary[1].granted, ordinary
     assert os.getpriority(os.PRIO_PROCESS, 0) == 0
     assert open("/proc/self/oom_score_adj").read() == "0\\n"
     status = dict(line.split(":", 1) for line in open("/proc/self/status"))
     assert status["VmLck"].split()[0] == "0"
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0
-print(report)
+print(f"{priority.what}: {priority.detail}")
 """
     assert run_python(script).startswith("real-time priority: ")
 
@@ -335,8 +334,8 @@ resource.setrlimit(resource.RLIMIT_RTPRIO, (0, 0))
 os.setgroups([])
 os.setgid(65534)
 os.setuid(65534)
-report = become_realtime()
-assert all(grant.detail for grant in report.refused), report
-print(len(report.refused), bytearray(50_000_000)[0])
+refused = [grant for grant in become_realtime() if not grant.granted]
+assert all(grant.detail for grant in refused), refused
+print(len(refused), bytearray(50_000_000)[0])
 """
     assert run_python(script) == "3 0\n"

@@ -40,11 +40,8 @@ def belongings_of(
 ) -> Belongings:
     options = {} if resource.takes_more else resource.options  # those are a resource agent's parameters
     containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
-    return Belongings(
-        Application(units, command, containers, node_units, untracked),
-        resource.context.runtime,
-        resource.context.run,
-    )
+    application = Application(units, command, containers, node_units, untracked)
+    return Belongings(application, resource.context.runtime, resource.context.run)
 
 
 def with_containers(resource: Resource, belongings: Belongings, must_run: bool) -> Status:

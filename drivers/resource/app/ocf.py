@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Dict, Iterator, Mapping, Optional, Tuple, Union
 
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, ResourceContext, Status, scoped, seconds
+from opensvc_hb.linux.kernel_files import text_of
 
 from ._positions import LAST, POSITIONS, start_key, stop_key
 from .simple import CHECK_TIMEOUT_S, SimpleApp
@@ -50,7 +51,7 @@ _OF_PACEMAKER = frozenset(
 
 def agent_name(text: str) -> str:
     """Parse the agent's name PROVIDER:TYPE, with an optional `ocf:` prefix."""
-    name = text[4:] if text.startswith("ocf:") else text
+    name = text.removeprefix("ocf:")
     found = _NAME.match(name)
     if found is None:
         raise ValueError(f"'{text}' is no agent: write PROVIDER:TYPE, such as heartbeat:pgsql")
@@ -132,11 +133,8 @@ class OcfApp(SimpleApp):
 
     def concerns(self) -> Tuple[str, ...]:
         if not self.script_path.exists():
-            return (
-                Concern(
-                    f"{self.label} is not on this node: apt install resource-agents", "ocf", prevents=True
-                ),
-            )
+            what = f"{self.label} is not on this node: apt install resource-agents"
+            return (Concern(what, "ocf", prevents=True),)
         return tuple(Concern(text, "ocf") for text in self._wrong_parameters())
 
     def lacks(self) -> str:
@@ -157,9 +155,8 @@ class OcfApp(SimpleApp):
         given = set(self._reskeys())
         for name in sorted(given - parameters.keys()):
             yield f"{self.label} has no parameter {name}: it has {', '.join(sorted(parameters))}"
-        for name in sorted(
-            name for name, is_required in parameters.items() if is_required and name not in given
-        ):
+        required = {name for name, is_required in parameters.items() if is_required}
+        for name in sorted(required - given):
             yield f"{self.label} needs the parameter {name}"
 
     @property
@@ -186,10 +183,7 @@ class OcfApp(SimpleApp):
     @functools.cached_property
     def _text(self) -> str:
         """The text of the agent's script, which contains its metadata."""
-        try:
-            return self.script_path.read_text(errors="replace")
-        except OSError:
-            return ""
+        return text_of(self.script_path)
 
     def _called(self, verb: str) -> Tuple[str, ...]:
         return (str(self.script_path), "monitor" if verb == "status" else verb)
@@ -217,7 +211,5 @@ class OcfApp(SimpleApp):
     def _reskeys(self) -> Dict[str, str]:
         """Return the parameters with their names spelt as in the agent, which may use capitals."""
         names = {name.lower(): name for name in _SPELT.findall(self._text)}
-        plain = (
-            (name[4:] if name.startswith("ocf_") else name, said) for name, said in self.parameters.items()
-        )
+        plain = ((name.removeprefix("ocf_"), said) for name, said in self.parameters.items())
         return {names.get(name, name): said for name, said in plain}

@@ -7,7 +7,7 @@ takeover. Neither is a key that may be this node's own, from before `prkey` was 
 
 from __future__ import annotations
 
-from typing import Callable, Dict, Mapping, NamedTuple, Sequence
+from typing import Callable, Dict, Iterable, Mapping, NamedTuple, Sequence
 
 from ._reserved_in import Shown
 from ._scsi_disks import ScsiDisk
@@ -46,25 +46,23 @@ class Keeping:
 
     def look(self, disks: Sequence[ScsiDisk]) -> Kept:
         """Poll each disk by its first answering path; return the worst finding."""
-        found = [self._look_at(disk, self._judge) for disk in disks]
-        return max(found, key=lambda kept: (kept.is_taken, bool(kept.what)), default=Kept(False, ""))
+        return _worst(self._look_at(disk, self._judge) for disk in disks)
 
     def look_for_others(self, disks: Sequence[ScsiDisk]) -> Kept:
-        found = [self._look_at(disk, self._others_on) for disk in disks]
-        return max(found, key=lambda kept: (kept.is_taken, bool(kept.what)), default=Kept(False, ""))
+        return _worst(self._look_at(disk, self._others_on) for disk in disks)
 
     def _others_on(self, disk: ScsiDisk, shown: Shown) -> Kept:
         others = [key for key in (*shown.keys, shown.holder) if key not in (None, self._key)]
         return Kept(bool(others), f"{disk.device} is another node's" if others else "")
 
     def _look_at(self, disk: ScsiDisk, judge: Callable[[ScsiDisk, Shown], Kept]) -> Kept:
-        problems: Dict[str, str] = {}
+        problems = []
         for path in disk.paths:
             try:
                 return judge(disk, self._ask(path))
             except OSError as error:
-                problems[path] = error.strerror or str(error)
-        return Kept(False, _listed(problems) or f"{disk.device} has no path")
+                problems.append(f"{path} does not answer: {error.strerror or error}")
+        return Kept(False, "; ".join(problems) or f"{disk.device} has no path")
 
     def _judge(self, disk: ScsiDisk, shown: Shown) -> Kept:
         before = self._generations.get(disk.name)
@@ -88,5 +86,5 @@ class Keeping:
         )
 
 
-def _listed(problems: Mapping[str, str]) -> str:
-    return "; ".join(f"{path} does not answer: {why}" for path, why in problems.items())
+def _worst(found: Iterable[Kept]) -> Kept:
+    return max(found, key=lambda kept: (kept.is_taken, bool(kept.what)), default=Kept(False, ""))

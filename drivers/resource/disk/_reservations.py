@@ -142,7 +142,7 @@ class Reservations:
         return f"{self.names.get(key, 'an unknown node')} (key {key_text(key)})"
 
     def view(self, disk: ScsiDisk) -> DiskView:
-        return DiskView(disk, tuple(self._ask(path) for path in disk.paths))
+        return DiskView(disk, tuple(map(self._view_of, disk.paths)))
 
     def objection(self, disk: ScsiDisk) -> str:
         """Return why a disk cannot be reserved, or ""; one answering path is enough."""
@@ -253,26 +253,26 @@ class Reservations:
             hint = "; try no_preempt_abort = true" if action == "--preempt-abort" else ""
             raise ActionError(f"{' '.join(argv)} failed: {_reason(result)}{hint}")
 
+    def _view_of(self, path: str) -> PathView:
+        try:
+            return self._with_registration(self._ask(path))
+        except ActionError as error:
+            return PathView(path, problem=str(error))
+
     def _ask(self, path: str) -> PathView:
         for _ in range(ATTENTION_COUNT):
             texts: List[str] = []
             for question in ("--read-keys", "--read-reservation"):
                 # read only: a device closed after writing makes udev probe it again
-                argv = ["sg_persist", "--no-inquiry", "--readonly", "--in", question, path]
-                try:
-                    result = self._asked(argv)
-                except ActionError as error:
-                    return PathView(path, problem=str(error))
+                result = self._asked(["sg_persist", "--no-inquiry", "--readonly", "--in", question, path])
                 if result.status == UNIT_ATTENTION:
-                    return PathView(path, problem=f"{path} keeps answering Unit Attention")
+                    raise ActionError(f"{path} keeps answering Unit Attention")
                 if result.status != 0:
-                    return PathView(path, problem=f"{path} does not answer: {_reason(result)}")
+                    raise ActionError(f"{path} does not answer: {_reason(result)}")
                 texts.append(result.stdout)
             if parse_generation(texts[0]) == parse_generation(texts[1]):
-                holder, is_our_type = parse_reservation(texts[1])
-                keys = parse_keys(texts[0])
-                return self._with_registration(PathView(path, keys, holder, is_our_type))
-        return PathView(path, problem=f"{path}: its registrations change all the time")
+                return PathView(path, parse_keys(texts[0]), *parse_reservation(texts[1]))
+        raise ActionError(f"{path}: its registrations change all the time")
 
     def _with_registration(self, view: PathView) -> PathView:
         """Find out whether this path's port is registered, by registering it with the same key."""
@@ -281,12 +281,9 @@ class Reservations:
         key = key_text(self.key)
         argv = ["sg_persist", "--no-inquiry", "--readonly", "--out", "--register"]
         argv += [f"--param-rk={key}", f"--param-sark={key}", view.path]
-        try:
-            result = self._asked(argv)
-        except ActionError as error:
-            return PathView(view.path, problem=str(error))
+        result = self._asked(argv)
         if result.status not in (0, CONFLICT):
-            return PathView(view.path, problem=f"{view.path} does not answer: {_reason(result)}")
+            raise ActionError(f"{view.path} does not answer: {_reason(result)}")
         return replace(view, is_registered=result.status == 0)
 
     def _asked(self, argv: List[str]) -> CommandResult:

@@ -127,21 +127,18 @@ class DiskDrbd(Resource):
         dump = self.context.run(["drbdadm", "dump", self.name], LOOK_TIMEOUT_S)
         if dump.status != 0:
             return (Concern(" ".join(dump.stderr.split()) or "drbdadm dump fails", "res", prevents=True),)
-        found = [Concern(*said) for said in self._objections(dump.stdout)]
+        found = [Concern(text, "res", prevents) for text, prevents in self._objections(dump.stdout)]
         if self.look() is None:
             found.append(
                 Concern(f"{self.absent}; at each boot: systemctl enable drbd@{self.name}.target", "res", True)
             )
         return tuple(found)
 
-    def _objections(self, dump: str) -> Iterator[Tuple[str, str, bool]]:
+    def _objections(self, dump: str) -> Iterator[Tuple[str, bool]]:
         shown = self.context.run(question(self.name), LOOK_TIMEOUT_S).stdout
-        for text, prevents in (
-            *objections(self.name, dump, self.context.nodes),
-            *at_boot(self.name, shown),
-            *self._seen_by_lvm(),
-        ):
-            yield text, "res", prevents
+        yield from objections(self.name, dump, self.context.nodes)
+        yield from at_boot(self.name, shown)
+        yield from self._seen_by_lvm()
 
     def _seen_by_lvm(self) -> Iterator[Tuple[str, bool]]:
         """Yield an error if LVM scans the backing disk, where it would bypass DRBD."""

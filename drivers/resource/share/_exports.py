@@ -82,13 +82,8 @@ def target(client: str, path: str) -> str:
 
 
 def parse_etab(text: str) -> Tuple[Export, ...]:
-    found = []
-    for line in text.splitlines():
-        match = _LINE.fullmatch(line)
-        if match:
-            path, client, options = match.groups()
-            found.append(Export(unescaped(path), client, tuple(options.split(","))))
-    return tuple(found)
+    matches = filter(None, map(_LINE.fullmatch, text.splitlines()))
+    return tuple(Export(unescaped(match[1]), match[2], tuple(match[3].split(","))) for match in matches)
 
 
 def read_etab(etab: Path) -> Tuple[Export, ...]:

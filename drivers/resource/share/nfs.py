@@ -38,15 +38,10 @@ Clients = Tuple[Tuple[str, Tuple[str, ...]], ...]
 def clients(text: str) -> Clients:
     """Parse `client(opt,opt) client(opt)` into clients with their options, in order."""
     words = text.replace("),", ") ").split()
-    found = [_CLIENT.fullmatch(word) for word in words]
-    names = [match.group(1) for match in found if match]
-    if not words or None in found or len(set(names)) != len(names):
+    found = {match[1]: match[2] for match in map(_CLIENT.fullmatch, words) if match}
+    if not words or len(found) != len(words):
         raise ValueError(f"malformed share opts: '{text}'. must be in client(opts) client(opts) format")
-    return tuple(
-        (match.group(1), tuple(option for option in match.group(2).split(",") if option))
-        for match in found
-        if match
-    )
+    return tuple((client, tuple(filter(None, options.split(",")))) for client, options in found.items())
 
 
 def shared_path(text: str) -> str:

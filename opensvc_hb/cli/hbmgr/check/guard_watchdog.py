@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Iterator, Optional, Tuple
+from typing import Callable, Optional, Tuple
 
 from opensvc_hb.cli.hbmgr.check.guard_lease import LookShown
 from opensvc_hb.guardian.supervisor import KNOWN_BY
 from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
-from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.kernel_files import bytes_of, open_files
 from opensvc_hb.linux.processes import list_processes
 from opensvc_hb.paths import Root
 
@@ -23,22 +22,10 @@ def holder_of(device: str) -> Optional[Holder]:
     """Return the process that has a device open; None if no such process is visible to this user."""
     names = _FIRST if device in _FIRST else (device, os.path.realpath(device))
     for process in list_processes().values():
-        if any(name in names for name in _open_files(process.pid)):
-            return process.pid, _name(process.pid) or process.name
+        if any(name in names for _, name in open_files(process.pid)):
+            is_ours = KNOWN_BY.encode() in bytes_of(f"/proc/{process.pid}/cmdline")
+            return process.pid, "the guardian" if is_ours else process.name
     return None
-
-
-def _open_files(pid: int) -> Iterator[str]:
-    """Yield the files that a process has open; nothing if it has ended or is another user's."""
-    with contextlib.suppress(OSError):
-        for entry in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208  # names only
-            with contextlib.suppress(OSError):  # closed since
-                yield os.readlink(f"/proc/{pid}/fd/{entry}")  # noqa: PTH115  # of what is no path, too
-
-
-def _name(pid: int) -> str:
-    """Return `the guardian` if the process is our guardian, else ""."""
-    return "the guardian" if KNOWN_BY.encode() in bytes_of(f"/proc/{pid}/cmdline") else ""
 
 
 def look_at_watchdog(
