@@ -292,3 +292,10 @@ def test_events_since_and_their_end_are_chosen_on_the_command_line(tmp_path):
     assert len(json.loads(events("--since", "2019-12-31").stdout)) == 60
     assert json.loads(events("--since", "1h").stdout) == []
     assert events("--since", "soon").returncode == 2
+
+
+@pytest.mark.parametrize("text", ["99999999d", "9" * 400 + "s", "0001-01-01T00:00:00+14:00"])
+def test_a_time_outside_the_calendar_is_refused_with_examples(text):
+    """Not with a traceback."""
+    with pytest.raises(ValueError, match="is outside the calendar: write 2h"):
+        since_of(text, NOW)

@@ -11,11 +11,11 @@ import pytest
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.web import server as web_server
-from opensvc_hb.cli.hbmgr.web.command import _moved, address_of, together
+from opensvc_hb.cli.hbmgr.web.command import _moved, _password, address_of, together
 from opensvc_hb.cli.hbmgr.web.page import Line, failure_page, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
 from opensvc_hb.core.history import Cause, Outage, When
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ConfigurationError, HbError
 
 LOOPBACK = ("127.0.0.1", 0)
 
@@ -229,3 +229,18 @@ def test_a_move_is_red_only_if_a_failure_is_known(cause, is_bad, end):
     """The way back of a drill has its reason on the other node."""
     line = _moved([("web", Outage(When(1.0, 1.0, 1.0), When(2.0, 2.0, 2.0), "n2", "n1", cause))])
     assert (line.is_bad, line.more.endswith(end)) == (is_bad, True)
+
+
+def test_a_password_file_from_notepad_is_read_or_refused_with_the_remedy(tmp_path):
+    """A byte order mark is no part of the password, and no password by itself."""
+    path = tmp_path / "password"
+    path.touch(0o600)
+    path.write_bytes(b"\xef\xbb\xbfsecret\r\n")
+    assert _password(path) == "secret"
+    for data, why in (
+        (b"\xef\xbb\xbf\r\n", "is missing"),
+        ("secret".encode("utf-16"), "save the file as UTF-8"),
+    ):
+        path.write_bytes(data)
+        with pytest.raises(ConfigurationError, match=why):
+            _password(path)

@@ -37,6 +37,13 @@ def since_of(text: str, now: datetime) -> datetime:
     """Parse a time that a user typed: `2h`, `03:12`, `2014-06-12 03:12`, or a journal's timestamp."""
     # `text`: a length of time before now; a time of day, the last one that was; a day, or a day with a
     # time. Raises ValueError: with what may be written.
+    try:
+        return _since_of(text, now).astimezone(now.tzinfo)
+    except (OverflowError, OSError):
+        raise ValueError(f"'{text}' is outside the calendar: write 2h, 30d, or 2014-06-12 03:12") from None
+
+
+def _since_of(text: str, now: datetime) -> datetime:
     words = " ".join(text.split())
     length = _LENGTH.fullmatch(words)
     if length is not None:

@@ -9,6 +9,7 @@ import pwd
 import re
 import ssl
 import time
+from codecs import BOM_UTF8
 from datetime import datetime
 from pathlib import Path
 from typing import List, Optional, Sequence, Tuple
@@ -78,7 +79,7 @@ def _password(path: Path) -> str:
     try:
         with path.open("rb") as file:
             mode = os.fstat(file.fileno()).st_mode
-            line = file.read(PASSWORD_BYTES_MAX + 1).split(b"\n")[0].rstrip(b"\r")
+            line = file.read(PASSWORD_BYTES_MAX + 1).split(b"\n")[0].removeprefix(BOM_UTF8).rstrip(b"\r")
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
     if mode & 0o077:
@@ -88,7 +89,9 @@ def _password(path: Path) -> str:
     try:
         return line.decode()
     except UnicodeDecodeError:
-        raise ConfigurationError(str(path), 1, "", "the password is not UTF-8") from None
+        raise ConfigurationError(
+            str(path), 1, "", "the password is not UTF-8: save the file as UTF-8"
+        ) from None
 
 
 def _tls(certificate: Optional[Path], key: Optional[Path]) -> Optional[ssl.SSLContext]:
