@@ -14,7 +14,7 @@ from typing import Any, Callable, Dict, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent import as_started
 from opensvc_hb.agent.drivers import FAULTS
-from opensvc_hb.agent.early_processes import end_users_of_hidden_data, find_strays, note_idle
+from opensvc_hb.agent.early_processes import end_users_of_hidden_data, find_strays, note_idle, would_hide
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.marking import now_by
@@ -139,6 +139,12 @@ class Acting:
         run: List[ServiceResource] = []
         whole = not self.options.dry_run and self.options.is_whole and groups in (START_ORDER, STOP_ORDER)
         begins = whole and verb == START and action != "startstandby"
+        if verb == START and self._is_left():  # never at a takeover: nothing of the service is here then
+            members = [one for group in self._present(groups) for one in self._selected(action, verb, group)]
+            refusal = would_hide(members, self.loader.started_otherwise(self.service.name))
+            if refusal:
+                self.log.error(refusal)
+                return False
         if begins and not self._strays:
             rids = [member.rid for member in self.service.members]
             lasting_mark.forget(str(self.loader.root.run), self.service.name, rids, unless=self._is_left)

@@ -11,17 +11,18 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 from pathlib import Path
-from typing import Sequence, Tuple
+from typing import Optional, Sequence, Tuple
 
 from opensvc_hb.agent.drivers import FAULTS
 from opensvc_hb.agent.marking import now_at
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.service_file.service import RESERVATIONS, ServiceResource
+from opensvc_hb.agent.service_file.service import RESERVATIONS, Service, ServiceResource
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.ending import end_those
 from opensvc_hb.linux.external_manager import MOMENTS_S, named
-from opensvc_hb.linux.hidden_data import users_of
+from opensvc_hb.linux.hidden_data import unmounted, users_of
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.ownership import HoldingKind
 from opensvc_hb.paths import Root
@@ -60,6 +61,31 @@ def end_users_of_hidden_data(members: Sequence[ServiceResource]) -> None:
         if users:
             member.resource.context.warning(f"{named(users)} works on old data below its mount point: ended")
             end_those(functools.partial(users_of, _mount_points(member)), 0.0, MOMENTS_S, lambda _text: None)
+
+
+def would_hide(members: Sequence[ServiceResource], started: Optional[Service]) -> str:
+    """Return why a running service must not mount these resources; "" if that hides none of its files.
+
+    `started`: the service as it was started, if its file has changed since. The service has seen the files
+    below a mount point that is new. Files below any other one are old data, unless a process has them open.
+    """
+    for member in members:
+        for place in unmounted(_real_mount_points((member,))):
+            is_new = started is not None and place not in _real_mount_points(started.members)
+            users = users_of((place,))
+            if users or (is_new and any(files for _, _, files in os.walk(place))):
+                whose = f"that {named(users)} has open" if users else "that the running service may use"
+                return (
+                    f"{member.rid} would hide the files in {place} {whose}: nothing was mounted; stop the "
+                    f"application, copy them to {member.resource.options.get('dev')}, rename the directory, "
+                    "and try again"
+                )
+    return ""
+
+
+def _real_mount_points(members: Sequence[ServiceResource]) -> Tuple[str, ...]:
+    held = (it for one in members if one.group == "fs" and not one.disable for it in one.resource.holds())
+    return tuple(os.path.realpath(it.name) for it in held if it.kind is HoldingKind.MOUNT_POINT)
 
 
 def on_hidden_data(member: ServiceResource) -> str:

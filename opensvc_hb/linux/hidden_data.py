@@ -16,12 +16,17 @@ from opensvc_hb.linux.mounts import read_mounts
 from opensvc_hb.linux.processes import Process, look_at, with_ancestors
 
 
-def users_of(places: Sequence[str]) -> Tuple[Process, ...]:
-    """Return processes that have a file open below mount points on which nothing is mounted."""
+def unmounted(places: Sequence[str]) -> Tuple[str, ...]:
+    """Return the mount points on which nothing is mounted."""
     if not places:
         return ()
     mounted = {mount.mount_point for mount in read_mounts()}
-    hidden = tuple(f"{place}/" for place in places if place not in mounted and names_in(place))
+    return tuple(place for place in places if place not in mounted)
+
+
+def users_of(places: Sequence[str]) -> Tuple[Process, ...]:
+    """Return processes that have a file open below mount points on which nothing is mounted."""
+    hidden = tuple(f"{place}/" for place in unmounted(places) if names_in(place))
     if not hidden:
         return ()
     spared = with_ancestors(os.getpid())

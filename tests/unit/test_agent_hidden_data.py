@@ -9,10 +9,14 @@ import pytest
 from agent_site import BASE, Site
 from waiting import wait_for
 
+from opensvc_hb.agent import as_started
 from opensvc_hb.agent.actions import run_action
+from opensvc_hb.agent.early_processes import would_hide
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.agent.status.looking import look_at
+from opensvc_hb.agent.sync.renewal import renew
 from opensvc_hb.core.health import alarms_of
+from opensvc_hb.linux import started_mark
 from opensvc_hb.linux.hidden_data import users_of
 
 DATABASE = "import sys, time; file = open(sys.argv[1], 'a'); print(flush=True); time.sleep(1000)"
@@ -57,3 +61,59 @@ def test_it_is_an_alarm_and_a_start_ends_it(data, tmp_path):
     assert f"below {folder}" in alarm
     run_action(site.loader, site.loader.service("svc"), "start", Options())
     wait_for(lambda: program.poll() is not None, "it has ended")
+
+
+APPLICATION = "[container#1]\ntype = fake\nfile = FILE:app\n"
+
+
+def running(tmp_path, started, now):
+    """A node whose service was started from one file, and has another one now."""
+    site = Site(tmp_path)
+    site.service("svc", BASE + APPLICATION + started)
+    started_mark.set_mark(site.root, "svc")
+    as_started.keep(site.root, "svc", site.root.etc / "svc.env")
+    site.service("svc", BASE + APPLICATION + now)
+    return site
+
+
+def is_refused(site, way):
+    """Start the file system in one of the ways; its missing device ends a start that is not refused."""
+    service = site.loader.service("svc")
+    if way == "syncnodes":
+        renew(site.loader, service, Options(), lambda _what: True)
+    else:
+        run_action(site.loader, service, "start", Options(rids=("fs#1",) if way == "monitor" else ()))
+    log = " ".join(site.log)
+    assert ("would hide the files in" in log) != ("device does not exist" in log), log
+    return "would hide the files in" in log
+
+
+@pytest.mark.parametrize("way", ["syncnodes", "on", "monitor"])
+@pytest.mark.parametrize("has_files", [True, False])
+def test_a_second_disk_hides_no_file_of_a_running_service(tmp_path, way, has_files):
+    """No process has the file open, and the mount point is a link."""
+    (tmp_path / "uploads/2014").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("uploads")
+    if has_files:
+        (tmp_path / "uploads/2014/.photo").touch()
+    site = running(tmp_path, "", MOUNTED.format(mnt=tmp_path / "link"))
+    assert is_refused(site, way) == has_files
+
+
+def test_old_data_prevent_a_mount_only_while_a_process_of_a_running_node_has_them_open(data, tmp_path):
+    """The file system was unmounted under the running service."""
+    folder, program = data
+    mounted = MOUNTED.format(mnt=folder)
+    site = running(tmp_path / "a", mounted, f"{mounted}restart = 1\n")
+    assert f"process {program.pid} " in would_hide(site.loader.service("svc").members, None)
+    assert is_refused(site, "monitor")
+    program.kill()
+    program.wait()
+    assert not is_refused(running(tmp_path / "b", mounted, f"{mounted}restart = 1\n"), "monitor")
+
+
+def test_files_below_a_new_mount_point_prevent_no_takeover(data, tmp_path):
+    """The start ends the process that has them open, and goes on."""
+    site = running(tmp_path, "", MOUNTED.format(mnt=data[0]))
+    started_mark.remove_mark(site.root, "svc")
+    assert not is_refused(site, "on")

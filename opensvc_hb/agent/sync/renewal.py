@@ -15,6 +15,7 @@ from typing import Callable, List, Mapping, NamedTuple, Optional, Tuple
 
 from opensvc_hb.agent import as_started
 from opensvc_hb.agent.actions import run_action
+from opensvc_hb.agent.early_processes import would_hide
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.progress import Progress
 from opensvc_hb.agent.resource import Status
@@ -74,6 +75,10 @@ def renew(
     if started is None:
         return _complete(loader, service, options.dry_run, progress)
     log, found = loader.log(service.name), renewal(started, service)
+    refusal = would_hide(tuple(_running(service).values()), started)
+    if refusal:
+        log.error(refusal)
+        return 1
     for rid in found.later:
         log.info(f"{rid} has changed: that holds from its next start on")
     agreed = {m.rid for m in service.members if any(m.is_named(rid) for rid in options.rids)}
