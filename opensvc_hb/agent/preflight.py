@@ -31,6 +31,7 @@ class Finding(NamedTuple):
 
     text: str
     prevents: bool = False
+    is_hint: bool = False  # advice that is shown without --all
 
 
 def concerns_here(loader: Loader) -> Tuple[Finding, ...]:
@@ -78,11 +79,13 @@ def _of_service(loader: Loader, service: Service, file: Configuration) -> Iterat
         if member.disable:
             continue
         for text in _of_member(loader, service.name, member):
-            if isinstance(text, Concern):
+            if not isinstance(text, Concern):
+                yield Finding(f"{service.name}: {member.rid}: {text}")
+            elif text.keyword != "monitor":
                 prevents = text.prevents and not member.optional
                 yield Finding(_placed(file, scopes, member.rid, text.keyword, text), prevents)
-            else:
-                yield Finding(f"{service.name}: {member.rid}: {text}")
+            elif not member.monitor and service.of_group("hb"):
+                yield Finding(_placed(file, scopes, member.rid, text.keyword, text), is_hint=True)
     yield from _commands(service, file, scopes)
     yield from (Finding(str(notice)) for notice in changeable_programs(service, file))
 

@@ -97,29 +97,36 @@ def restart_resource(
     options = Options(cluster=True, rids=(rid,), stop_within_s=RESTART_STOP_S)
     # A program may run although its check says down. Other resources cannot exist twice, and the stop of a
     # file system would kill the applications on it.
-    is_program = any(member.rid == rid for member in service.of_group("app", "container"))
-    for verb in ("stop", "start") if is_program else ("start",):
+    member = next((member for member in service.members if member.rid == rid), None)
+    if member is None:
+        log.error(f"no resource {rid} in this service")
+        return 1
+    if member.group == "ip":  # no start brings a link back, and a switch may be restarting
+        _comes_true(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
+    for verb in ("stop", "start") if member.group in ("app", "container") else ("start",):
         status = run_action(loader, service, verb, options, may_begin=may_begin)
         if status != 0:
             return status
-    member = next(member for member in service.members if member.rid == rid)
-    if not _gets_ready(member, sleep):
+    if not _comes_true(lambda: _is_up(member), member.ready_limit_s, sleep):
         log.error(f"resource {rid} was started and is not up")
         return 1
     log.info(f"monitored resource {rid} restarted. abording TOC.")
     return 0
 
 
-def _gets_ready(member: ServiceResource, sleep: Callable[[float], None]) -> bool:
+def _is_up(member: ServiceResource) -> bool:
+    member.resource.messages.clear()
+    return member.resource.status() is Status.UP
+
+
+def _comes_true(condition: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
     waited_s = 0.0
-    while True:
-        member.resource.messages.clear()
-        if member.resource.status() is Status.UP:
-            return True
-        if waited_s >= member.ready_limit_s:
+    while not condition():
+        if waited_s >= limit_s:
             return False
         sleep(READY_LOOK_S)
         waited_s += READY_LOOK_S
+    return True
 
 
 def run_prepare(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callable[..., CommandResult]) -> int:

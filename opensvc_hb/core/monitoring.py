@@ -34,6 +34,7 @@ from opensvc_hb.core.summarise import is_shared
 from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates
 from opensvc_hb.core.turn import Turn, begin_stop, decision_inputs
 from opensvc_hb.core.watching import (
+    UNREACHED,
     WatchedResource,
     answered,
     at_rest,
@@ -177,6 +178,13 @@ def progress(turn: Turn, name: str) -> None:
     if holding_rule(state, instance, turn.now).id not in RUNS_HERE:
         return
     rows = monitor_rows(state, instance, turn.now)
+    for resource, rule in rows:
+        known = instance.watching.resource(resource.rid)
+        if UNREACHED in known.detail and known.held_by == "M11" and rule.verdict >= MonitorVerdict.PREPARE:
+            # The other node has its link back. If a switch was away, this node has it too: probe first.
+            watching = instance.watching.with_resource(replace(known, downs_count=1))
+            instance = replace(instance, watching=watching)
+            rows = monitor_rows(state, instance, turn.now)
     if not rows:
         return
     for resource, rule in rows:

@@ -16,6 +16,8 @@ ALL_IS_WELL = "M1"  # the row of a resource that is up
 
 UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may itself wait for an answer
 
+UNREACHED = "nobody reaches it"  # in the message of an address whose interface has no link
+
 MOVES_KEPT = 100  # more moves than that are never asked for
 
 
@@ -80,6 +82,9 @@ def answered(
     if answer is ProbeStatus.DOWN and known.answer is ProbeStatus.UPGRADING:
         answer = ProbeStatus.STOPPED
     answer = ProbeStatus.DOWN if answer is ProbeStatus.STOPPED and known.downs_count else answer
+    # A network manager removes an address while its link is away. That is no failure once the link is back.
+    if answer is ProbeStatus.DOWN and UNREACHED in known.detail and UNREACHED not in detail:
+        answer = ProbeStatus.STOPPED
     is_down = answer in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
     downs = known.downs_count + 1 if is_down else 0
     spent = is_down and (is_spent or known.is_spent)

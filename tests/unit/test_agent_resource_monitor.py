@@ -7,7 +7,8 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.agent.lock import service_lock
-from opensvc_hb.agent.resource import CommandResult
+from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.resource import CommandResult, Concern, Resource
 from opensvc_hb.agent.resource_monitor import (
     ResourceMonitorCommand,
     is_in_hand,
@@ -267,3 +268,24 @@ def test_containers_whose_restart_policy_is_removed_are_restarted_without_monito
     site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\n" + app.format(2))
     (declared,) = EmbeddedAgent(site.root, "n1", site.loader).declare().services
     assert declared.monitoring.resources == (Monitored("app#1", 5, moves=False),)
+
+
+@pytest.mark.parametrize(("away_s", "waited_s"), [(0, 0), (12, 12), (1000, 60)])
+def test_the_restart_of_an_address_waits_for_its_link(site, away_s, waited_s):
+    """Else a switch that restarts would use up all restarts within seconds."""
+    site.service("svc", BASE + HEARTBEAT + RESOURCE.replace("fs#1", "ip#1"))
+    service, slept = site.loader.service("svc", cluster=True), []
+    service.of_group("ip")[0].resource.lacks = lambda: "no link" * (sum(slept) < away_s)
+    assert restart_resource(site.loader, service, "ip#1", "1/2", slept.append) == 0
+    assert (sum(slept), site.journal) == (waited_s, ["start ip#1"])
+
+
+@pytest.mark.parametrize(("more", "hints"), [(HEARTBEAT, 1), ("monitor = true\n" + HEARTBEAT, 0), ("", 0)])
+def test_advice_to_monitor_a_resource_is_given_only_where_it_helps(site, monkeypatch, more, hints):
+    """Not if it is monitored, nor if no heartbeat drives its service."""
+    site.service("svc", BASE + "[ip#1]\ntype = fake\nfile = FILE:up\n" + more)
+    monkeypatch.setattr(
+        Resource, "concerns", lambda one: (Concern("watch it", "monitor"),) * (one.group == "ip")
+    )
+    found = [each for each in concerns_here(site.loader) if each.text.endswith("ip#1.monitor: watch it")]
+    assert [(each.is_hint, each.prevents) for each in found] == [(True, False)] * hints

@@ -561,3 +561,31 @@ def test_a_resource_without_monitor_is_restarted_but_never_moves_its_service():
     state, effects = tell(finish(state)[0], DOWN, DOWN, DOWN)
     assert actions(effects) == []
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M6"]
+
+
+NO_LINK = ResourcesReported(
+    "svc1", Avail.MIXED, (ResourceReport("app#1", DOWN, "nobody reaches it: no link"),)
+)
+
+
+def test_an_address_that_is_gone_when_its_link_returns_is_restored_once_without_a_restart_left():
+    """If that start does not bring it back, the service moves."""
+    state, _ = step(running_node(watched_config()), NO_LINK, NOW)
+    state, effects = tell(state, DOWN)
+    assert actions(effects) == [ActionVerb.RESTART]
+    state, _ = finish(state)
+    state, effects = tell(state, DOWN)
+    assert actions(effects) == [ActionVerb.STOP]
+
+
+def test_a_link_that_returns_on_the_other_node_is_probed_here_before_a_move():
+    """Both nodes have lost their switch, and the other one notices first that it is back."""
+    config = watched_config()
+    state = running_node(config, State.STOPPING)
+    for _ in range(3):
+        state, effects = step(state, NO_LINK, NOW)
+    assert state.instances["svc1"].watching.resource("app#1").held_by == "M11"
+    state, effects = step(replace(state, peers=running_node(config).peers), NO_LINK, NOW)
+    assert (actions(effects), len(only(effects, fx.LookAgain))) == ([], 1)
+    assert actions(step(state, report(UP), NOW)[1]) == []
+    assert actions(step(state, NO_LINK, NOW)[1]) == [ActionVerb.STOP]

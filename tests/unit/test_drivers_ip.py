@@ -89,6 +89,7 @@ def ip(tmp_path, network, transcript=(), rid="ip#1", lent=None, **written):
     class OnFakeNetwork(kind):
         hosts_path = tmp_path / "hosts"
         networkd_links = tmp_path / "links"
+        manager_devices = tmp_path / "devices"
 
         def open_network(self):
             return network
@@ -845,3 +846,27 @@ def test_echo_checksum_is_right():
     padded = request + bytes(len(request) % 2)
     total = sum(int.from_bytes(padded[i : i + 2], "big") for i in range(0, len(padded), 2))
     assert (total & 0xFFFF) + (total >> 16) == 0xFFFF
+
+
+def test_an_address_that_was_removed_with_its_link_says_so(tmp_path):
+    """The monitor then knows that the link is the cause. A node that never had the address says nothing."""
+    network = FakeNetwork()
+    made, _ = ip(tmp_path, network)
+    made.is_sought, own = False, network.addresses[:]
+    cut(network)
+    assert (made.status(), made.messages) == (Status.DOWN, [])
+    made.start()
+    network.addresses = own
+    assert (made.status(), made.messages) == (Status.DOWN, [f"{UNREACHED}{made.lacks()}"])
+
+
+@pytest.mark.parametrize(
+    ("state", "is_said"), [("managed=true", True), ("managed=false", False), ("", False)]
+)
+def test_network_manager_takes_the_address_away(tmp_path, state, is_said):
+    """Only from an interface that it manages."""
+    made, _ = ip(tmp_path, FakeNetwork())
+    (tmp_path / "devices").mkdir()
+    (tmp_path / "devices/2").write_text(f"[device]\n{state}\n")
+    said = [text for text in made.concerns() if "NetworkManager" in text]
+    assert [(text.keyword, text.prevents) for text in said] == [("monitor", False)] * is_said

@@ -11,6 +11,7 @@ from opensvc_hb.linux.kernel_files import names_in, text_of
 
 # What systemd-networkd does with each interface, by the kernel's number of it.
 NETWORKD_LINKS = Path("/run/systemd/netif/links")
+MANAGER_DEVICES = Path("/run/NetworkManager/devices")  # the same for NetworkManager
 SYS_NET = Path("/sys/class/net")
 NO_LINK = "has no link: look at its cable and its switch port"
 _NETWORKD_FOLDERS = ("/usr/lib", "/lib", "/usr/local/lib", "/run", "/etc")
@@ -86,6 +87,14 @@ def networkd_concerns(
         f"systemd-networkd takes {address} away from {interface.name} when it is restarted or upgraded: "
         f"write the lines [Network] and KeepConfiguration=static into {remedy}",
     )
+
+
+def network_manager_concerns(interface: Interface, address: Address, devices: Path) -> Tuple[str, ...]:
+    """Warn if NetworkManager manages the interface; the warning is left out for a monitored address."""
+    if interface.is_loopback or "managed=true" not in text_of(devices / str(interface.index)).split():
+        return ()
+    what = f"NetworkManager removes {address} if {interface.name} has no link for some seconds"
+    return (Concern(f"{what}, and nothing restores it: write monitor = true and restart = 2", "monitor"),)
 
 
 def runs_nowhere(

@@ -13,6 +13,7 @@ from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.remedy import retry_word, typed_there
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.situation import Rule
+from opensvc_hb.core.watching import UNREACHED
 from opensvc_hb.daemon.alarms.alarm_input import TextWithCommand
 from opensvc_hb.links.slot import SlotProblem
 
@@ -56,9 +57,6 @@ COMMANDS: Mapping[str, Tuple[str, str]] = {
     "U15": ("repair the link that fails:", "hbmgr links"),
 }
 
-
-# So a resource begins what it says (`agent.resource.UNREACHED`) that no start brings back.
-UNREACHED = "nobody reaches it"
 
 # Rows whose sentence ends with advice that the command gives better.
 _SAYS_WHAT_TO_DO = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})

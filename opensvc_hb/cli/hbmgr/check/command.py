@@ -73,6 +73,7 @@ class _Check:
         self._errors: List[str] = []
         self._obstacles: List[str] = []
         self._notes: List[str] = []
+        self._shown: List[str] = []  # the notes of resources that are hints
         # How the errors of the cluster's files begin, which the services' readers repeat.
         self._told: Tuple[str, ...] = ()
         self._grade: Optional[Grade] = None
@@ -91,7 +92,7 @@ class _Check:
             self._judge(files, declared.services)
         if self._with_machine:
             self._look_at_node(declared.disabled)
-        hints = (*self._unobeyed(), *self._hints())
+        hints = (*self._shown, *self._unobeyed(), *self._hints())
         links, count = len(files.links) if files else 0, len(declared.services)
         return Findings(
             errors=tuple(self._errors),
@@ -176,6 +177,7 @@ class _Check:
 
             for finding in concerns_here(Loader(self._place, self._node)):
                 (self._obstacles if finding.prevents else self._notes).append(finding.text)
+                self._shown += [finding.text] if finding.is_hint else []
         status = ask_daemon(self._place, {"request": "status"}).get("status", {})
         self._obstacles += ailing(self._place, status)
         suffix = ".env" if self._choice.driving is None else ending(self._choice.driving)
