@@ -86,7 +86,7 @@ def check_machine(
     for link in links:
         if link.type.is_disk:
             check.disk(link)
-        elif not link.type.is_slot:
+        elif not link.type.is_slot and not check.is_for_another(link, links):
             check.network(link)
     return tuple(check.errors), tuple(check.notes)
 
@@ -120,6 +120,13 @@ class _Check:
         self._settled: Dict[str, List[Extent]] = {}
         self.errors: List[ConfigurationError] = []
         self.notes: List[str] = []
+
+    def is_for_another(self, link: Link, links: Sequence[Link]) -> bool:
+        """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
+        own = {address for addresses in self._machine.interfaces.values() for address in addresses}
+        if link.type is not LinkType.UNICAST or link.address in own or len({it.node for it in links}) < 3:
+            return False
+        return any(other.node == link.node and other.address in own for other in links)
 
     def network(self, link: Link) -> None:
         """Check the link's interface, if this node's end of the link uses it."""

@@ -382,3 +382,22 @@ def test_a_network_on_which_nothing_ever_came_is_told_with_its_port():
         ]
         (text,) = [text for text in texts if f"is not heard on {net}" in text]
         assert (f"a firewall or a switch may stop UDP {port} on the way here" in text) == is_told
+
+
+@pytest.mark.parametrize(
+    ("nodes", "error", "is_said"),
+    [
+        ((*NODES, "n3"), "interface {} does not exist", False),
+        ((*NODES, "n3"), "Address already in use", True),
+        (NODES, "interface {} does not exist", True),
+    ],
+)
+def test_a_line_to_a_third_node_needs_no_interface_here(nodes, error, is_said):
+    """That node may have other names for its interfaces, or a network that this node is not in."""
+    config = make_config(links=("unicast",), nodes=nodes)
+    (link,), peer = config.links_from(THERE), make_peer(config)
+    error = error.format(link.device)
+    peer = replace(peer, links={link.id: replace(peer.links[link.id], heard_at=None, error=error)})
+    counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, failing=True, last_error=error)}
+    found = alarms(AlarmInput(make_node(config, [], peer), NOW, counters=counters))
+    assert any("DOWN here, and tried again" in alarm.text for alarm in found) == is_said

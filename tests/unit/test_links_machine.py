@@ -244,3 +244,12 @@ def test_links_a_disk_that_came_late_is_judged_before_it_is_written(tmp_path):
     said = [objection(link, links, NODES[0], Protocol.NATIVE) for link in links]
     assert said[0] == ""
     assert "overlaps the slot of line 1" in said[1]
+
+
+def test_links_a_unicast_line_to_a_third_node_needs_no_interface_here():
+    """That node has other names for its interfaces. Each sender needs a line to this node."""
+    ways = [(NODES[0], "eth0", "10.0.0.2"), ("n2", "ens3", "10.0.0.3"), ("n3", "eth0", "10.0.0.1")]
+    lines = [make_link(node=node, type=LinkType.UNICAST, device=dev, address=to) for node, dev, to in ways]
+    to_here = make_link(node="n2", type=LinkType.UNICAST, device="eth0", address="10.0.0.1", port=5011)
+    assert check(*lines, to_here) == ([], [])
+    assert "'ens3' does not exist" in check(*lines)[0][0]

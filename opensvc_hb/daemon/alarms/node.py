@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from typing import Dict, Iterator, List
 
-from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.config import Link
+from opensvc_hb.core.node_state import Liveness, NodeState
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
 
 HEARD = (Liveness.ALIVE, Liveness.ONE_WAY)
+
+
+def is_for_another(state: NodeState, link: Link) -> bool:
+    """Tell whether a peer's link is addressed to a third node, and was never heard here."""
+    peer = state.peers.get(link.node)
+    known = peer.links.get(link.id) if peer is not None else None
+    if not state.config.is_for_one(link) or known is None or known.heard_at is not None:
+        return False
+    return not known.error or known.error.endswith(f"interface {link.device} does not exist")
 
 
 def without_a_path(sight: AlarmInput) -> Iterator[Alarm]:
@@ -15,7 +25,7 @@ def without_a_path(sight: AlarmInput) -> Iterator[Alarm]:
     causes: Dict[str, List[str]] = {}
     for link in sight.state.config.links:
         counters = sight.counters.get(link.id)
-        if counters is not None and counters.failing:
+        if counters is not None and counters.failing and not is_for_another(sight.state, link):
             causes.setdefault(counters.last_error, []).append(link.id)
     for cause, links in causes.items():
         yield Alarm(

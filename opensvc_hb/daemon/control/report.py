@@ -27,6 +27,7 @@ from opensvc_hb.core.target import TargetOrder
 from opensvc_hb.daemon.advice import UNGUARDED, guards, lasting_notes
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
+from opensvc_hb.daemon.alarms.node import is_for_another
 from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import copy_words, newer_copies
 from opensvc_hb.daemon.instance_warnings import warnings_of
@@ -59,7 +60,7 @@ def status_document(
         "links": [
             link_document(state, link, counters.get(link.id), now, notices.pid)
             for link in state.config.links
-            if not _is_for_another(state, link)
+            if not is_for_another(state, link)
         ],
         "services": {
             name: service_document(state, instance, sight.rules.get(name), now)
@@ -73,13 +74,6 @@ def status_document(
         "takeovers": notices.takeovers,
         "notify": notices.notify,
     }
-
-
-def _is_for_another(state: NodeState, link: Link) -> bool:
-    """Tell whether a peer's link is addressed to a third node, and was never heard here."""
-    peer = state.peers.get(link.node)
-    known = peer.links.get(link.id) if peer is not None else None
-    return state.config.is_for_one(link) and known is not None and known.heard_at is None and not known.error
 
 
 def _age(at: Optional[float], now: float) -> Optional[float]:
