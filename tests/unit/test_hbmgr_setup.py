@@ -1,23 +1,30 @@
 """`hbmgr setup`: two nodes become a cluster, or both stay as they were."""
 
 import json
+import os
+import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
 import pytest
+from waiting import wait_for
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.command import RUNS
-from opensvc_hb.cli.hbmgr.setup import node_steps
+from opensvc_hb.cli.hbmgr.command import RUNS, run
+from opensvc_hb.cli.hbmgr.setup import node_steps, services
+from opensvc_hb.cli.hbmgr.setup.joining import CannotJoin, joined, rows_of
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.setup.plan import Address, SeenDisk, disks_of_both, ways_between
 from opensvc_hb.cli.hbmgr.setup.run import Setup
 from opensvc_hb.daemon.configuration.files import read_cluster_files
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.links.slot import BLOCK_BYTES
 from opensvc_hb.paths import Root
 
 LOOPBACK = {"n1": "127.0.0.1", "n2": "127.0.0.2"}
+ALL = {**LOOPBACK, "n3": "127.0.0.3"}
 
 
 @pytest.fixture
@@ -30,10 +37,10 @@ def disk():
 
 
 class Pair:
-    """Two nodes on this machine, each with a tree of its own, which reach each other on `lo`."""
+    """Two nodes and a spare one on this machine, each with its own tree, which reach each other on `lo`."""
 
     def __init__(self, folder):
-        self.roots = {name: Root(folder / name) for name in LOOPBACK}
+        self.roots = {name: Root(folder / name) for name in ALL}
         self.refusing = {}
         """What a node refuses, by its name."""
         self.disks = {}
@@ -56,18 +63,18 @@ class Pair:
                 request = {**request, "disk": self.disks[name]}
             said = ask(request)
             if request["do"] == "look":
-                said["addresses"] = [("lo", LOOPBACK[name], 8, False)]
+                said["addresses"] = [("lo", ALL[name], 8, False)]
             return said
 
         return asked
 
-    def set_up(self, *words, source="n1"):
+    def set_up(self, *words, source="n1", other=""):
         """Run the command on a node, as a program would; returns its exit code and what it said."""
         options = make_parser(RUNS).parse_args(["setup", "other", "--format", "json", *words])
-        names = [source, *(name for name in LOOPBACK if name != source)]
-        setup = Setup(options, self.roots[source], *map(self.ask, names))
-        setup.look("other", with_disks=False)
-        return setup.do(asks=False), "\n".join(setup.said)
+        setup = Setup(options, self.roots[source], self.ask(source), self.ask)
+        self.procedure = setup.procedure
+        code = setup.do(other or {"n1": "n2", "n2": "n1"}[source], asks=False)
+        return code, "\n".join(setup.procedure.said)
 
     def files(self, name):
         """Return what is in a node's directory."""
@@ -88,7 +95,7 @@ def test_both_nodes_get_the_same_files_and_a_second_run_changes_nothing(pair, di
     files = pair.files("n1")
     assert files == pair.files("n2")
     assert disk.read_bytes() == bytes(1 << 20), "the mark is gone"
-    for name, place in pair.roots.items():
+    for name, place in list(pair.roots.items())[:2]:
         links = read_cluster_files(place, name).links
         assert [(link.node, link.type.value) for link in links] == [
             ("n1", "unicast"),
@@ -117,7 +124,7 @@ def test_another_set_up_is_not_overwritten(pair, disk):
     for name in ("monitor", "nodes", "key"):
         (pair.roots["n2"].hb / name).unlink()
     (pair.roots["n1"].hb / "nodes").write_text("n1\nn3\n")
-    with pytest.raises(SetupRefused, match="n1 is set up already, with the nodes n1, n3"):
+    with pytest.raises(SetupRefused, match="'n2' is not in the nodes file"):
         pair.set_up("--networks-alone")
     assert pair.files("n1") == {**files, "nodes": "n1\nn3\n"}
     assert pair.files("n2") == {}
@@ -127,8 +134,9 @@ def test_another_set_up_is_not_overwritten(pair, disk):
 def test_one_node_refuses_and_both_are_as_before(pair, node, refused):
     """Whichever it is, and however far the other one was."""
     pair.refusing[node] = refused
-    with pytest.raises(SetupRefused, match=f"{node}: no space left"):
+    with pytest.raises(HbError, match=f"{node}: no space left"):
         pair.set_up("--networks-alone")
+    assert not pair.procedure.changed
     assert (pair.files("n1"), pair.files("n2")) == ({}, {})
 
 
@@ -141,7 +149,7 @@ def test_passwords_of_a_node_are_copied_and_not_shown(pair):
     (pair.roots["n2"].hb / "monitor").unlink()
     code, said = pair.set_up()
     assert (code, pair.files("n1")) == (ExitCode.DONE, pair.files("n2"))
-    assert "conf.d/fence.conf (not shown)" in said
+    assert "write conf.d/fence.conf, monitor on n2" in said
     assert "secret-1" not in said
 
 
@@ -211,7 +219,7 @@ def test_a_dry_run_writes_nothing_and_shows_what_each_line_is_for(pair, disk):
     assert code is ExitCode.DONE
     assert "The disk that both see" in said
     assert (pair.files("n1"), pair.files("n2")) == ({}, {})
-    with pytest.raises(SetupRefused, match=r"n1: .*monitor:.*/dev/nowhere does not exist"):
+    with pytest.raises(SetupRefused, match=r"n1: /dev/nowhere: does not exist.*part of one$"):
         pair.set_up("--disk", "/dev/nowhere", "--dry-run")
 
 
@@ -282,7 +290,7 @@ def test_etcd_and_cards_come_with_their_passwords_on_both_nodes(pair, tmp_path):
     code, said = pair.set_up(*etcd, *cards)
     assert code is ExitCode.DONE
     assert "s3cret" not in said
-    for name, place in pair.roots.items():
+    for name, place in list(pair.roots.items())[:2]:
         settings = read_cluster_files(place, name, with_machine=False).settings
         assert settings.etcd.password() == "s3cret of etcd"
         assert [(device.node, device.agent) for device in settings.fences] == [
@@ -292,3 +300,262 @@ def test_etcd_and_cards_come_with_their_passwords_on_both_nodes(pair, tmp_path):
         password = next(value for key, value in settings.fences[0].options if key == "password_script")
         assert Path(password.split()[-1]).read_text() == "s3cret of the card\n"
         assert {path.stat().st_mode & 0o77 for path in (place.hb / "card", place.hb / "secret")} == {0}
+
+
+def test_the_plan_comes_first_and_json_says_whether_anything_changed(pair, capsys):
+    """An error is a JSON document, too."""
+
+    def typed(*words):
+        options = make_parser(RUNS).parse_args(["setup", "n2", "--format", "json", *words])
+        setup = Setup(options, pair.roots["n1"], pair.ask("n1"), pair.ask)
+        setup.procedure.run(lambda: setup.do("n2", asks=False))
+        return json.loads(capsys.readouterr().out)
+
+    dry, first, second = (typed("--networks-alone", *more) for more in (["--dry-run"], [], []))
+    plan = ["write key, nodes, monitor on n2", "write key, nodes, monitor on n1", "check n1 and n2"]
+    assert dry["plan"] == first["plan"] == plan
+    assert [(it["ok"], it["changed"]) for it in (dry, first, second)] == [
+        (True, False),
+        (True, True),
+        (True, False),
+    ]
+    assert first["written"] == {node: ["key", "nodes", "monitor"] for node in LOOPBACK}
+    refused = typed("--timeout", "9")
+    assert (refused["code"], refused["changed"]) == (ExitCode.REFUSED, False)
+    assert "otherwise than --timeout says" in refused["error"]
+
+
+@pytest.mark.parametrize("words", [(), ("--dry-run",)])
+def test_the_remedy_for_a_used_disk_works_before_the_setup(pair, disk, monkeypatch, words):
+    """It erases nothing without consent."""
+    used = bytes(1080) + b"\x53\xef" + bytes(1 << 20)
+    disk.write_bytes(used)
+    with pytest.raises(SetupRefused, match=f"an ext file system.*on n1: hbmgr clear-disk {disk}$"):
+        pair.set_up("--disk", str(disk), *words)
+    monkeypatch.setenv("OSVC_ROOT", str(pair.roots["n1"].top))
+    with pytest.raises(HbError, match="holds an ext file system: nothing was cleared"):
+        run(["clear-disk", str(disk)])
+    assert disk.read_bytes() == used
+    assert run(["clear-disk", str(disk), "--force"]) is ExitCode.DONE
+    assert pair.set_up("--disk", str(disk))[0] is ExitCode.DONE
+
+
+# -- a node that was rebuilt, and a third one ---------------------------------------------------
+
+
+def with_services(pair):
+    """Give n1 a service of both nodes with a start script, and one of its own."""
+    etc = pair.roots["n1"].etc
+    (etc / "web.env").write_text("[DEFAULT]\nnodes = n1 n2\n[app#1]\nscript = web.service\n")
+    (etc / "web.env").chmod(0o600)
+    (etc / "own.env").write_text("[DEFAULT]\nnodes = n1\n")
+    (etc / "web.dir").mkdir()
+    (etc / "web.dir/start").touch(0o755)
+    (etc / "web.d").symlink_to("web.dir")
+
+
+@pytest.fixture
+def rebuilt(pair, disk, monkeypatch):
+    """A cluster with settings and services, whose n2 has only the package's files again."""
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+    pair.set_up("--disk", str(disk))
+    with_services(pair)
+    (pair.roots["n1"].hb / "hb.conf").write_text("[hb]\ntakeover = ask\n")
+    for path in pair.roots["n2"].hb.iterdir():
+        path.unlink()
+    (pair.roots["n2"].hb / "hb.conf").write_text("[hb]\n# takeover = auto\n")
+    return pair
+
+
+@pytest.mark.parametrize("source", LOOPBACK)
+def test_a_rebuilt_node_gets_the_settings_and_its_services(rebuilt, source):
+    """With their directories, modes and links; not a service that it may not run."""
+    assert rebuilt.set_up(source=source)[0] is ExitCode.DONE
+    etc = rebuilt.roots["n2"].etc
+    assert rebuilt.files("n2") == rebuilt.files("n1")
+    assert sorted(path.name for path in etc.iterdir()) == [
+        "hb",
+        "web",
+        "web.cluster",
+        "web.d",
+        "web.dir",
+        "web.env",
+    ]
+    assert (etc / "web.env").read_text() == (rebuilt.roots["n1"].etc / "web.env").read_text()
+    assert [(etc / name).stat().st_mode & 0o700 for name in ("web.env", "web.d/start")] == [0o600, 0o700]
+    assert (etc / "web.env").stat().st_mode & 0o77 == 0
+    assert (etc / "web").readlink().name == "svcmgr"
+    assert "nothing was changed" in rebuilt.set_up(source=source)[1]
+
+
+def test_beside_an_installed_agent_a_rebuilt_node_gets_the_links_of_that_agent(rebuilt, monkeypatch):
+    """They are made there, by the function that `hbmgr add` uses."""
+    made = []
+    monkeypatch.setattr(services, "choose", lambda _place: type("Choice", (), {"driving": "agent"}))
+    monkeypatch.setattr(
+        services, "make_links", lambda agent, new: made.append((agent, new.file.path, new.node))
+    )
+    rebuilt.set_up()
+    assert made == [("agent", str(rebuilt.roots["n2"].etc / "web.env"), "n2")]
+
+
+def test_a_failure_leaves_a_rebuilt_node_as_it_was(rebuilt):
+    """Its services are gone again, and it has the package's hb.conf."""
+    before, rebuilt.refusing["n2"] = rebuilt.files("n2"), "check"
+    with pytest.raises(HbError, match="all steps were undone"):
+        rebuilt.set_up()
+    assert (rebuilt.files("n2"), [path.name for path in rebuilt.roots["n2"].etc.iterdir()]) == (
+        before,
+        ["hb"],
+    )
+
+
+def test_a_node_with_an_empty_disk_of_the_same_name_is_refused(rebuilt, disk):
+    """Its lease would be where no other node looks."""
+    other = disk.with_name("other.img")
+    other.write_bytes(bytes(1 << 20))
+    disk.write_bytes(b"a slot".ljust(BLOCK_BYTES) + bytes(1 << 20))
+    rebuilt.asks_nobody, rebuilt.disks = True, {"n2": str(other)}
+    with pytest.raises(SetupRefused, match="n1 and n2 each have a disk of that name"):
+        rebuilt.set_up()
+
+
+@pytest.mark.parametrize(("source", "other"), [("n1", "n3"), ("n3", "n2")])
+@pytest.mark.parametrize("failing", ["", "n1", "n2"])
+def test_a_third_node_joins_and_an_interrupted_join_is_continued(pair, disk, source, other, failing):
+    """Typed on an old node or on the new one; the old lines stay as they are."""
+    pair.set_up("--disk", str(disk), "--timeout", "7")
+    with_services(pair)
+    old = pair.files("n1")["monitor"]
+    if failing:
+        pair.refusing[failing] = "admit"
+        with pytest.raises(HbError, match="The same command continues"):
+            pair.set_up(source=source, other=other)
+        pair.refusing.clear()
+    assert pair.set_up(source=source, other=other)[0] is ExitCode.DONE
+    assert pair.files("n1") == pair.files("n2") == pair.files("n3")
+    assert pair.files("n1")["monitor"].startswith(old)
+    links = read_cluster_files(pair.roots["n3"], "n3").links
+    ways = sorted((link.node, link.address) for link in links if link.port)
+    assert ways == [(node, ALL[to]) for node in ALL for to in ALL if to != node]
+    assert [(link.node, link.address) for link in links if not link.port] == [
+        ("n1", "0"),
+        ("n2", "16"),
+        ("n3", "32"),
+    ]
+    assert {link.timeout_s for link in links} == {7}
+    assert [path.name for path in pair.roots["n3"].etc.iterdir()] == ["hb"]
+    assert "nothing was changed" in pair.set_up(source=source, other=other)[1]
+
+
+def test_no_node_joins_while_a_node_of_the_cluster_is_down(pair):
+    """That node would not know the new one."""
+    pair.set_up("--networks-alone")
+    before, pair.refusing["n2"] = pair.files("n1"), "look"
+    with pytest.raises(SetupRefused, match="all nodes must learn of n3, so nothing was changed"):
+        pair.set_up(other="n3")
+    assert (pair.files("n1"), pair.files("n3")) == (before, {})
+
+
+def test_a_node_joins_a_cluster_with_cards_only_with_its_own_card(pair, tmp_path):
+    """Else nothing would prove it dead. Its password was saved by Notepad."""
+    (tmp_path / "card").write_bytes(b"\xef\xbb\xbfs3cret\r\n")
+    access = ["--card-user", "admin", "--card-password-file", str(tmp_path / "card")]
+    pair.asks_nobody = True
+    pair.set_up("--card", "n1=192.0.2.101", "--card", "n2=192.0.2.102", *access)
+    with pytest.raises(WrongInvocation, match="give --card n3=ADDRESS"):
+        pair.set_up(other="n3")
+    pair.set_up("--card", "n3=192.0.2.103", *access, other="n3")
+    for name, place in pair.roots.items():
+        fences = read_cluster_files(place, name, with_machine=False).settings.fences
+        assert sorted(device.node for device in fences) == list(ALL)
+        assert (place.hb / "card-n3.password").read_bytes() == b"s3cret\n"
+
+
+def test_a_new_node_gets_a_line_like_each_line_of_an_old_one():
+    """Multicast, etcd and OpenHA's long slots; a cable between the old nodes is left out."""
+    monitor = """
+        n1 net eth0 239.1.1.1 5010 8
+        n2 net eth0 239.1.1.1 5011 8
+        n1 unicast eth1 10.0.0.2 5010 8
+        n2 unicast eth1 10.0.0.1 5010 8
+        n1 disk /dev/hb 0 8
+        n2 disk /dev/hb 20 8
+        n1 etcd http://vote:2379 /web/n1 8
+        n2 etcd http://vote:2379 /web/n2 8"""
+    addresses = {f"n{at}": [Address("eth1", f"10.0.0.{at}", 30)] for at in (1, 2)}
+    addresses["n3"] = [Address("eth1", "10.9.0.3", 24)]
+    files = {"nodes": "n1\nn2", "monitor": monitor}
+    nodes, longer = joined(files, "n1", "n3", addresses)
+    assert nodes.text == "n1\nn2\nn3\n"
+    assert [" ".join(row) for row in rows_of(longer.text)[8:]] == [
+        "n3 net eth0 239.1.1.1 5012 8",
+        "n3 disk /dev/hb 64 8",
+        "n3 etcd http://vote:2379 /web/n3 8",
+    ]
+    files["monitor"] = "\n".join(line for line in monitor.splitlines() if " net " not in line)
+    with pytest.raises(CannotJoin, match="n3 has no address in a network in which n1 listens"):
+        joined(files, "n1", "n3", addresses)
+
+
+# -- the way to another node ---------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("said", "remedy"),
+    [
+        ("ssh: connect to host n2 port 22: No route to host", "start the node, or fix its network"),
+        ("root@n2: Permission denied (publickey).", "ssh-copy-id n2"),
+        ("Host key verification failed.", "accept its host key: ssh n2"),
+        ("REMOTE HOST IDENTIFICATION HAS CHANGED!\nHost key verification failed.", "ssh-keygen -R n2"),
+        ("ssh: Could not resolve hostname n2", "/etc/hosts"),
+    ],
+)
+def test_an_unreachable_node_gets_one_line_with_what_to_do(monkeypatch, said, remedy):
+    """The line has the words of ssh, too."""
+    monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', said))
+    with pytest.raises(
+        SetupRefused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$"
+    ) as refused:
+        node_steps.there("n2")({"do": "look"})
+    assert said.splitlines()[-1] in str(refused.value)
+
+
+LONG_STEP = """
+import pathlib, signal, sys
+from opensvc_hb.cli.hbmgr.setup import node_steps
+from opensvc_hb.paths import Root
+
+def step(place, node, request):
+    try:
+        (place.top / "begun").touch()
+        while True:
+            signal.pause()
+    finally:
+        (place.top / "cleaned up").touch()
+
+node_steps._HANDS["long"], node_steps.must_be_root, node_steps.EARLIER_STEP_S = step, lambda: None, 0.0
+node_steps.told(Root(pathlib.Path(sys.argv[1])), "n2")
+"""
+
+
+@pytest.mark.patient
+def test_a_step_ends_with_its_command_and_no_second_one_runs_meanwhile(tmp_path):
+    """The end of ssh closes the step's output."""
+    argv, request = [sys.executable, "-c", LONG_STEP, str(tmp_path)], b'{"do": "long", "service": "web"}'
+    with subprocess.Popen(
+        argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+    ) as step:
+        try:
+            step.stdin.write(request)
+            step.stdin.close()
+            wait_for((tmp_path / "begun").exists, "the step runs")
+            second = subprocess.run(argv, input=request, capture_output=True, check=True, timeout=60)
+            assert (
+                f"process {step.pid} (long) of an earlier command still runs"
+                in json.loads(second.stdout)["error"]
+            )
+            step.stdout.close()
+            wait_for((tmp_path / "cleaned up").exists, "the step is interrupted")
+        finally:
+            step.kill()

@@ -295,7 +295,7 @@ def _to_set_up(add: Add) -> None:
     clearing = add("clear-disk", "erase a disk that the heartbeat will use")
     clearing.add_argument("device", metavar="DEVICE", help="as the monitor file names it")
     clearing.add_argument("--force", action="store_true", help="do not ask: what is on the disk is lost")
-    setup = add("setup", "make this node and another one a cluster, and start it")
+    setup = add("setup", "make two nodes a cluster, or add a node to one")
     setup.add_argument("node", nargs="?", metavar="NODE", help="the other node, as ssh reaches it")
     setup.add_argument(
         "--networks", metavar="IF[,IF]", help="interfaces here that carry beats (all that fit)"

@@ -14,6 +14,7 @@ from typing import List, Sequence
 
 from opensvc_hb.agent.status.parallel import answer_all
 from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.cli.hbmgr.setup.discovery import PLACES, holds
 from opensvc_hb.core.config import Link
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
@@ -65,20 +66,30 @@ def _refusal(files: ClusterFiles, link: Link) -> str:
 
 
 def clear_disk(options: argparse.Namespace, place: Root) -> ExitCode:
-    device, files = options.device, read_cluster_files(place, node_name(), with_machine=False)
-    facts = device_facts(device)
+    device, facts = options.device, device_facts(options.device)
     if isinstance(facts, str):
         raise NotCleared(f"{device} {facts}")
-    links = [link for link in files.links if link.type.is_disk and _identity(link.device) == facts.identity]
-    if not links:
-        raise ConfigurationError(str(place.hb / "monitor"), 0, "", f"no line has the disk {device}")
     if facts.in_use_by:
         raise NotCleared(f"{device} is {facts.in_use_by}")
-    refusals = [refusal for link in links if (refusal := _refusal(files, link))]
+    if (place.hb / "monitor").exists():
+        files = read_cluster_files(place, node_name(), with_machine=False)
+        links = [it for it in files.links if it.type.is_disk and _identity(it.device) == facts.identity]
+        if not links:
+            raise ConfigurationError(str(place.hb / "monitor"), 0, "", f"no line has the disk {device}")
+        refusals = [refusal for link in links if (refusal := _refusal(files, link))]
+        places = [slot_extent(link, files.settings.protocol, files.links) for link in links]
+        node, tag, then = (
+            links[0].node,
+            files.keyring.cluster_tag,
+            "the daemon of each node writes there within seconds",
+        )
+    else:  # before `hbmgr setup`
+        refusals = [f"{device} holds {held}" for held in [holds(device)] if held]
+        places, node, tag, then = [PLACES], "", b"", f"now: hbmgr setup NODE --disk {device}"
     if refusals:
         _make_sure(options, device, refusals[0].partition(": ")[0])
-        _clear(device, files, links)
-        text = f"{device}: cleared; the daemon of each node writes there within seconds"
+        _clear(device, places, node, tag)
+        text = f"{device}: cleared; {then}"
     else:
         text = f"{device}: it holds nothing else, so nothing was cleared"
     print_result(
@@ -104,9 +115,8 @@ def _make_sure(options: argparse.Namespace, device: str, what: str) -> None:
         raise NotCleared(f"{device}: nothing was cleared")
 
 
-def _clear(device: str, files: ClusterFiles, links: Sequence[Link]) -> None:
+def _clear(device: str, places: Sequence[Extent], node: str, tag: bytes) -> None:
     """Erase foreign content, but not the slots, which other nodes may be writing."""
-    places = [slot_extent(link, files.settings.protocol, files.links) for link in links]
     file = DiskFile()
 
     def read(extent: Extent) -> bytes:
@@ -115,7 +125,7 @@ def _clear(device: str, files: ClusterFiles, links: Sequence[Link]) -> None:
     try:
         file.open(device, os.O_RDWR | os.O_EXCL)
         file.forget(0, 0)
-        for start, end in parts_to_empty(read, places, links[0].node, files.keyring.cluster_tag):
+        for start, end in parts_to_empty(read, places, node, tag):
             file.write(start * BLOCK_BYTES, bytes((end - start) * BLOCK_BYTES))
         file.sync()
     except OSError as error:

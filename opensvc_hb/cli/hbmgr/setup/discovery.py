@@ -80,16 +80,17 @@ def holds(path: str) -> str:
         file.close()
 
 
-def try_disk(path: str, word: str, writes: bool) -> bool:
+def try_disk(path: str, word: str, writes: bool, at: int = 0) -> bool:
     """Write a mark on a disk, or look for it; an empty word removes the mark."""
-    # Returns whether the mark is there now. Raises OSError.
+    # `at`: a block of the sector. Returns whether the mark is there now. Raises OSError.
+    start = at * BLOCK_BYTES // MARK_BYTES * MARK_BYTES
     mark = (_MARK + word.encode()).ljust(MARK_BYTES, b"\0") if word else bytes(MARK_BYTES)
     file = DiskFile()
     try:
         file.open(path, (os.O_RDWR if writes else os.O_RDONLY) | os.O_DIRECT)
         if writes:
-            file.write(0, mark)
+            file.write(start, mark)
             file.sync()
-        return file.read(0, MARK_BYTES) == mark
+        return file.read(start, MARK_BYTES) == mark
     finally:
         file.close()

@@ -3,34 +3,47 @@
 The command asks its own node directly, and the other one by ssh: there `hbmgr setup --told` reads one JSON
 object, and answers with another. Both do the same. The other node's answer is validated before use
 (`understood`), because it is shown on a terminal, and becomes lines and names of files here.
+
+If the command ends or is interrupted, its ssh ends, and the other node interrupts the step. If that node does
+not notice, because the network is cut, the next request about the same service waits for the step's end.
 """
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import ipaddress
 import json
 import os
 import re
+import select
+import signal
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 from typing import Any, Callable, Dict, List, Mapping, Sequence
 
+from opensvc_hb.agent.lock import LockHeldError, service_lock
+from opensvc_hb.agent.service_file.names import cluster_nodes, is_service_name
 from opensvc_hb.agent.sync import remote
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr import drop_in
+from opensvc_hb.cli.hbmgr.asking import question
 from opensvc_hb.cli.hbmgr.setup import discovery
+from opensvc_hb.cli.hbmgr.setup.joining import rows_of
 from opensvc_hb.cli.hbmgr.setup.plan import Address, File, SeenDisk
-from opensvc_hb.client import is_locked
+from opensvc_hb.client import DaemonDown, is_locked
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.files import replace_file
+from opensvc_hb.links.machine import device_facts
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.paths import Root
 from opensvc_hb.printable import printable, readable, visible
 from opensvc_hb.text_file import MAX_BYTES
 
 ANSWERS_WITHIN_S = 120.0
+EARLIER_STEP_S = 60.0  # how long a request waits for a step of an earlier command
 ANSWER_BYTES_MAX = 32 << 20
 UNIT = "opensvc-hb.service"
 
@@ -52,6 +65,10 @@ def answer(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]
             from opensvc_hb.cli.hbmgr.add.node import STEPS
 
             return STEPS[request["do"]](place, node, request)
+        if request["do"] in ("services", "pack", "unpack", "discard"):
+            from opensvc_hb.cli.hbmgr.setup import services
+
+            return dict(getattr(services, request["do"])(place, node, request))
         return _HANDS[str(request["do"])](place, node, request)
     except HbError as error:
         return {"error": str(error)}
@@ -62,8 +79,31 @@ def answer(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]
 def told(place: Root, node: str) -> ExitCode:
     """Carry out the step that another node sends on standard input."""
     must_be_root()
-    print(json.dumps(answer(place, node, json.load(sys.stdin))))
+    request = json.load(sys.stdin)
+    subject = str(request.get("service"))
+    signal.signal(signal.SIGIO, _interrupt_if_abandoned)  # sent when the reader of the output closes it
+    fcntl.fcntl(1, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(1, fcntl.F_SETFL, fcntl.fcntl(1, fcntl.F_GETFL) | os.O_ASYNC)
+    _interrupt_if_abandoned()
+    try:
+        with service_lock(
+            place, f"{subject if is_service_name(subject) else 'hb'}.step", EARLIER_STEP_S, str(request["do"])
+        ):
+            said = answer(place, node, request)
+    except LockHeldError as error:
+        said = {"error": f"{error.holder or 'a step'} of an earlier command still runs: wait, or end it"}
+    signal.signal(signal.SIGIO, signal.SIG_IGN)
+    print(json.dumps(said))
     return ExitCode.DONE
+
+
+def _interrupt_if_abandoned(*_signal: object) -> None:
+    """Act as Ctrl-C does, once, if nobody would read the answer."""
+    poll = select.poll()
+    poll.register(1, 0)  # errors and hang-ups are always reported
+    if poll.poll(0):
+        signal.signal(signal.SIGIO, signal.SIG_IGN)
+        raise KeyboardInterrupt
 
 
 def must_be_root() -> None:
@@ -79,25 +119,33 @@ def here(place: Root, node: str) -> Ask:
 def there(host: str) -> Ask:
     def ask(request: Mapping[str, Any]) -> Dict[str, Any]:
         argv = remote.ssh_argv(host, ("hbmgr", "setup", "--told"))
-        try:
-            done = finished(argv, ANSWERS_WITHIN_S, json.dumps(request), ANSWER_BYTES_MAX)
+        limit_s = float(request.get("limit_s", ANSWERS_WITHIN_S))
+        try:  # in a session of its own: a second Ctrl-C must not end the ssh that undoes a step
+            done = finished(argv, limit_s, json.dumps(request), ANSWER_BYTES_MAX, start_new_session=True)
         except subprocess.TimeoutExpired as error:
-            what = f"has not answered within {ANSWERS_WITHIN_S:g} s"
-            raise SetupRefused(f"{host}: {what}; is it busy? Run hbmgr setup again") from error
+            what = f"has not answered within {limit_s:g} s, so its step is interrupted"
+            raise SetupRefused(f"{host}: {what}; is it busy? Run the command again") from error
         except OSError as error:
             raise SetupRefused(f"{host}: {error}") from error
         lines = [line for line in done.stdout.splitlines() if line.startswith("{")]
         if done.returncode == 0 and lines:
             return understood(host, str(request["do"]), lines[-1])
         why = remote.reason_of(done.stderr, done.stdout, done.returncode)
-        raise SetupRefused(f"{host}: {why}; {_REMEDY[done.returncode == remote.SSH_FAILED].format(host)}")
+        if done.returncode != remote.SSH_FAILED:
+            raise SetupRefused(f"{host}: {why}; this release of opensvc-hb must be installed there, too")
+        remedy = next(text for sign, text in _REMEDIES if sign in done.stderr).format(host)
+        raise SetupRefused(f"{host} cannot be reached ({why}): {remedy}; then run the command again")
 
     return ask
 
 
-_REMEDY = (
-    "this release of opensvc-hb must be installed there, too",
-    "root's ssh from here must reach it without a question: try ssh {}",
+# What to do, by the words of ssh.
+_REMEDIES = (
+    ("IDENTIFICATION HAS CHANGED", "if it was reinstalled, type ssh-keygen -R {0}, and log in once: ssh {0}"),
+    ("Host key verification failed", "log in once, and accept its host key: ssh {0}"),
+    ("Permission denied", "let root log in without a password: ssh-copy-id {0}"),
+    ("Could not resolve", "correct the name, or write it into /etc/hosts"),
+    ("", "start the node, or fix its network or its sshd, until ssh {0} works for root"),
 )
 
 
@@ -114,7 +162,8 @@ _SAYS: Mapping[str, Mapping[str, type]] = {
     "try disk": {"is_there": bool},
     "judge": {"errors": list},
     "write": {"written": list},
-    "take back": {},
+    "services": {"all": list, "meant": list, "entries": list},
+    "pack": {"archive": str},
     "check": {"text": str, "is_right": bool},
     "start": {"started": bool},
 }
@@ -183,7 +232,17 @@ def _look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
         "files": {file.name: file.text for file in _files_in(place)},
         "modes": {file.name: file.mode for file in _files_in(place)},
         "runs": is_locked(str(place.lock)),
+        "can_start": drop_in.runs_here(place),
+        "knows": _known_nodes(place, node),
     }
+
+
+def _known_nodes(place: Root, node: str) -> List[str]:
+    """Return the other nodes that are in `nodes`, have a line in `monitor`, and are known to the daemon."""
+    senders = {row[0] for file in _files_in(place) if file.name == "monitor" for row in rows_of(file.text)}
+    with contextlib.suppress(HbError):
+        senders &= set(question(place, {"request": "status"})["status"]["peers"])
+    return sorted(senders.intersection(cluster_nodes(place)) - {node})
 
 
 def _files_in(place: Root) -> List[File]:
@@ -199,11 +258,19 @@ def _files_in(place: Root) -> List[File]:
 
 
 def _holds(_place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    return {"holds": discovery.holds(request["disk"])}
+    facts = device_facts(request["disk"])
+    return {
+        "holds": discovery.holds(request["disk"]),
+        "is_unused": not (isinstance(facts, str) or facts.in_use_by),
+    }
 
 
 def _try_disk(_place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    return {"is_there": discovery.try_disk(request["disk"], request["word"], request["writes"])}
+    return {
+        "is_there": discovery.try_disk(
+            request["disk"], request["word"], request["writes"], request.get("at", 0)
+        )
+    }
 
 
 def _judge(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
@@ -239,36 +306,47 @@ def _obstacles(place: Root, stage: Root, node: str) -> List[str]:
 
 
 def _write(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Write files that are not there yet: all of them, or none."""
+    """Write files that are not there yet, or have the text that `before` has."""
     files = _sent(request)
+    known = {(file.name, file.text) for file in (*files, *_sent(request, "before"))}
+    for file in _files_in(place):
+        if (file.name, file.text) not in known and file.name in {name for name, _ in known}:
+            what = "is there already, and says something else: move it away"
+            raise ConfigurationError(str(place.hb / file.name), 0, "", what)
+    _put(place, files)
+    return {"written": [file.name for file in files]}
+
+
+def _put(place: Root, files: Sequence[File]) -> None:
     for file in files:
-        path = place.hb / file.name
-        if path.exists() and path.read_bytes() != file.text.encode("latin-1"):
-            raise ConfigurationError(
-                str(path), 0, "", "is there already, and says something else: move it away"
-            )
-    new = [file for file in files if not (place.hb / file.name).exists()]
-    try:
-        for file in new:
-            path = place.hb / file.name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(path, file.text.encode("latin-1"), file.mode)
-    except (HbError, OSError):
-        _remove(place, new)
-        raise
-    return {"written": [file.name for file in new]}
+        (place.hb / file.name).parent.mkdir(parents=True, exist_ok=True)
+        replace_file(place.hb / file.name, file.text.encode("latin-1"), file.mode)
 
 
 def _take_back(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    _remove(place, _sent(request))
+    """Undo a write in reverse order: `monitor`, which marks a node as set up, goes first."""
+    has = {file.name: file.text for file in _files_in(place)}
+    for file in reversed([file for file in _sent(request) if has.get(file.name) == file.text]):
+        before = [old for old in _sent(request, "before") if old.name == file.name]
+        _put(place, before)
+        if not before:
+            (place.hb / file.name).unlink()
     return {}
 
 
-def _remove(place: Root, files: Sequence[File]) -> None:
-    """Remove the written files in reverse order: `monitor`, which marks a node as set up, goes first."""
-    for path in [place.hb / file.name for file in reversed(files)]:
-        if path.exists():  # on a read-only file system, unlink fails even for a missing file
-            path.unlink()
+def _admit(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
+    """Replace files by those with a new node, and have the daemon read them; undo that if it refuses."""
+    before = _files_in(place)
+    try:
+        _put(place, _sent(request))
+        question(place, {"request": "reload"}, ANSWERS_WITHIN_S)
+    except DaemonDown:
+        pass  # it reads them when it starts
+    except (HbError, OSError, KeyboardInterrupt) as error:
+        if "the rest was read again" not in str(error):  # an error in a service's file keeps nothing back
+            _take_back(place, node, {**request, "before": before})
+            raise
+    return {}
 
 
 def _check(place: Root, node: str, _request: Mapping[str, Any]) -> Dict[str, Any]:
@@ -292,8 +370,8 @@ def _start(place: Root, _node: str, _request: Mapping[str, Any]) -> Dict[str, An
     return {"started": True}
 
 
-def _sent(request: Mapping[str, Any]) -> List[File]:
-    files = [File(*fields) for fields in request["files"]]
+def _sent(request: Mapping[str, Any], key: str = "files") -> List[File]:
+    files = [File(*fields) for fields in request.get(key, ())]
     try:
         for file in files:
             _must_be_beside(file)
@@ -309,6 +387,7 @@ _HANDS: Mapping[str, Callable[[Root, str, Mapping[str, Any]], Dict[str, Any]]] =
     "judge": _judge,
     "write": _write,
     "take back": _take_back,
+    "admit": _admit,
     "check": _check,
     "start": _start,
 }

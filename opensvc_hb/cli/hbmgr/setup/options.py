@@ -8,13 +8,16 @@ from __future__ import annotations
 import argparse
 import re
 import sys
+from codecs import BOM_UTF8
 from pathlib import Path
-from typing import Any, Dict, List, Mapping, Optional, Sequence, Tuple
+from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.setup import questions
+from opensvc_hb.cli.hbmgr.setup.joining import NETWORKS, rows_of
 from opensvc_hb.cli.hbmgr.setup.plan import (
     SECRET,
+    TIMEOUT_S,
     Address,
     Cards,
     Etcd,
@@ -22,6 +25,7 @@ from opensvc_hb.cli.hbmgr.setup.plan import (
     SeenDisk,
     WantedCluster,
     Way,
+    cards_text,
     disks_of_both,
     ways_between,
 )
@@ -58,7 +62,7 @@ def wanted(
             wish._replace(
                 disk=options.disk or "",
                 etcd=_etcd(options, here, brought) if options.etcd else None,
-                cards=_cards(options, wish, brought) if options.card else None,
+                cards=_cards(options, {wish.here, wish.there}, brought) if options.card else None,
             ),
             list(brought.values()),
         )
@@ -77,8 +81,52 @@ def wanted(
         options.card_user = questions.asked("User of the cards", "", questions.word)
         password = questions.secret("Password")
         brought[_CARD_PASSWORD] = File(_CARD_PASSWORD, f"{password}\n", SECRET)
-        wish = wish._replace(cards=_cards(options, wish, brought))
+        wish = wish._replace(cards=_cards(options, {wish.here, wish.there}, brought))
     return wish, list(brought.values())
+
+
+def contradicting(options: argparse.Namespace, here: Mapping[str, Any], files: Mapping[str, str]) -> str:
+    """Return the option that an existing cluster's files contradict; "" for none."""
+    rows = rows_of(files["monitor"])
+    slots = {row[2] for row in rows if row[1] not in NETWORKS}
+    own = {address[1] for address in here["addresses"]}
+    used = {row[2] for row in rows if row[1] == "net" or (row[1] == "unicast" and row[3] in own)}
+    wrong = {
+        "--disk": options.disk and options.disk not in slots,
+        "--etcd": options.etcd and options.etcd not in slots,
+        "--networks-alone": options.networks_alone and (slots or _has_fences(files)),
+        "--networks": options.networks and used and set(re.split(r"[,\s]+", options.networks)) != used,
+        "--timeout": options.timeout != TIMEOUT_S and f"{options.timeout:g}" not in {row[-1] for row in rows},
+        "--card": options.card and not _has_fences(files),
+    }
+    return next((option for option, is_wrong in wrong.items() if is_wrong), "")
+
+
+def _has_fences(files: Mapping[str, str]) -> bool:
+    return any(
+        re.search(r"(?mi)^\s*\[fence#", text) for name, text in files.items() if name.endswith(".conf")
+    )
+
+
+def fence_names(node: str) -> Tuple[str, str]:
+    """Return the names of the files with the password and the fence section of a node that joins."""
+    return f"card-{node}.password", f"conf.d/fence-{node}.conf"
+
+
+def fence_of(options: argparse.Namespace, new: Mapping[str, Any], model: Mapping[str, Any]) -> List[File]:
+    """Return the files by which a cluster that powers its nodes off can do so with a new node."""
+    node, names = new["node"], fence_names(new["node"])
+    if names[1] in new["files"] or not _has_fences(model["files"]):
+        return [File(name, new["files"][name], new["modes"][name]) for name in names if name in new["files"]]
+    if not options.card:
+        raise WrongInvocation(
+            f"setup: this cluster powers a silent node off: give --card {node}=ADDRESS --card-user USER "
+            f"--card-password-file FILE, or write [fence#{node}] into {new['folder']}/{names[1]} on {node}"
+        )
+    brought: Dict[str, File] = {}
+    cards = _cards(options, {node}, brought)
+    text = cards_text(cards._replace(password_file=names[0]), model["folder"])
+    return [brought[cards.password_file]._replace(name=names[0]), File(names[1], text.lstrip())]
 
 
 _CARD_PASSWORD = "card.password"  # noqa: S105 - a file
@@ -132,9 +180,8 @@ def _etcd(options: argparse.Namespace, here: Mapping[str, Any], brought: Dict[st
     return Etcd(options.etcd, options.etcd_prefix, ca, user, password)
 
 
-def _cards(options: argparse.Namespace, wish: WantedCluster, brought: Dict[str, File]) -> Cards:
+def _cards(options: argparse.Namespace, nodes: Set[str], brought: Dict[str, File]) -> Cards:
     addresses = dict(text.partition("=")[::2] for text in options.card)
-    nodes = {wish.here, wish.there}
     if set(addresses) != nodes or not all(addresses.values()):
         wanted_words = " ".join(f"--card {node}=ADDRESS" for node in sorted(nodes))
         raise WrongInvocation(f"setup: each node has a card of its own: {wanted_words}")
@@ -157,5 +204,6 @@ def _beside(
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
     if not data or len(data) > MAX_BYTES:
         raise ConfigurationError(str(path), 0, "", "is empty, or too long for what it is to hold")
+    data = data.removeprefix(BOM_UTF8).replace(b"\r\n", b"\n")  # as Notepad saves it
     brought[path.name] = File(path.name, data.decode("latin-1"), mode)
     return path.name

@@ -17,6 +17,7 @@ from opensvc_hb.text_file import columns_of
 PORT = 5010
 OFFSETS = (0, 16)  # in blocks; they fit every disk
 SECRET = 0o600
+TIMEOUT_S = 5.0
 
 
 class Address(NamedTuple):
@@ -81,7 +82,7 @@ class WantedCluster(NamedTuple):
     disk: str = ""
     etcd: Optional[Etcd] = None
     cards: Optional[Cards] = None
-    timeout_s: float = 5.0
+    timeout_s: float = TIMEOUT_S
 
 
 def ways_between(here: Sequence[Address], there: Sequence[Address]) -> List[Way]:
@@ -124,7 +125,7 @@ def files_of(wanted: WantedCluster) -> List[File]:
     if wanted.etcd is not None and (wanted.etcd.ca or wanted.etcd.user):
         files.append(File("conf.d/etcd.conf", _etcd_text(wanted.etcd, wanted.folder)))
     if wanted.cards is not None:
-        files.append(File("conf.d/fence.conf", _cards_text(wanted.cards, wanted.folder)))
+        files.append(File("conf.d/fence.conf", _FENCE_DELAY + cards_text(wanted.cards, wanted.folder)))
     return [*files, File("monitor", _monitor_text(wanted))]
 
 
@@ -134,7 +135,7 @@ def lines_of(text: str) -> Set[str]:
 
 
 def _nodes_text(wanted: WantedCluster) -> str:
-    lines = ["# The nodes, as `uname -n` says there. The same file on both.", *_nodes(wanted)]
+    lines = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(wanted)]
     return "\n".join(lines) + "\n"
 
 
@@ -159,13 +160,13 @@ def _monitor_text(wanted: WantedCluster) -> str:
         rows = []
         for node, other in zip(_nodes(wanted), reversed(_nodes(wanted))):
             rows.append((node, "unicast", ends[other].interface, ends[other].address, str(PORT), timeout))
-        lines += _table(rows)
+        lines += table(rows)
     if wanted.disk:
         lines += [
             "",
             "# The disk that both see. Who reaches neither it nor the other node stops its",
             "# services before the other starts them. Behind the name: a place, in blocks.",
-            *_table([(n, "dio", wanted.disk, str(at), timeout) for n, at in zip(_nodes(wanted), OFFSETS)]),
+            *table([(n, "dio", wanted.disk, str(at), timeout) for n, at in zip(_nodes(wanted), OFFSETS)]),
         ]
     if wanted.etcd is not None:
         key, urls = wanted.etcd.prefix.rstrip("/"), wanted.etcd.urls
@@ -173,12 +174,12 @@ def _monitor_text(wanted: WantedCluster) -> str:
             "",
             "# The etcd on a third machine. Who reaches neither it nor the other node stops",
             "# its services before the other starts them. Behind the URL: a key of its own.",
-            *_table([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(wanted)]),
+            *table([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(wanted)]),
         ]
     return "\n".join(lines) + "\n"
 
 
-def _table(rows: Sequence[Sequence[str]]) -> List[str]:
+def table(rows: Sequence[Sequence[str]]) -> List[str]:
     widths = [max(map(len, column)) for column in zip(*rows)]
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]
 
@@ -192,13 +193,15 @@ def _etcd_text(etcd: Etcd, folder: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _cards_text(cards: Cards, folder: str) -> str:
-    lines = [
-        "# What switches a silent node off, before its services start on the other one.",
-        "# Where both live, isolated from each other, who runs less waits so many seconds.",
-        "[hb]",
-        "fence_delay = 10",
-    ]
+_FENCE_DELAY = """# What switches a silent node off, before its services start on the other one.
+# Where both live, isolated from each other, who runs less waits so many seconds.
+[hb]
+fence_delay = 10
+"""
+
+
+def cards_text(cards: Cards, folder: str) -> str:
+    lines = []
     for node, address in sorted(cards.addresses.items()):
         options: Dict[str, str] = {
             "node": node,

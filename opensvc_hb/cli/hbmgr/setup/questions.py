@@ -89,7 +89,7 @@ def secret(question: str) -> str:
         raise SetupRefused("the question was not answered: nothing was changed") from None
 
 
-def is_wanted(question: str = "Write these files on both nodes, and start?") -> bool:
+def is_wanted(question: str) -> bool:
     def yes_or_no(answer: str) -> bool:
         if answer.lower() not in ("yes", "y", "no", "n"):
             raise ValueError("yes or no is needed")
