@@ -19,7 +19,7 @@ from typing import Callable, Dict, Iterable, Iterator, List, Mapping, NamedTuple
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux import external_manager, former_holdings, unit_groups
 from opensvc_hb.linux.container_commands import ContainerCommand, container_command
-from opensvc_hb.linux.containers import Containers
+from opensvc_hb.linux.containers import STOPS_WITHIN_S, Containers
 from opensvc_hb.linux.docker_engine import starts_by_itself
 from opensvc_hb.linux.external_manager import ReportedState, Say
 from opensvc_hb.linux.hand_offs import HandOff, Reader, script_text
@@ -30,7 +30,6 @@ from opensvc_hb.linux.unit_file import UnitFile
 from opensvc_hb.linux.unit_graph import UnitGraph
 from opensvc_hb.ownership import CONTAINER_KINDS, UNIT_KINDS, Holding, HoldingKind, identity_of
 
-STOPS_WITHIN_S = 10  # for a container that sets no stop timeout, as in docker and podman
 UNDECLARED = "which the cluster does not follow, so it may run on two nodes"
 _CONTAINER = re.compile(r"(?:(docker|podman|compose):)?([A-Za-z0-9][\w.-]*)")
 _COMMENT = re.compile(r"^\s*#\s*opensvc-hb:\s*(\w+)\s*=(.*)$", re.MULTILINE)

@@ -20,7 +20,7 @@ _SWITCHES = re.compile(
     r"|remote|replace|rmi?|rootfs|sig-proxy|syslog|tls-?verify|tty|unsetenv-all|use-api-socket|verbose)"
 )
 _OTHER_ENGINE = {"-H", "--host", "-c", "--context", "--connection", "--remote", "--url", "--root"}
-_COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _PROJECT_NAME = re.compile(r"""^name:\s*["']?([^\s"']+)""", re.MULTILINE)
 _ASSIGNMENT = re.compile(r"""^\s*(?:export\s+)?(\w+)=("[^"\n]*"|'[^'\n]*'|\S*)""", re.MULTILINE)
 _NAME = re.compile(r"[A-Za-z0-9][\w.-]*")
@@ -105,7 +105,7 @@ def _project(options: Mapping[str, List[str]], folder: str, variables: Mapping[s
         return ""
     files = [Path(folder, name) for name in named if name]
     here = Path(folder, *given("--project-directory")[-1:])
-    usual = (place / name for place in (here, *here.parents) for name in _COMPOSE_FILES)
+    usual = (place / name for place in (here, *here.parents) for name in COMPOSE_FILES)
     read = files or [path for path in usual if path.exists()][:1]
     if not read or not read[0].exists():
         return f"? from {files[0] if files else here}"

@@ -8,19 +8,20 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import re
 import shutil
 import signal
 from dataclasses import replace
-from typing import Any, Collection, Iterator, List, Mapping, Sequence, Tuple
+from typing import Any, Collection, Dict, Iterator, List, Mapping, Sequence, Tuple
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.docker_api import EngineDownError, answers_of_docker
 from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Container, Engine, container_of
 from opensvc_hb.linux.external_manager import ExternallyManaged, ManagerReply, ReportedState
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.processes import Process, list_processes, signal_process
+from opensvc_hb.linux.processes import Process, boottime, list_processes, signal_process
 from opensvc_hb.linux.systemd_unit import Run
 from opensvc_hb.ownership import Holding, HoldingKind
 
@@ -28,7 +29,8 @@ SYSTEM_SOCKET = "/var/run/docker.sock"
 _RUNNING = "/run/docker/runtime-runc/moby"  # has a folder for each container that the system's docker runs
 _SETTINGS = "/etc/docker/daemon.json"
 PROJECT = "com.docker.compose.project"  # a label, and the beginning of others
-_ONE_OFF = "com.docker.compose.oneoff"
+STOPS_WITHIN_S = 10  # for a container that sets no stop timeout, as in docker and podman
+_SIGNAL_AGAIN_S = 2.0
 _ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -42,6 +44,25 @@ def is_meant(holding: Holding, engine: str, name: str, labels: Mapping[str, str]
     home = labels.get(f"{PROJECT}.working_dir", "")
     files = (os.path.join(home, each) for each in labels.get(f"{PROJECT}.config_files", "").split(","))  # noqa: PTH118
     return not place or os.path.realpath(place) in map(os.path.realpath, (home, *files))
+
+
+def service_of(container: Container) -> str:
+    return container.labels.get("com.docker.compose.service", "")
+
+
+def is_one_off(container: Container) -> bool:
+    """Tell whether `compose run` made a container."""
+    return container.labels.get("com.docker.compose.oneoff", "").lower() == "true"
+
+
+def _needs(one: Container, other: Container) -> bool:
+    """Tell whether compose stops `one` before `other`. For compose 1, only the start order tells."""
+    if one.labels.get(PROJECT) != other.labels.get(PROJECT):
+        return False
+    if one.labels.get("com.docker.compose.version", "").startswith("1."):
+        return one.started_at > other.started_at
+    needed = one.labels.get("com.docker.compose.depends_on", "").split(",")
+    return service_of(other) in (each.partition(":")[0] for each in needed if each)
 
 
 def processes_of(ids: Collection[str]) -> Tuple[Process, ...]:
@@ -58,6 +79,7 @@ class Containers(ExternallyManaged):
     """Declared containers. If an engine cannot tell, `ask` reports that; other methods raise ActionError."""
 
     has_parts = True
+    order_again_s = 0.1  # the next containers may have their turn
 
     def __init__(self, declared: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET) -> None:
         self.name = ", ".join(map(str, declared))
@@ -67,10 +89,15 @@ class Containers(ExternallyManaged):
         self.was_stopped = False  # at the last query: no container has crashed, or docker is gone
         self._without = ""  # why the docker daemon was not asked
         self.has_failed = False  # at the last query
+        self.begin_stop(0.0)
 
     def found(self) -> List[Container]:
         """Return the containers that exist, whether they run or not."""
         return [*self._of_docker(), *self._of_podman()]
+
+    def _counts(self, container: Container) -> bool:
+        """Tell whether a container has a part in the state."""
+        return not is_one_off(container)
 
     def _is_meant(self, engine: str, name: str, labels: Mapping[str, str]) -> bool:
         return any(is_meant(each, engine, name, labels) for each in self._declared)
@@ -104,7 +131,7 @@ class Containers(ExternallyManaged):
         """Report up if a container runs and none has failed since a wall time; some may have finished."""
         self._without = ""
         try:
-            found = [each for each in self.found() if each.labels.get(_ONE_OFF, "").lower() != "true"]
+            found = list(filter(self._counts, self.found()))
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
         self.was_stopped = all(each.is_alive or each.may_have_been_told for each in found)
@@ -129,9 +156,24 @@ class Containers(ExternallyManaged):
             elif each.restart_policy != "no":  # before 5.1 podman refuses, and an alarm remains
                 self._run(["podman", "update", "--restart=no", each.id], LOOK_LIMIT_S)
 
+    def begin_stop(self, until: float) -> None:
+        self._half_time = (boottime() + until) / 2
+        self._signalled_at: Dict[str, float] = {}  # by id
+        self._awaited_until: Dict[str, float] = {}  # by id: the end of its grace period
+
     def order_stop(self) -> None:
-        """Send each container its stop signal; `docker stop` would kill it after 10 s."""
-        for each in (each for each in self.found() if each.is_alive):
+        """Send each container its stop signal, in compose's order; `docker stop` would kill it after 10 s.
+
+        A container waits for those that need it, at most for their grace period and half of the stop's time.
+        """
+        alive, now = [each for each in self.found() if each.is_alive], boottime()
+        awaited = [it for it in alive if now < min(self._awaited_until.get(it.id, math.inf), self._half_time)]
+        for each in alive:
+            is_needed = any(_needs(other, each) for other in awaited)
+            if is_needed or now < self._signalled_at.get(each.id, -math.inf) + _SIGNAL_AGAIN_S:
+                continue
+            self._awaited_until.setdefault(each.id, now + (each.stop_grace_s or STOPS_WITHIN_S))
+            self._signalled_at[each.id] = now
             if each.engine == "docker":
                 try:
                     self._docker.tell_to_end(each)

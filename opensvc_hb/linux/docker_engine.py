@@ -9,7 +9,7 @@ import re
 import signal
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Callable, List, Mapping, Optional, Sequence, Tuple
+from typing import Any, Callable, List, Mapping, Optional, Tuple
 from urllib.parse import quote
 
 from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
@@ -41,6 +41,8 @@ class Container:
     command: Tuple[str, ...] = ()  # the arguments after the image, or the image's own
     stop_signal: str = "SIGTERM"
     finished_at: float = 0.0  # when it last ended, by the wall clock
+    started_at: float = 0.0
+    mounts: Mapping[str, str] = field(default_factory=dict)  # {place in it: volume's name or node's path}
     engine: str = "docker"  # or podman, which describes a container in the same format
 
     @property
@@ -63,32 +65,24 @@ class Container:
 
 @dataclass(frozen=True)
 class Image:
-    """An image; a digest is `repository@checksum`."""
+    """An image."""
 
     id: str
     tags: Tuple[str, ...] = ()
-    digests: Tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
 class View:
-    """All containers and images of a daemon at one moment."""
+    """All containers of a daemon at one moment, and the images that were asked for."""
 
     containers: Tuple[Container, ...] = ()
-    images: Tuple[Image, ...] = ()
+    images: Mapping[str, Image] = field(default_factory=dict)
 
     def named(self, name: str) -> Optional[Container]:
         return next((found for found in self.containers if found.name == name), None)
 
     def image_called(self, text: str) -> Optional[Image]:
-        """Return the image with this id, id prefix, `name:tag`, `name` or digest, if there is one."""
-        digits = _plain_id(text)
-        by_id = [image for image in self.images if image.id.startswith(digits)] if digits else []
-        named = text if ":" in text.rpartition("/")[2] or "@" in text else f"{text}:latest"
-        for image in self.images:
-            if named in image.tags or named in image.digests:
-                return image
-        return by_id[0] if len(by_id) == 1 else None
+        return self.images.get(text)
 
 
 class Engine:
@@ -105,7 +99,8 @@ class Engine:
     def greet(self, limit_s: Optional[float] = None) -> None:
         self._talk(self._look_limit_s if limit_s is None else limit_s)
 
-    def look(self) -> View:
+    def look(self, *images: str) -> View:
+        """Return all containers, and these images; a list of all images may take many seconds."""
         talk = self._talk(self._look_limit_s)
         told = (
             talk.ask("GET", f"/containers/{listed['Id']}/json")
@@ -113,7 +108,8 @@ class Engine:
         )
         with answers_of_docker():
             containers = tuple(container_of(each) for each in told if each is not None)
-            return View(containers, tuple(_image(listed) for listed in talk.ask("GET", "/images/json") or ()))
+            found = {name: talk.ask("GET", f"/images/{quote(name, '/:@')}/json") for name in set(images)}
+            return View(containers, {name: _image(each) for name, each in found.items() if each})
 
     def select(self, is_wanted: Callable[[str, Mapping[str, str]], bool]) -> List[Container]:
         """Return the containers that `is_wanted` chooses by name and labels, the youngest first."""
@@ -209,6 +205,8 @@ def container_of(told: Mapping[str, Any]) -> Container:
         command=tuple(config.get("Cmd") or ()),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         finished_at=_time_of(str(state.get("FinishedAt") or "")),
+        started_at=_time_of(str(state.get("StartedAt") or "")),
+        mounts={it["Destination"]: it.get("Name") or it.get("Source", "") for it in told.get("Mounts") or ()},
     )
 
 
@@ -222,17 +220,4 @@ def _time_of(text: str) -> float:
 
 
 def _image(told: Mapping[str, Any]) -> Image:
-    tags: Sequence[str] = told.get("RepoTags") or ()
-    digests: Sequence[str] = told.get("RepoDigests") or ()
-    return Image(
-        id=str(told["Id"]).removeprefix(_KIND),
-        tags=tuple(tag for tag in tags if not tag.startswith("<none>")),
-        digests=tuple(digest for digest in digests if not digest.startswith("<none>")),
-    )
-
-
-def _plain_id(text: str) -> str:
-    """Return the hexadecimal digits of an id, "" for any other text."""
-    digits = text.removeprefix(_KIND)
-    is_id = 4 <= len(digits) <= 64 and all(digit in "0123456789abcdef" for digit in digits)
-    return digits if is_id else ""
+    return Image(str(told["Id"]).removeprefix(_KIND), tuple(told.get("RepoTags") or ()))

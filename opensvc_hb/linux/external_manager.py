@@ -75,6 +75,9 @@ class ExternallyManaged:
         """Order the start and wait until it is done; raises HbError."""
         raise NotImplementedError
 
+    def begin_stop(self, until: float) -> None:
+        """Note that a stop begins, and that the rest is killed at `until`."""
+
     def order_stop(self) -> None:
         """Order the stop without waiting for it; raises HbError."""
         raise NotImplementedError
@@ -108,6 +111,7 @@ def start(thing: ExternallyManaged, limit_s: float, say: Say) -> None:
 
 def stop(thing: ExternallyManaged, until: float, say: Say) -> None:
     """Stop `thing`, and kill it at the deadline `until`; raises NotDoneError if it still runs."""
+    thing.begin_stop(until)
     problem = ""
     order_at, pause_s = 0.0, _PAUSE_S
     while True:

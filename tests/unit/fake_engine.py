@@ -64,7 +64,7 @@ class FakeContainer:
         self.mounts = mounts
         self.command = command
         self.exit_code = 0
-        self.finished_at = "0001-01-01T00:00:00Z"
+        self.started_at = self.finished_at = "0001-01-01T00:00:00Z"
         self.stop_signal = None
         self.signals = []
 
@@ -73,7 +73,12 @@ class FakeContainer:
             "Id": self.id,
             "Name": f"/{self.name}",
             "Image": f"sha256:{self.image_digits}",
-            "State": {"Status": self.state, "ExitCode": self.exit_code, "FinishedAt": self.finished_at},
+            "State": {
+                "Status": self.state,
+                "ExitCode": self.exit_code,
+                "FinishedAt": self.finished_at,
+                "StartedAt": self.started_at,
+            },
             "Config": {
                 "StopTimeout": self.stop_timeout,
                 "Labels": self.labels,
@@ -170,11 +175,8 @@ class FakeEngine:
             return 200, [
                 {"Id": it.id, "Names": [f"/{it.name}"], "Labels": it.labels} for it in self.containers
             ]
-        if path == "/images/json":
-            return 200, [
-                {"Id": f"sha256:{digits}", "RepoTags": list(tags) or None, "RepoDigests": None}
-                for digits, tags in zip(self.image_ids, self.images)
-            ]
+        if path.startswith("/images/"):
+            return self.image(path[len("/images/") : -len("/json")])
         verbs = "json|start|stop|kill|unpause|wait|rename|update"
         wanted = re.match(rf"/containers/([0-9a-f]+)(?:/({verbs}))?$", path)
         found = [c for c in self.containers if wanted and c.id == wanted.group(1)]
@@ -197,6 +199,12 @@ class FakeEngine:
         else:
             self.act(found[0], verb)
         return 204, None
+
+    def image(self, name):
+        for digits, tags in zip(self.image_ids, self.images):
+            if name in tags or f"{name}:latest" in tags or digits.startswith(name.removeprefix("sha256:")):
+                return 200, {"Id": f"sha256:{digits}", "RepoTags": list(tags)}
+        return 404, {"message": f"No such image: {name}"}
 
     def wait(self, container):
         """Answer when the container has ended."""

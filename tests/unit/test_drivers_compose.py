@@ -15,8 +15,27 @@ from opensvc_hb.core.watching import WatchedResource, answered
 from opensvc_hb.linux import containers, external_manager
 from opensvc_hb.linux.processes import look_at
 
-COMPOSE = "docker-compose --project-name svc1-1 --file"
 OWN = {"com.docker.compose.project": "svc1-1"}
+PLUGIN = ("docker compose version", (0, "", ""))
+
+
+def of(service, **more):
+    """The labels of a container of the project."""
+    return {
+        **OWN,
+        **{f"com.docker.compose.{key}": text for key, text in {"service": service, **more}.items()},
+    }
+
+
+def call(file, words, options=""):
+    """The command line by which the driver calls compose."""
+    place = f"env --chdir={file.parent} PWD={file.parent} DOCKER_HOST=unix://{file.parent}/docker.sock"
+    return f"{place} docker compose --project-name=svc1-1 --file={file} {options}{words}"
+
+
+def config(file, *services, options=""):
+    answer = json.dumps({"services": {name: {} for name in services}})
+    return call(file, "config --format=json", options), (0, answer, "")
 
 
 @pytest.fixture
@@ -28,17 +47,23 @@ def shop():
         engine = FakeEngine(
             top / "docker.sock",
             [
-                FakeContainer("web", 1, state="exited", labels=OWN, policy="always"),
-                FakeContainer("db", 2, state="exited", labels=OWN),
+                FakeContainer(
+                    "web",
+                    1,
+                    state="exited",
+                    labels=of("web", depends_on="db:service_started:false"),
+                    policy="always",
+                ),
+                FakeContainer("db", 2, state="exited", labels=of("db")),
                 FakeContainer("other", 3, labels={"com.docker.compose.project": "else"}),
             ],
         )
         kind = driver("container.compose")
 
-        def make(transcript=()):
+        def make(transcript=(), **written):
             recorder = Recorder(transcript)
             lent = context(top, recorder, runtime=str(top / "run"), default=lambda _: None)
-            resource = kind("container#1", converted(kind, type="compose", file=str(file)), lent)
+            resource = kind("container#1", converted(kind, type="compose", file=str(file), **written), lent)
             resource.socket = str(engine.path)
             return resource
 
@@ -48,14 +73,89 @@ def shop():
 
 def test_it_is_up_while_one_runs_and_none_has_failed(shop):
     """One that has done its work, and ended well, is missed by nobody."""
-    engine, make, _ = shop
+    engine, make, file = shop
     assert make().status() is Status.DOWN
     engine.named("web").state = "running"
     assert make().status() is Status.UP
     engine.named("db").exit_code = 1
-    failed = make()
-    assert failed.status() is Status.DOWN
-    assert failed.messages == ["db is exited (1)"]
+    for asked in (config(file, "web", "db"), (config(file)[0], (1, "", "no such file"))):
+        failed = make([PLUGIN, asked])
+        assert failed.status() is Status.DOWN
+        assert failed.messages == ["db is exited (1)"]
+
+
+def test_a_stopped_container_of_another_profile_is_no_failure(shop):
+    """Compose is asked only in this case."""
+    engine, make, file = shop
+    engine.named("web").state, engine.named("db").exit_code = "running", 137
+    resource = make([PLUGIN, config(file, "web")])
+    assert (resource.status(), resource.messages) == (Status.UP, [])
+    assert not [request for request in engine.requests if "images" in request]
+
+
+@pytest.mark.parametrize(
+    ("present", "written", "options"),
+    [
+        ({"compose.override.yaml": ""}, {}, "--file={0}/compose.override.yaml "),
+        ({"compose.override.yaml": ""}, {"overrides": "none"}, ""),
+        ({".env": "COMPOSE_FILE=compose.yaml:b.yml", "b.yml": ""}, {}, "--file={0}/b.yml "),
+        (
+            {"b.yml": "", "c.env": ""},
+            {"overrides": "b.yml", "env_files": "c.env", "profiles": "x y"},
+            "--file={0}/b.yml --env-file={0}/c.env --profile=x --profile=y ",
+        ),
+    ],
+)
+def test_compose_gets_the_files_and_options_of_its_user(shop, present, written, options):
+    """Without an override file the containers would be made again without their data."""
+    _, make, file = shop
+    for name, text in present.items():
+        file.with_name(name).write_text(text)
+    command = make([PLUGIN], **written).thing.compose.command("up")
+    assert " ".join(command) == call(file, "up", options.format(file.parent))
+
+
+@pytest.mark.parametrize("keyword", ["overrides", "env_files"])
+def test_a_file_that_this_node_lacks_prevents_the_start(shop, keyword):
+    """The project would be another one."""
+    resource = shop[1](**{keyword: "prod"})
+    assert [each.prevents for each in resource.concerns()] == [True]
+    with pytest.raises(ActionError, match="/prod does not exist"):
+        resource.start()
+
+
+def test_another_project_of_the_same_file_is_reported(shop):
+    """A section without `project` has other volumes than a project that somebody started by hand."""
+    engine, make, file = shop
+    engine.named("other").labels["com.docker.compose.project.config_files"] = str(file)
+    assert "write project = else" in make([PLUGIN, config(file)]).concerns()[0]
+    assert make([PLUGIN, config(file)], project="svc1-1").concerns() == ()
+
+
+@pytest.mark.parametrize("version", ["2.26.1", "1.29.2"])
+@pytest.mark.parametrize("ends", ["in time", "after its grace", "after half of the time"])
+def test_a_database_gets_its_signal_after_its_application(shop, monkeypatch, version, ends):
+    """The application's last write needs it. If the application does not end, the database still has time."""
+    engine, make, _ = shop
+    web, db = engine.named("web"), engine.named("db")
+    for each, second in ((db, 1), (web, 2)):
+        each.state, each.started_at = "running", f"2026-01-01T00:00:0{second}Z"
+        each.labels["com.docker.compose.version"] = version
+    if version.startswith("1."):
+        del web.labels["com.docker.compose.depends_on"]
+    web.stop_timeout = 5 if ends == "after its grace" else 100
+    monkeypatch.setattr(engine, "act", lambda *_: None)
+    project, now = make().thing, 0.0
+    monkeypatch.setattr(containers, "boottime", lambda: now)
+    project.begin_stop(60.0)
+    project.order_stop()
+    now = 1.0
+    project.order_stop()
+    assert (web.signals, db.signals) == (["SIGTERM"], [])
+    now = {"in time": 1.5, "after its grace": 5.0, "after half of the time": 30.0}[ends]
+    web.state = "exited" if ends == "in time" else "running"
+    project.order_stop()
+    assert db.signals == ["SIGTERM"]
 
 
 @pytest.mark.parametrize(
@@ -84,9 +184,10 @@ def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):
 
     resource = make(
         [
-            ("docker compose version", (1, "", "docker: 'compose' is not a docker command.")),
-            (f"{COMPOSE} {file} up --no-start", (0, "", "")),
-            (f"{COMPOSE} {file} up --detach", up),
+            PLUGIN,
+            config(file, "web", "db"),
+            (call(file, "up --no-start"), (0, "", "")),
+            (call(file, "up --detach"), up),
         ]
     )
     resource.start()
@@ -96,36 +197,41 @@ def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):
     assert [each.state for each in engine.containers] == ["exited", "exited", "running"]
 
 
-@pytest.mark.parametrize("says", ["([web])", "(web)", "([web db])"])
-def test_the_container_of_a_service_that_was_renamed_goes(shop, says):
-    """It has ended with 143, as it was told to, and is in nobody's way; one that another file made stays."""
+@pytest.mark.parametrize("why", ["another file", "another profile"])
+def test_the_container_of_a_service_that_was_renamed_goes_before_the_start(shop, why):
+    """The new one may need its container_name. Other leftovers stay, and do not fail the start."""
     engine, make, file = shop
     web, db = engine.named("web"), engine.named("db")
-    web.exit_code, db.labels = 143, {**OWN, "com.docker.compose.project.config_files": "/srv/other.yaml"}
+    web.exit_code = db.exit_code = 137
+    if why == "another file":
+        file.with_name("other.yaml").touch()
+        db.labels["com.docker.compose.project.config_files"] = f"{file},{file.with_name('other.yaml')}"
 
-    def up():
+    def create():
         assert [each.name for each in engine.containers] == ["db", "other"]
-        db.state = "running"
+        engine.containers.append(FakeContainer("web", 4, labels=of("site")))
         return 0, "", ""
 
-    warning = f"Found orphan containers {says} for this project."
     resource = make(
         [
-            ("docker compose version", (1, "", "")),
-            (f"{COMPOSE} {file} up --no-start", (0, "", warning)),
-            (f"{COMPOSE} {file} up --detach", up),
+            PLUGIN,
+            config(file, "site"),
+            config(file, "site", *["db"] * (why == "another profile"), options="--profile=* "),
+            (call(file, "up --no-start"), create),
+            (call(file, "up --detach"), (0, "", "")),
         ]
     )
     resource.start()
-    assert resource.status() is Status.UP
+    assert resource.activated
+    assert [it for it in engine.requests if it.startswith("DELETE")] == [f"DELETE /containers/{web.id}"]
 
 
 def test_what_runs_already_is_taken_as_well(shop):
     """Else the docker daemon would start it again. A new deployment brings the policy back."""
-    engine, make, _ = shop
+    engine, make, file = shop
     for each in engine.containers:
         each.state = "running"
-    resource = make()
+    resource = make([PLUGIN, config(file, "web", "db")])
     assert len(resource.dangers()) == 1
     resource.start()
     assert not resource.activated

@@ -148,12 +148,12 @@ def test_a_containerd_that_has_ended_is_reported_once(top):
 
 
 def test_one_look_serves_all_containers_of_a_service(top):
-    """Seven statuses list containers and images once."""
+    """Seven statuses list the containers once, and never all images: that may take many seconds."""
     service = Service(top, count=7)
     with engine(service, *(named(number) for number in range(1, 8))) as asked:
         assert {resource.status() for resource in service.containers} == {Status.UP}
         assert sum(request.startswith("GET /containers/json") for request in asked.requests) == 1
-        assert sum(request.startswith("GET /images/json") for request in asked.requests) == 1
+        assert [it for it in asked.requests if "/images/" in it] == ["GET /images/opensvc/busybox:date/json"]
 
 
 def test_a_daemon_that_does_not_answer_is_a_warning_and_costs_one_time_out(top):

@@ -50,7 +50,7 @@ def container_lacks(
     """Return what this node lacks to run a container; if docker is down, the image is not checked."""
     found = []
     try:
-        view = engine.look()
+        view = engine.look(definition.image)
     except EngineDownError:
         if daemon is None:
             text = "docker daemon of this node is not running: systemctl enable --now docker"

@@ -19,7 +19,7 @@ import time
 from pathlib import Path
 from typing import Callable, Dict, Iterator, Mapping, Optional, Sequence, Tuple
 
-from opensvc_hb.agent.resource import ActionError, ResourceContext
+from opensvc_hb.agent.resource import ActionError, Resource, ResourceContext
 from opensvc_hb.linux.docker_api import (
     SOCKET_PATH_BYTES_MAX,
     EngineDownError,
@@ -392,14 +392,15 @@ class PrivateDaemon:
 
 def container_names(context: ResourceContext) -> Mapping[str, str]:
     return {
-        container_name(context.svcname, resource.rid): resource.rid
+        container_name(resource): resource.rid
         for resource in context.service_resources()
         if resource.type_name == "container.docker"
     }
 
 
-def container_name(svcname: str, rid: str) -> str:
-    return f"{svcname}.{rid.replace('#', '.')}"
+def container_name(resource: Resource) -> str:
+    usual = f"{resource.context.svcname}.{resource.rid.replace('#', '.')}"
+    return str(resource.options.get("container_name") or usual)
 
 
 def program_path(program: str) -> str:

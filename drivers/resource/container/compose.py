@@ -1,7 +1,7 @@
-"""The containers of one compose file: `[container#N] type = compose`.
+"""The containers of one compose project: `[container#N] type = compose`.
 
-They run in the system's docker daemon. Only `docker compose` reads the file, to create them. Everything else
-finds them by their project label, so a stop works while the file is not mounted.
+They run in the system's docker daemon. Only `docker compose` reads the files. Everything else finds the
+containers by their labels, so a stop works while the files are not mounted.
 The cluster decides when they start. With a restart policy, the docker daemon would start them after a power
 cut without asking the other node: so the policy is removed from each container before its first start.
 """
@@ -11,7 +11,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import re
-from typing import ClassVar, Sequence, Tuple
+from pathlib import Path
+from typing import ClassVar, Collection, Iterator, Optional, Tuple
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -24,22 +25,20 @@ from opensvc_hb.agent.resource import (
     absolute_path,
     scoped,
     seconds,
+    words,
 )
-from opensvc_hb.linux.containers import SYSTEM_SOCKET, Containers
+from opensvc_hb.linux.compose import LIMIT_S, Compose, paths_of
+from opensvc_hb.linux.containers import PROJECT, STOPS_WITHIN_S, SYSTEM_SOCKET, Containers, service_of
 from opensvc_hb.linux.docker_api import EngineDownError
-from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Engine, starts_by_itself
+from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Container, Engine, starts_by_itself
 from opensvc_hb.linux.external_manager import NotDoneError
 from opensvc_hb.linux.package_manager import at_work
 
-from .._commands import must
+from .._commands import attempt, checked
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import absence
 
-FILES = "com.docker.compose.project.config_files"  # label: the file that it was made by, or several of them
-STOP_GRACE_S = 10
-ORDER_LIMIT_S = 60.0
 _NO_LETTER = re.compile(r"[^a-z0-9_-]+")
-_ORPHANS = re.compile(r"Found orphan containers \(\[?([^])]*)")
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]*\Z")
 
 
@@ -52,45 +51,46 @@ def project_name(text: str) -> str:
 class Project(Containers):
     """The containers of a project."""
 
-    def __init__(self, name: str, file: str, context: ResourceContext, socket: str) -> None:
-        super().__init__([Holding(HoldingKind.PROJECT, name)], context.run, socket)
-        self.name = name
-        self._file = file
+    def __init__(self, compose: Compose, context: ResourceContext) -> None:
+        super().__init__([Holding(HoldingKind.PROJECT, compose.project)], context.run, compose.socket)
+        self.name = compose.project
+        self.compose = compose
+        self.services: Optional[Collection[str]] = None  # those that a start runs, once compose was asked
         self._context = context
 
+    def _counts(self, container: Container) -> bool:
+        return super()._counts(container) and (
+            self.services is None or service_of(container) in self.services
+        )
+
+    def read_services(self) -> None:
+        self.services = self.compose.config()["services"].keys()
+
     def order_start(self, limit_s: float) -> None:
-        """Create the missing containers, then start all containers."""
+        """Create the missing containers, then start all containers. No option here replaces a volume."""
+        if self.found():
+            self.read_services()
+            self._remove_orphans()
         for how in ("--no-start", "--detach"):
-            told = must(self._context, (*self._compose(), "up", how), limit_s)
-            self._remove(_ORPHANS.findall(told.stderr))
+            done = attempt(self._context, self.compose.command("up", how), limit_s)
             self.take_policies()
+            checked(done._replace(argv=("compose",)))
 
-    def _remove(self, orphans: Sequence[str]) -> None:
-        """Remove containers whose service has left the file: a renamed one needs their address or port.
+    def _remove_orphans(self) -> None:
+        """Remove containers whose service has left the files: a renamed one needs their name or port.
 
-        Containers from another file of the same project are kept.
+        Their volumes are kept. So are the containers of other profiles, and those that another file made.
         """
-        names = re.split(r"[\s,]+", " ".join(orphans))
-        for container in self.found() if orphans else ():
-            if container.name in names and container.labels.get(FILES, self._file) == self._file:
-                self._context.info(f"docker rm {container.name}: {self._file} has its service no more")
-                if container.is_alive:
-                    self._docker.stop(container, STOP_GRACE_S)
-                self._docker.remove(container.id)
-
-    def _compose(self) -> Sequence[str]:
-        return (*self.program, "--project-name", self.name, "--file", self._file)
-
-    @functools.cached_property
-    def program(self) -> Tuple[str, ...]:
-        """The compose command: the plugin `docker compose`, or else the older `docker-compose`."""
-        docker = str(self._context.default("docker_exe") or "docker")
-        try:
-            if self._context.run([docker, "compose", "version"], ORDER_LIMIT_S).status == 0:
-                return (docker, "compose")
-        except ActionError:
-            pass  # the older one needs no client
-        return ("docker-compose",)
+        left = [each for each in self.found() if service_of(each) not in (self.services or ())]
+        known = self.compose.config(all_profiles=True)["services"] if left else {}
+        ours = {Path(path).resolve() for path in self.compose.files}
+        for each in left:
+            files = {Path(path).resolve() for path in paths_of(each) if Path(path).exists()}
+            if service_of(each) not in known and files <= ours:
+                self._context.info(f"docker rm {each.name}: {self.compose.file} no longer has its service")
+                if each.is_alive:
+                    self._docker.stop(each, STOPS_WITHIN_S)
+                self._docker.remove(each.id)
 
 
 class ComposeProject(ExternallyManagedResource):
@@ -103,7 +103,7 @@ class ComposeProject(ExternallyManagedResource):
     type_name = "container.compose"
     types = ("compose",)
     sections = ("container",)
-    questions_s = 4 * LOOK_LIMIT_S
+    questions_s = 5 * LOOK_LIMIT_S + LIMIT_S
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("compose",)),
         scoped(
@@ -120,6 +120,28 @@ class ComposeProject(ExternallyManagedResource):
             default="",
             kind=Kind.WORD,
         ),
+        scoped(
+            "overrides",
+            "Further compose files, or none. By default those that compose finds by itself: "
+            "compose.override.yaml, or COMPOSE_FILE in .env.",
+            convert=words,
+            default=(),
+            kind=Kind.PATHS,
+        ),
+        scoped(
+            "directory",
+            "The project's directory, for relative paths and PWD; by default that of file.",
+            convert=absolute_path,
+            default="",
+        ),
+        scoped(
+            "env_files",
+            "Files with the variables of the compose files; by default .env.",
+            convert=words,
+            default=(),
+            kind=Kind.PATHS,
+        ),
+        scoped("profiles", "The profiles that a start enables.", convert=words, default=(), kind=Kind.WORDS),
         CHECK,
         scoped(
             "timeout",
@@ -137,12 +159,29 @@ class ComposeProject(ExternallyManagedResource):
         usual = _NO_LETTER.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower()).strip(
             "-_"
         )
-        name = str(self.options.get("project") or usual)
-        return Project(name, str(self.options["file"]), self.context, self.socket)
+        given = {
+            key: self.options[key] for key in ("file", "directory", "overrides", "env_files", "profiles")
+        }
+        name, docker = self.options["project"] or usual, self.context.default("docker_exe") or "docker"
+        compose = Compose(self.context.run, project=name, docker=docker, socket=self.socket, **given)
+        return Project(compose, self.context)
+
+    def ask_before_start(self) -> Optional[Status]:
+        with contextlib.suppress(ActionError):  # without the files, all containers count
+            if any(each.is_alive for each in self.thing.found()):
+                self.thing.read_services()
+        return super().ask_before_start()
 
     def status(self) -> Status:
         """Return the status; containers that a package upgrade has stopped do not count as failed."""
+        self.thing.services = None
         status = super().status()
+        if status is Status.DOWN and self.thing.has_failed and self.messages:
+            # One runs and one has failed. Only then compose is asked: the failed one may be a leftover.
+            with contextlib.suppress(ActionError):
+                self.thing.read_services()
+                self.messages.clear()
+                status = super().status()
         manager = (
             at_work() if status is Status.DOWN and self.thing.was_stopped and not self.is_elsewhere else ""
         )
@@ -151,9 +190,14 @@ class ComposeProject(ExternallyManagedResource):
         return status
 
     def prepare(self) -> None:
-        absent = absence(self.context, str(self.options["file"]))
-        if absent:
+        for absent in self._absent():
             raise NotDoneError(absent)
+
+    def _absent(self) -> Iterator[Concern]:
+        compose = self.thing.compose
+        for key, paths in (("file", compose.files), ("env_files", compose.env_files)):
+            texts = (absence(self.context, str(compose.folder / path)) for path in paths)
+            yield from (Concern(text, key, prevents=True) for text in texts if text)
 
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
@@ -176,10 +220,17 @@ class ComposeProject(ExternallyManagedResource):
         return ()
 
     def concerns(self) -> Tuple[str, ...]:
-        absent = absence(self.context, str(self.options["file"]))
-        found = [*self._check_concerns(), *([Concern(absent, "file", prevents=True)] if absent else ())]
+        found, file = [*self._check_concerns(), *self._absent()], Path(self.options["file"])
         try:
-            Engine(self.socket).greet()
+            made = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
+            others = {each.labels[PROJECT] for each in made if str(file) in paths_of(each)} - {
+                self.thing.name
+            }
+            for other in sorted(others) if not self.options["project"] else ():
+                text = f"the project {other} was also made from {file}, and the service has other volumes"
+                found.append(Concern(f"{text}: write project = {other} or project = {self.thing.name}"))
+            if file.exists() and not any(self._absent()):
+                self.thing.read_services()
         except EngineDownError:
             text = "docker daemon of this node is not running: systemctl enable --now docker"
             found.append(Concern(text, prevents=True))

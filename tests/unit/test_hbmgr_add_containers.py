@@ -1,0 +1,205 @@
+"""What `hbmgr add` learns of a node's containers and compose projects."""
+
+import json
+import shlex
+
+import pytest
+from driver_loader import module
+from fake_engine import FakeContainer, FakeEngine, short_directory
+
+from opensvc_hb.cli.hbmgr.add import containers
+from opensvc_hb.cli.hbmgr.add.run_options import docker_keywords, podman_keywords
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.compose import Compose
+from opensvc_hb.linux.limited import CommandResult
+
+
+class Node:
+    """A docker engine, and a compose 2 that answers from `services` and `recreates`."""
+
+    def __init__(self, top):
+        self.top, self.file = top, str(top / "compose.yaml")
+        (top / "compose.yaml").touch()
+        self.engine = FakeEngine(top / "docker.sock")
+        self.services = {"db": {}, "tool": {"profiles": ["debug"]}}
+        self.recreates = ""
+
+    def add(self, service, project="shop", files="compose.yaml", labels=(), **more):
+        named = {"project": project, "service": service, "project.config_files": files, **dict(labels)}
+        named = {"project.working_dir": str(self.top), **named}
+        full = {f"com.docker.compose.{key}": text for key, text in named.items()}
+        number = len(self.engine.containers) + 1
+        self.engine.containers.append(FakeContainer(f"{project}-{service}-1", number, labels=full, **more))
+
+    def run(self, argv, _limit_s):
+        assert argv[:2] == ["env", "--ignore-environment"], "a start by the cluster has no shell's variables"
+        profiles = {word.partition("=")[2] for word in argv if word.startswith("--profile=")}
+        services = {
+            name: each
+            for name, each in self.services.items()
+            if "profiles" not in each or profiles & {"*", *each["profiles"]}
+        }
+        name = next((word.partition("=")[2] for word in argv if word.startswith("--project-name")), "written")
+        config = {"name": name, "services": services, "volumes": {"data": {"name": "shop_data"}}}
+        output = "--dry-run" if "--help" in argv else json.dumps(config) if "config" in argv else ""
+        return CommandResult(tuple(argv), 0, output, f" Container {self.recreates}  Recreate\n")
+
+
+@pytest.fixture
+def node(monkeypatch):
+    with short_directory() as top:
+        made = Node(top)
+        monkeypatch.setattr(containers, "SYSTEM_SOCKET", str(made.engine.path))
+        monkeypatch.setattr(containers, "run", made.run)
+        monkeypatch.setattr(containers, "_podman", lambda *_: "")
+        yield made
+        made.engine.close()
+
+
+def test_without_containers_compose_tells_the_name(node):
+    """Under another name the project would get empty volumes. Files that compose finds itself are named."""
+    for name in ("compose.override.yaml", ".env"):
+        (node.top / name).touch()
+    assert containers.keywords("compose", node.file) == {
+        "file": node.file,
+        "project": "written",
+        "overrides": "compose.override.yaml",
+        "env_files": ".env",
+    }
+
+
+@pytest.mark.parametrize("state", ["running", "exited"])
+def test_the_containers_tell_how_compose_was_called(node, state):
+    """Also if they are stopped."""
+    labels = {"project.working_dir": "/srv", "project.environment_file": "/srv/prod.env"}
+    node.add("db", files=f"{node.file},/etc/prod.yaml", labels=labels, state=state)
+    assert containers.running("compose") == [node.file] * (state == "running")
+    assert containers.keywords("compose", node.file) == {
+        "file": node.file,
+        "project": "shop",
+        "directory": "/srv",
+        "overrides": "/etc/prod.yaml",
+        "env_files": "prod.env",
+    }
+
+
+def test_an_override_file_that_the_project_does_not_use_is_left_out(node):
+    """It may be one for developers."""
+    (node.top / "compose.override.yaml").touch()
+    node.add("db")
+    assert containers.keywords("compose", node.file)["overrides"] == "none"
+
+
+def test_only_a_running_container_enables_its_profile(node):
+    """A stopped one may be a job that no start may repeat."""
+    node.add("db")
+    node.add("tool")
+    assert containers.keywords("compose", node.file)["profiles"] == "debug"
+    node.engine.named("shop-tool-1").state = "exited"
+    assert "profiles" not in containers.keywords("compose", node.file)
+    node.engine.named("shop-db-1").state = "exited"
+    with pytest.raises(HbError, match="start the project as usual"):
+        containers.keywords("compose", node.file)
+
+
+def test_two_projects_of_one_file_are_refused(node):
+    """Either may have the data."""
+    node.add("db")
+    node.add("db", project="test")
+    with pytest.raises(HbError, match="projects shop and test"):
+        containers.keywords("compose", node.file)
+
+
+def test_each_difference_from_what_runs_has_a_line(node):
+    """Nothing differs while nothing runs, or the files give the same containers."""
+    section = {"file": node.file, "project": "shop"}
+    assert containers.differences(section) == []
+    node.services["db"] = {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
+    node.add("db", mounts=[{"Destination": "/data", "Name": "shop_data"}])
+    assert containers.differences(section) == []
+    assert containers.differences({"file": node.file}) == [
+        f"{node.file} runs as the project shop: write project = shop"
+    ]
+    node.engine.containers[0].mounts = [{"Destination": "/data", "Source": "/srv/data"}]
+    node.add("tool")
+    node.services["web"], node.recreates = {}, "shop-db-1"
+    assert [line.partition(":")[0] for line in containers.differences(section)] == [
+        "shop-db-1 has /srv/data at /data, and would get shop_data",
+        "shop-tool-1 runs, and would not be started",
+        "web has 0 running containers, and would have 1",
+        "shop-db-1 would be replaced, as its settings or image differ",
+    ]
+
+
+def test_compose_1_tells_its_services_in_yaml(tmp_path):
+    """It prints those of all profiles, and has no name in its output."""
+    text = "networks:\n  net: {}\nservices:\n  db:\n    scale: 2\n"
+    text += "  tool:\n    profiles:\n    - debug\nversion: '3'\n"
+
+    def run(argv, _limit_s):
+        return CommandResult(argv, int(argv[0] == "docker"), "1.29.2" if "version" in argv else text, "")
+
+    (tmp_path / ".env").write_text("COMPOSE_PROJECT_NAME=Shop\n")
+    compose = Compose(run, str(tmp_path / "compose.yaml"))
+    assert compose.config() == {"name": "shop", "services": {"db": {"profiles": [], "scale": 2}}}
+    assert compose.config(all_profiles=True)["services"]["tool"]["profiles"] == ["debug"]
+
+
+IMAGE = {
+    "Id": "sha256:" + "ab" * 32,
+    "RepoTags": ["db:latest"],
+    "Config": {"Env": ["PATH=/bin"], "Cmd": ["db"]},
+}
+
+
+def inspected(config=(), **host):
+    usual = {"Hostname": "c" * 12, "Image": "db", "Tty": False, "OpenStdin": True, "Entrypoint": None}
+    return {
+        "Id": "c" * 64,
+        "Name": "/shop",
+        "Config": {**usual, **IMAGE["Config"], **dict(config)},
+        "HostConfig": {
+            "NetworkMode": "bridge",
+            "ShmSize": 64 << 20,
+            "RestartPolicy": {"Name": "always"},
+            **host,
+        },
+        "NetworkSettings": {"Networks": {"bridge": {}}},
+    }
+
+
+def test_a_docker_container_gets_the_options_that_make_it_again():
+    """What it has from its image is left out; the driver accepts the rest."""
+    container = inspected(
+        {"Env": ["PATH=/bin", "A=b c"], "Cmd": ["db", "--fast"]},
+        Binds=["/srv/db:/data"],
+        PortBindings={"80/tcp": [{"HostIp": "", "HostPort": "8080"}, {"HostIp": "::1", "HostPort": ""}]},
+    )
+    found = docker_keywords(container, IMAGE)
+    options = (
+        "--tty=false '--env=A=b c' --volume=/srv/db:/data --publish=8080:80/tcp '--publish=[::1]::80/tcp'"
+    )
+    named = {"type": "docker", "container_name": "shop", "image": "db"}
+    assert found == {**named, "run_args": options, "command": "db --fast"}
+    assert module("container._run_options").run_options(options).words == tuple(shlex.split(options))
+    assert docker_keywords(container, {**IMAGE, "RepoTags": []})["image"] == "ab" * 6, "its tag has moved"
+
+
+def test_a_docker_setting_without_an_option_is_refused():
+    """The other node would run another container."""
+    with pytest.raises(HbError, match=r"\(DeviceRequests\). Write them yourself"):
+        docker_keywords(inspected(DeviceRequests=[{"Count": -1}]), IMAGE)
+
+
+@pytest.mark.parametrize(
+    "option", ["-v {}:/data:Z", "--volume={}:/data", "--mount type=bind,src={},dst=/data"]
+)
+def test_a_relative_path_of_podman_is_made_absolute(option):
+    """The cluster starts the container in another directory."""
+    command = shlex.split(f"podman run {option.format('./data')} db")
+    mounts = [{"Source": "/srv/data", "Destination": "/data"}]
+    container = {"ImageName": "localhost/db:latest", "Config": {"CreateCommand": command}, "Mounts": mounts}
+    assert podman_keywords(container)["run_args"] == option.format("/srv/data")
+    command[2:2] = ["--env-file", "db.env"]
+    with pytest.raises(HbError, match="relative path"):
+        podman_keywords(container)
