@@ -11,7 +11,7 @@ import sys
 import time
 from typing import Dict, List
 
-from opensvc_hb.sim.campaign import Part, campaign
+from opensvc_hb.sim.campaign import Run, campaign
 from opensvc_hb.sim.faults import Profile
 from opensvc_hb.sim.trial import Tally
 
@@ -30,24 +30,22 @@ def main() -> int:
     print(f"seeds {seeds[0]} to {seeds[-1]}, {len(profiles)} profiles, {options.run_steps} steps each")
     began = time.monotonic()
     tallies: Dict[Profile, Tally] = {profile: Tally() for profile in profiles}
-    failed: List[Part] = []
+    failed: List[str] = []
     for part in campaign(profiles, seeds, options.run_steps, options.processes, options.nodes):
         tallies[part.profile].add(part.tally)
-        if part.failed >= 0:
-            failed.append(part)
-            print(f"\nFAILED: {_again(part)}\n{part.words}", flush=True)
+        if part.failure is not None:
+            words = str(part.failure.violation)
+            failed.append(f"FAILED: {_again(part)}: {words.splitlines()[0]}")
+            print(f"\nFAILED: {_again(part)}\n{words}", flush=True)
     _print_table(tallies, time.monotonic() - began)
-    for part in failed:
-        print(f"FAILED: {_again(part)}: {part.words.splitlines()[0]}")
-    if not failed:
-        print(f"every invariant held after every step: seeds {seeds[0]} to {seeds[-1]}")
+    print("\n".join(failed) or f"every invariant held after every step: seeds {seeds[0]} to {seeds[-1]}")
     return 1 if failed else 0
 
 
-def _again(part: Part) -> str:
+def _again(part: Run) -> str:
     again = f"hbmgr simulate --faults {part.profile.value} --seed {part.seed} --steps {part.tally.steps}"
     many = f" --nodes {part.nodes}" if part.nodes > 2 else ""
-    return f"trial {part.failed} of {again}{many}"
+    return f"trial {part.number} of {again}{many}"
 
 
 def _print_table(tallies: Dict[Profile, Tally], took_s: float) -> None:

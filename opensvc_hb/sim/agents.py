@@ -5,9 +5,7 @@ What an action did is true in `actions`; here is who hears of it, and of what an
 
 from __future__ import annotations
 
-from typing import Callable
-
-from opensvc_hb.core.events import ActionFinished, Event, ResourceReport, ResourcesReported
+from opensvc_hb.core.events import ActionFinished, ResourceReport, ResourcesReported
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus
 from opensvc_hb.sim.actions import Action
 from opensvc_hb.sim.hosts import Host
@@ -17,47 +15,42 @@ LOOK_AFTER_S = 0.3  # the agent looks at a service so long after the guardian di
 LOOK_TAKES_S = 0.05  # from the order to look at a service to the report
 
 
-class Agents:
-    """The agents of all simulated nodes."""
+def action_ended(stage: Stage, node: str, action: Action, event: ActionFinished) -> None:
+    """Report the end of an action to the daemon that ordered it, unless that daemon has exited."""
+    host = stage.hosts[node]
+    owners = [n for n, h in stage.hosts.items() if event.service in h.running]
+    if len(owners) > 1:
+        stage.overlaps.append((stage.now, event.service))
+    if host.openha is not None:
+        host.openha.action_ended(event)
+    elif action.life == host.life:
+        stage.give(node, event)
+        if event.verb is ActionVerb.RESTART:
+            look_again(stage, node, event.service)
 
-    # `give`: puts an event into a daemon's inbox.
-    def __init__(self, stage: Stage, give: Callable[[str, Event], None]) -> None:
-        self._stage = stage
-        self._give = give
 
-    def action_ended(self, node: str, action: Action, event: ActionFinished) -> None:
-        """Report the end of an action to the daemon that ordered it, unless that daemon has exited."""
-        stage = self._stage
-        host = stage.hosts[node]
-        owners = [n for n, h in stage.hosts.items() if event.service in h.running]
-        if len(owners) > 1:
-            stage.overlaps.append((stage.now, event.service))
-        if host.openha is not None:
-            host.openha.action_ended(event)
-        elif action.life == host.life:
-            self._give(node, event)
-            if event.verb is ActionVerb.RESTART:
-                self.look_again(node, event.service)
+def look_again(stage: Stage, node: str, service: str) -> None:
+    stage.timeline.after(LOOK_TAKES_S, _look_at, stage, node, service)
 
-    def look_again(self, node: str, service: str) -> None:
-        self._stage.timeline.after(LOOK_TAKES_S, self._look_at, node, service)
 
-    def look_behind_the_guardian(self, node: str, service: str) -> None:
-        """Have the agent check the service after the guardian has acted on it."""
-        self._stage.timeline.after(LOOK_AFTER_S, self._look_at, node, service)
+def look_behind_the_guardian(stage: Stage, node: str, service: str) -> None:
+    """Have the agent check the service after the guardian has acted on it."""
+    stage.timeline.after(LOOK_AFTER_S, _look_at, stage, node, service)
 
-    def evaluate(self, node: str) -> None:
-        """Probe every service of a node, and schedule the next round."""
-        every_s = self._stage.nature.evaluate_every_s
-        assert every_s is not None, "asked by who makes the host"
-        for service in self._stage.hosts[node].config.services:
-            self._look_at(node, service)
-        self._stage.timeline.after(every_s, self.evaluate, node)
 
-    def _look_at(self, node: str, service: str) -> None:
-        host = self._stage.hosts[node]
-        if host.core is not None and not host.asleep and not host.runner.is_acting(service):
-            self._give(node, report(host, service))
+def evaluate(stage: Stage, node: str) -> None:
+    """Probe every service of a node, and schedule the next round."""
+    every_s = stage.nature.evaluate_every_s
+    assert every_s is not None, "asked by who makes the host"
+    for service in stage.hosts[node].config.services:
+        _look_at(stage, node, service)
+    stage.timeline.after(every_s, evaluate, stage, node)
+
+
+def _look_at(stage: Stage, node: str, service: str) -> None:
+    host = stage.hosts[node]
+    if host.core is not None and not host.asleep and not host.runner.is_acting(service):
+        stage.give(node, report(host, service))
 
 
 def report(host: Host, service: str) -> ResourcesReported:

@@ -22,6 +22,7 @@ class Run:
 
     profile: Profile
     seed: int
+    nodes: int  # how many each cluster had
     trace: str  # hash of all its trials' traces, hexadecimal
     tally: Tally
     number: int = -1  # of the trial that failed
@@ -42,22 +43,9 @@ def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes
         trace.update(outcome.trace.encode())
         rules.update(outcome.rules)
         if outcome.violation is not None:
-            return Run(profile, seed, trace.hexdigest(), tally, number, outcome, frozenset(rules))
+            return Run(profile, seed, nodes, trace.hexdigest(), tally, number, outcome, frozenset(rules))
         number += 1
-    return Run(profile, seed, trace.hexdigest(), tally, rules=frozenset(rules))
-
-
-@dataclass(frozen=True)
-class Part:
-    """The result of one run of a campaign, as a worker process reports it."""
-
-    profile: Profile
-    seed: int
-    nodes: int  # how many each cluster had
-    tally: Tally
-    trace: str
-    failed: int = -1  # the number of the trial that failed; -1 for none. words: what it said.
-    words: str = ""
+    return Run(profile, seed, nodes, trace.hexdigest(), tally, rules=frozenset(rules))
 
 
 def nodes_of(seed: int) -> int:
@@ -65,21 +53,19 @@ def nodes_of(seed: int) -> int:
     return {3: 3, 6: 5}.get(seed % 8, 2)
 
 
-def _part(task: Tuple[str, int, int, int]) -> Part:
-    name, seed, steps, nodes = task
-    done = run(Profile(name), seed, steps, nodes=nodes)
-    words = str(done.failure.violation) if done.failure is not None else ""
-    return Part(done.profile, seed, nodes, done.tally, done.trace, done.number, words)
+def _run_task(task: Tuple[Profile, int, int, int]) -> Run:
+    profile, seed, steps, nodes = task
+    return run(profile, seed, steps, nodes=nodes)
 
 
 def campaign(
     profiles: Sequence[Profile], seeds: Sequence[int], steps: int, processes: int, nodes: int = 0
-) -> Iterator[Part]:
+) -> Iterator[Run]:
     """Do a run of `steps` steps for every profile and seed; yield the results as they finish."""
     # `nodes`: of each cluster; 0: by the seed.
-    tasks = [(p.value, seed, steps, nodes or nodes_of(seed)) for seed in seeds for p in profiles]
+    tasks = [(p, seed, steps, nodes or nodes_of(seed)) for seed in seeds for p in profiles]
     if processes <= 1:
-        yield from map(_part, tasks)
+        yield from map(_run_task, tasks)
         return
     with multiprocessing.get_context("spawn").Pool(processes) as pool:
-        yield from pool.imap_unordered(_part, tasks)
+        yield from pool.imap_unordered(_run_task, tasks)

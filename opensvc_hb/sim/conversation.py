@@ -8,7 +8,6 @@ a true time, every other line is a deed.
 from __future__ import annotations
 
 import textwrap
-from typing import Tuple
 
 from opensvc_hb.sim.trial import TrialResult
 
@@ -30,9 +29,4 @@ def conversation(outcome: TrialResult, name: str) -> str:
             lines.append(f"at {at!r}")
         lines.append(deed.line)
     lines += [f"at {violation.at!r}", SEPARATOR]
-    return "\n".join([*lines, *_said(outcome)]) + "\n"
-
-
-def _said(outcome: TrialResult) -> Tuple[str, ...]:
-    assert outcome.violation is not None, "checked above"
-    return outcome.violation.lines
+    return "\n".join([*lines, *violation.lines]) + "\n"

@@ -5,7 +5,9 @@ Called by `world` as a daemon begins, by `reloads` where its links are new, by `
 
 from __future__ import annotations
 
-from typing import Callable, Dict, Optional, Tuple
+from functools import partial
+from operator import contains
+from typing import Callable, Optional
 
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.events import Event
@@ -16,81 +18,70 @@ from opensvc_hb.sim.stage import Stage
 from opensvc_hb.sim.twins import OwnSlot
 
 
-class DiskThreads:
-    """The disk threads of all simulated nodes."""
+def connect(stage: Stage, host: Host) -> None:
+    """Start the disk threads of a new daemon, or of one whose links are new."""
+    port = _port(stage, host)
+    for link in host.config.links:
+        if not link.type.is_slot:
+            continue
+        disk = _disk_of(stage, host, link)
+        if link.node == host.config.node:
+            host.writers[link.id] = Writer(link, disk, port)
+            continue
+        record = host.stored.peers.get(link.node)
+        floor = record.incarnation if record is not None else 0
+        if host.core is not None and link.node in host.core.peers:
+            floor = host.core.peers[link.node].incarnation
+        is_cut = partial(contains, stage.cuts, (link.id, host.name))
+        host.readers[link.id] = Reader(link, disk, port, is_cut, floor)
 
-    # `give`: puts an event into a daemon's inbox.
-    def __init__(self, stage: Stage, give: Callable[[str, Event], None]) -> None:
-        self._stage = stage
-        self._give = give
-        self._disks: Dict[Tuple[str, str], Disk] = {}
 
-    def share(self, node: str, device: str, disk: Disk) -> None:
-        """Map a node's device to `disk`; by default, devices with the same name are one shared disk."""
-        self._disks[node, device] = disk
+def look_at_own_slot(stage: Stage, host: Host, link: Link) -> None:
+    """Start reading a daemon's own slot for the duplicate name check."""
+    OwnSlot(link, _disk_of(stage, host, link), _port(stage, host), lambda: not host.listens).look()
 
-    def connect(self, host: Host) -> None:
-        """Start the disk threads of a new daemon, or of one whose links are new."""
-        node = host.name
-        port = self._port(host)
-        for link in host.config.links:
-            if not link.type.is_slot:
-                continue
-            disk = self._disk_of(host, link)
-            if link.node == host.config.node:
-                host.writers[link.id] = Writer(link, disk, port, self._stage.nature.skips_read_back)
-                continue
-            record = host.stored.peers.get(link.node)
-            floor = record.incarnation if record is not None else 0
-            if host.core is not None and link.node in host.core.peers:
-                floor = host.core.peers[link.node].incarnation
-            host.readers[link.id] = Reader(link, disk, port, port.put, self._is_cut(link.id, node), floor)
 
-    def look_at_own_slot(self, host: Host, link: Link) -> None:
-        """Start reading a daemon's own slot for the duplicate name check."""
-        OwnSlot(link, self._disk_of(host, link), self._port(host), lambda: not host.listens).look()
+def promises(stage: Stage, node: str) -> bool:
+    """Tell whether a node's slot holds a restart promise; always True for a node without a lease."""
+    said = written(stage, node)
+    is_leased = node in stage.hosts[node].config.lease_links
+    return not is_leased or (said is not None and said.restarting_for_s > 0)
 
-    def promises(self, node: str) -> bool:
-        """Tell whether a node's slot holds a restart promise; always True for a node without a lease."""
-        said = self.written(node)
-        is_leased = node in self._stage.hosts[node].config.lease_links
-        return not is_leased or (said is not None and said.restarting_for_s > 0)
 
-    def written(self, node: str) -> Optional[Beat]:
-        """Return the beat in a node's slot; None if it has no lease, or the slot is torn."""
-        host = self._stage.hosts[node]
-        link = host.config.lease_links.get(node)
-        content = None if link is None else self._disk_of(host, link).slots.get(link.id)
-        return content.beat if content is not None else None
+def written(stage: Stage, node: str) -> Optional[Beat]:
+    """Return the beat in a node's slot; None if it has no lease, or the slot is torn."""
+    host = stage.hosts[node]
+    link = host.config.lease_links.get(node)
+    content = None if link is None else _disk_of(stage, host, link).slots.get(link.id)
+    return content.beat if content is not None else None
 
-    def _disk_of(self, host: Host, link: Link) -> Disk:
-        disk = self._disks.get((host.name, link.device))
-        return self._disks.setdefault(("", link.device), Disk()) if disk is None else disk
 
-    def _port(self, host: Host) -> Port:
-        """Return the `Port` through which the threads of a host's current links reach its daemon."""
-        stage, life, opened = self._stage, host.life, host.links_opened
+def _disk_of(stage: Stage, host: Host, link: Link) -> Disk:
+    disk = stage.disks.get((host.name, link.device))
+    return stage.disks.setdefault(("", link.device), Disk()) if disk is None else disk
 
-        def put(event: Event) -> None:
-            if host.life == life and host.links_opened == opened:
-                self._give(host.name, event)
 
-        def when_links_stay(do: Callable[[], None]) -> None:
-            if host.links_opened == opened:
-                when_running(host, do, life)
+def _port(stage: Stage, host: Host) -> Port:
+    """Return the `Port` through which the threads of a host's current links reach its daemon."""
+    life, opened = host.life, host.links_opened
 
-        return Port(
-            stage.timeline,
-            stage.chance,
-            host.path,
-            put,
-            lambda: stage.local(host.name),
-            when_links_stay,
-            host.clock.lasts,
-        )
+    def put(event: Event) -> None:
+        if host.life == life and host.links_opened == opened:
+            stage.give(host.name, event)
 
-    def _is_cut(self, link_id: str, listener: str) -> Callable[[], bool]:
-        return lambda: (link_id, listener) in self._stage.cuts
+    def when_links_stay(do: Callable[[], None]) -> None:
+        if host.links_opened == opened:
+            when_running(host, do, life)
+
+    return Port(
+        stage.timeline,
+        stage.chance,
+        host.path,
+        put,
+        lambda: stage.local(host.name),
+        when_links_stay,
+        host.clock.lasts,
+    )
 
 
 def when_running(host: Host, do: Callable[[], None], life: Optional[int] = None) -> None:

@@ -18,7 +18,8 @@ had open is gone. Both threads see that as a failure, and open what is there.
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from typing import Callable, Dict, List, Optional, Tuple
+from functools import partial
+from typing import Callable, Dict, Generator, Iterator, List, Optional, Tuple
 
 from opensvc_hb.core import events as ev
 from opensvc_hb.core.config import Link
@@ -29,6 +30,10 @@ from opensvc_hb.sim.timeline import Timeline
 TRANSFER_MIN_S, TRANSFER_MAX_S = 0.0005, 0.003
 READS_PER_TIMEOUT = 20
 READ_PAUSE_MAX_S = 0.25
+
+# A thread waits by yielding a function, which is given what lets the thread continue.
+Wait = Callable[[Callable[[], None]], None]
+Work = Generator[Wait, None, str]  # a part of a thread's work; returns why it failed, "" if it did not
 
 
 @dataclass(frozen=True)
@@ -100,6 +105,19 @@ class Port:
     def transfer_s(self, stream: str) -> float:
         return self.chance.uniform(stream, TRANSFER_MIN_S, TRANSFER_MAX_S) + self.path.slow_s
 
+    def transfer(self, stream: str) -> Iterator[Wait]:
+        """Wait for the end of a transfer, and then for as long as the path hangs."""
+        yield partial(self.timeline.after, self.transfer_s(stream))
+        while self.path.hangs:
+            yield self.path.stuck.append
+
+
+def _run(thread: Iterator[Wait]) -> None:
+    """Let a thread continue until it waits again, or ends."""
+    wait = next(thread, None)
+    if wait is not None:
+        wait(partial(_run, thread))
+
 
 class Writer:
     """The sending thread of one disk link, in one life of a daemon.
@@ -108,11 +126,10 @@ class Writer:
     works; None before it was read. `_slots` are those of the disk that was opened then.
     """
 
-    def __init__(self, link: Link, disk: Disk, port: Port, skips_read_back: bool = False) -> None:
+    def __init__(self, link: Link, disk: Disk, port: Port) -> None:
         self._link = link
         self._disk = disk
         self._port = port
-        self._skips_read_back = skips_read_back
         self._mailbox: Optional[Tuple[Beat, bool, float]] = None
         self._busy = False
         self._failed = False
@@ -128,63 +145,51 @@ class Writer:
             with_table = True
         self._mailbox = (beat, with_table, self._port.clock())
         if not self._busy:
-            self._begin()
+            _run(self._work())
 
-    def _begin(self) -> None:
-        if self._mailbox is None:
-            self._busy = False
-            return
+    def _work(self) -> Iterator[Wait]:
         self._busy = True
-        (beat, with_table, began_at), self._mailbox = self._mailbox, None
-        if self._found is None:
-            self._slots = self._port.open(self._disk)
-            self._look(beat, with_table, began_at)
-        elif self._slots is not self._port.open(self._disk):
-            self._fail("the disk is gone")
-        else:
-            self._put_down(beat, with_table, began_at)
+        while self._mailbox is not None:
+            offered, self._mailbox = self._mailbox, None
+            problem = (yield from self._look()) or (yield from self._put_down(*offered))
+            if problem:
+                self._fail(problem)
+        self._busy = False
 
-    def _look(self, beat: Beat, with_table: bool, began_at: float) -> None:
-        """Read our own slot."""
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(lambda: self._look(beat, with_table, began_at))
-            return
-        takes_s = self._port.transfer_s(f"look {self._link.id}")
-        self._port.timeline.after(takes_s, self._look_ends, beat, with_table, began_at)
-
-    def _look_ends(self, beat: Beat, with_table: bool, began_at: float) -> None:
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(lambda: self._look_ends(beat, with_table, began_at))
-            return
-        failed, content = path.fails, self._slots.get(self._link.id)
-        self._port.when_running(lambda: self._looked(failed, content, beat, with_table, began_at))
-
-    def _looked(
-        self, failed: bool, content: Optional[Content], beat: Beat, with_table: bool, began_at: float
-    ) -> None:
+    def _look(self) -> Work:
+        """Read our own slot, unless that was done since the path works."""
+        port = self._port
+        if self._found is not None:
+            return "" if self._slots is port.open(self._disk) else "the disk is gone"
+        self._slots = port.open(self._disk)
+        while port.path.hangs:
+            yield port.path.stuck.append
+        yield from port.transfer(f"look {self._link.id}")
+        failed, content = port.path.fails, self._slots.get(self._link.id)
+        yield port.when_running
         if failed:
-            self._fail("the slot cannot be read")
-            return
+            return "the slot cannot be read"
         if content is None and self._has_written:
-            self._fail("another disk than before")
-            return
+            return "another disk than before"
         there = content.beat if content is not None else None
         self._found = (there.incarnation, there.sequence) if there is not None else (0, 0)
-        self._put_down(beat, with_table, began_at)
+        return ""
 
-    def _put_down(self, beat: Beat, with_table: bool, began_at: float) -> None:
+    def _put_down(self, beat: Beat, with_table: bool, began_at: float) -> Work:
         """Write a beat, unless the slot holds a later one."""
         assert self._found is not None, "looked at before"
         if (beat.incarnation, beat.sequence) < self._found:
             self._port.put(ev.SlotFound(self._link.id, *self._found))
-            self._begin()
-            return
+            return ""
         if self._is_overwritten():
             self._port.put(ev.NamesakeHeard(self._link.id))
         content = self._disk.content_of(beat if with_table else replace(beat, table=None))
-        self._write(content, beat, began_at)
+        problem = (yield from self._write(content)) or (yield from self._read_back(content))
+        if not problem:
+            self._failed = False
+            self._wrote, self._has_written = content, True
+            self._port.put(ev.SlotWritten(self._link.id, beat.incarnation, beat.sequence, began_at))
+        return problem
 
     def _is_overwritten(self) -> bool:
         """Tell whether another machine has overwritten our slot with a beat at least as new as ours."""
@@ -195,24 +200,13 @@ class Writer:
             return False
         return (there.beat.incarnation, there.beat.sequence) >= (ours.beat.incarnation, ours.beat.sequence)
 
-    def _write(self, content: Content, beat: Beat, began_at: float) -> None:
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(
-                lambda: self._port.timeline.after(
-                    self._port.transfer_s(f"late {self._link.id}"), self._write, content, beat, began_at
-                )
-            )
-            return
-        stream = f"write {self._link.id}"
-        self._port.timeline.after(self._port.transfer_s(stream), self._land, content, beat, began_at)
-
-    def _land(self, content: Content, beat: Beat, began_at: float) -> None:
+    def _write(self, content: Content) -> Work:
         """Complete a write, unless the path hangs, fails, or loses or tears the write."""
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(lambda: self._land(content, beat, began_at))
-            return
+        port, path = self._port, self._port.path
+        while path.hangs:
+            yield path.stuck.append
+            yield partial(port.timeline.after, port.transfer_s(f"late {self._link.id}"))
+        yield from port.transfer(f"write {self._link.id}")
         failed = path.fails or path.is_read_only
         if failed:
             pass
@@ -223,42 +217,23 @@ class Writer:
             self._slots[self._link.id] = replace(content, beat=None)
         else:
             self._slots[self._link.id] = content
-        self._port.when_running(lambda: self._written(failed, content, beat, began_at))
+        yield port.when_running
+        return "the write failed" if failed else ""
 
-    def _written(self, failed: bool, content: Content, beat: Beat, began_at: float) -> None:
-        if failed:
-            self._fail("the write failed")
-        elif self._skips_read_back:
-            self._read_back(content, content, beat, began_at)
-        else:
-            stream = f"read back {self._link.id}"
-            self._port.timeline.after(self._port.transfer_s(stream), self._read_ends, content, beat, began_at)
-
-    def _read_ends(self, content: Content, beat: Beat, began_at: float) -> None:
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(lambda: self._read_ends(content, beat, began_at))
-            return
-        found = None if path.fails else self._slots.get(self._link.id)
-        self._port.when_running(lambda: self._read_back(found, content, beat, began_at))
-
-    def _read_back(self, found: Optional[Content], content: Content, beat: Beat, began_at: float) -> None:
-        if found != content:
-            self._fail("read back differs")
-            return
-        self._failed = False
-        self._wrote, self._has_written = content, True
-        self._port.put(ev.SlotWritten(self._link.id, beat.incarnation, beat.sequence, began_at))
-        self._begin()
+    def _read_back(self, content: Content) -> Work:
+        yield from self._port.transfer(f"read back {self._link.id}")
+        found = None if self._port.path.fails else self._slots.get(self._link.id)
+        yield self._port.when_running
+        return "" if found == content else "read back differs"
 
     def _fail(self, reason: str) -> None:
         self._found = self._wrote = None
         if not self._failed:
             self._failed = True
             self._port.put(ev.LinkFailed(self._link.id, reason))
-        self._begin()
 
 
+@dataclass(eq=False)
 class Reader:
     """The listening thread of one disk link, in one life of a daemon.
 
@@ -267,76 +242,58 @@ class Reader:
     `_is_first_sight`: nothing was seen above what was there at first (see `links.slot_watch`).
     """
 
-    def __init__(
-        self,
-        link: Link,
-        disk: Disk,
-        port: Port,
-        hand_over: Callable[
-            [ev.BeatReceived], None
-        ],  # takes a beat that is neither a baseline nor seen before
-        is_cut: Callable[[], bool],  # whether this slot cannot be read from here now
-        floor: int,  # the highest incarnation accepted from the slot's node so far
-    ) -> None:
-        self._link = link
-        self._disk = disk
-        self._port = port
-        self._hand_over = hand_over
-        self._is_cut = is_cut
-        self._pace_s = port.lasts(min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
+    link: Link
+    disk: Disk
+    port: Port
+    is_cut: Callable[[], bool]  # whether this slot cannot be read from here now
+    floor: int  # the highest incarnation accepted from the slot's node so far
+
+    def __post_init__(self) -> None:
+        self._pace_s = self.port.lasts(min(self.link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
         self._seen: Optional[Content] = None
-        self._slots = port.open(disk)
+        self._slots = self.port.open(self.disk)
         self._unchanged_since = 0.0
         self._is_baseline = True
-        self._floor = floor
-        self._accepted = (floor, 0, b"")
+        self._accepted = (self.floor, 0, b"")
         self._is_first_sight = True
         self._tokens: List[int] = []
         self._looks = 0
         self._is_reading = False
         self._failed = False
 
-    def begin(self) -> None:
-        self._read()
-
     def ask(self, token: int) -> None:
         """Answer with `LinkDrained` after a new read; a read already in progress does not count."""
         self._tokens.append(token)
-        if not self._is_reading:
-            self._read()
+        self.begin()
 
     def _due(self, number: int) -> None:
         if number == self._looks and not self._is_reading:
-            self._port.when_running(self._read)
+            self.port.when_running(self.begin)
 
-    def _read(self) -> None:
-        if self._is_reading:
-            return
+    def begin(self) -> None:
+        """Begin a read, unless one is in progress; from then on the slot is read at the usual pace."""
+        if not self._is_reading:
+            _run(self._work())
+
+    def _work(self) -> Iterator[Wait]:
+        port = self.port
         self._is_reading = True
         self._looks += 1
-        tokens, self._tokens = self._tokens, []
-        self._transfer(tokens, self._port.clock())
-
-    def _transfer(self, tokens: List[int], began_at: float) -> None:
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(lambda: self._transfer(tokens, began_at))
-            return
-        stream = f"read {self._link.id}"
-        takes_s = self._port.transfer_s(stream)
-        early = self._port.chance.draw(stream) < 0.5  # seen at its beginning, or its end
-        seen = self._slots.get(self._link.id) if early else None
-        self._port.timeline.after(takes_s, self._ends, tokens, began_at, early, seen)
-
-    def _ends(self, tokens: List[int], began_at: float, early: bool, seen: Optional[Content]) -> None:
-        path = self._port.path
-        if path.hangs:
-            path.stuck.append(lambda: self._ends(tokens, began_at, early, seen))
-            return
-        before, self._slots = self._slots, self._port.open(self._disk)
-        failed = path.fails or self._is_cut() or self._slots is not before
-        found = seen if early else self._slots.get(self._link.id)
-        self._port.when_running(lambda: self._take(tokens, began_at, failed, found))
+        tokens, self._tokens, began_at = self._tokens, [], port.clock()
+        while port.path.hangs:
+            yield port.path.stuck.append
+        stream = f"read {self.link.id}"
+        takes_s = port.transfer_s(stream)
+        early = port.chance.draw(stream) < 0.5  # seen at its beginning, or its end
+        seen = self._slots.get(self.link.id)
+        yield partial(port.timeline.after, takes_s)
+        while port.path.hangs:
+            yield port.path.stuck.append
+        before, self._slots = self._slots, port.open(self.disk)
+        failed = port.path.fails or self.is_cut() or self._slots is not before
+        found = seen if early else self._slots.get(self.link.id)
+        yield port.when_running
+        self._take(tokens, began_at, failed, found)
 
     def _take(self, tokens: List[int], began_at: float, failed: bool, found: Optional[Content]) -> None:
         self._is_reading = False
@@ -345,27 +302,27 @@ class Reader:
             self._seen = None
             if not self._failed:
                 self._failed = True
-                self._port.put(ev.LinkFailed(self._link.id, "the read failed"))
+                self.port.put(ev.LinkFailed(self.link.id, "the read failed"))
         else:
             self._failed = False
             view = self._look(began_at, found)
         for token in tokens:
-            self._port.put(ev.LinkDrained(self._link.id, token, view))
+            self.port.put(ev.LinkDrained(self.link.id, token, view))
         if self._tokens:
-            self._read()
+            self.begin()
         else:
-            self._port.timeline.after(self._pace_s, self._due, self._looks)
+            self.port.timeline.after(self._pace_s, self._due, self._looks)
 
     def _look(self, read_at: float, found: Optional[Content]) -> ev.SlotView:
         """Evaluate a read of the slot: deliver a new beat, and return the view of the slot."""
-        now = self._port.clock()
+        now = self.port.clock()
         beat = found.beat if found is not None else None
         if found is None or beat is None:
             self._seen, self._is_baseline = None, False
             digest = found.digest if found else b""
             return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=found is None)
         position = (beat.incarnation, beat.sequence, found.digest)
-        if position < self._accepted and self._is_first_sight and beat.incarnation >= self._floor:
+        if position < self._accepted and self._is_first_sight and beat.incarnation >= self.floor:
             self._is_baseline = True  # nothing was seen above what was there at first
         elif position < self._accepted:
             self._seen, self._is_baseline = None, False
@@ -375,10 +332,10 @@ class Reader:
             self._seen, self._unchanged_since = found, now
             self._accepted, self._is_first_sight = position, baseline
             if not baseline:
-                self._hand_over(ev.BeatReceived(self._link.id, beat, now))
+                self.port.put(ev.BeatReceived(self.link.id, beat, now))
             elif beat.restarting_for_s > 0:
                 number = (beat.incarnation, beat.sequence)
-                self._port.put(ev.PromiseFound(self._link.id, *number, beat.restarting_for_s))
+                self.port.put(ev.PromiseFound(self.link.id, *number, beat.restarting_for_s))
         since = self._unchanged_since
         told = (beat.longest_timeout_s, beat.incarnation, beat.sequence)
         return ev.SlotView(read_at, since, found.digest, "", *told)

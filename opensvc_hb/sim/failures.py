@@ -133,7 +133,6 @@ def _begin(world: World, hands: Hands, scene: Scene) -> Dict[str, str]:
     world.on_send = lambda node, _beat: told.append(node)
     while _FIRST not in told:
         world.run(0.01)
-    world.on_send = None
     return homes
 
 

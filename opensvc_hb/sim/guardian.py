@@ -6,6 +6,7 @@ machine's clock, is paused only with the whole machine, and is new after a boot.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Callable, List, Optional, Tuple
 
 from opensvc_hb.core.effects import ArmGuardian, RunAction
@@ -27,29 +28,23 @@ STOP_S = 15.0  # the limit of its stop actions: a kill mostly comes before
 ROUNDING_S = 1e-9  # a clock set to the true time of a reading may show a hair less
 
 
+@dataclass(eq=False)
 class Guardian:
     """Holds the daemon's last order."""
 
-    def __init__(
-        self,
-        timeline: Timeline,
-        runner: Runner,
-        clock: Callable[[], float],  # what the machine's clock shows
-        true: Callable[[float], float],  # the true time of a reading
-        acted: Callable[[str, str], None],  # told the service's name, and in words what was done
-        reset: Callable[[], None],  # ends the machine
-    ) -> None:
+    timeline: Timeline
+    runner: Runner
+    clock: Callable[[], float]  # what the machine's clock shows
+    true: Callable[[float], float]  # the true time of a reading
+    acted: Callable[[str, str], None]  # told the service's name, and in words what was done
+    reset: Callable[[], None]  # ends the machine
+    kill_s: float  # true seconds from a kill to the death of the processes
+    holds_more: bool  # a dead service still holds something that only a stop gives back
+    watchdog_s: float  # a device resets the machine that did not feed it for so long; 0: none
+
+    def __post_init__(self) -> None:
         self.watch = GuardianMemory()
-        self.kill_s = 0.0  # true seconds from a kill to the death of the processes
-        self.holds_more = False  # a dead service still holds something that only a stop gives back
-        self.watchdog_s = 0.0  # a device resets the machine that did not feed it for so long; 0: none
         self.is_unreachable = False
-        self._timeline = timeline
-        self._runner = runner
-        self._clock = clock
-        self._true = true
-        self._acted = acted
-        self._reset = reset
         self._looks = 0
         self._asleep = False
         self._sleeps = 0
@@ -77,11 +72,8 @@ class Guardian:
 
     def forget(self) -> None:
         """Simulate a restart of the guardian, which then gets the last order again."""
-        order = self.watch.order
-        self.watch = GuardianMemory()
-        if order is not None:
-            self.watch = ordered(self.watch, order)
-            self._look()
+        self.watch = GuardianMemory(self.watch.order)
+        self._look()
 
     def lease(self) -> Tuple[Optional[float], float, Tuple[Tuple[str, str], ...]]:
         """Return the deadline, T and services for a new daemon; no deadline if nothing is guarded."""
@@ -91,7 +83,7 @@ class Guardian:
     def guards(self, service: str) -> bool:
         """Tell whether the guardian has an unexpired order that includes a service."""
         order = self.watch.order
-        if order is None or self._clock() >= order.until:
+        if order is None or self.clock() >= order.until:
             return False
         return any(name == service for name, _ in order.services)
 
@@ -102,12 +94,12 @@ class Guardian:
         self._asleep = True
         self._sleeps += 1
         if self.watchdog_s and self.watch.order is not None and self.watch.order.services:
-            self._timeline.after(self.watchdog_s, self._unfed, self._sleeps)
+            self.timeline.after(self.watchdog_s, self._unfed, self._sleeps)
 
     def _unfed(self, sleep: int) -> None:
         if self._asleep and not self._is_off and sleep == self._sleeps:
-            self._acted("", "the watchdog resets the node")
-            self._reset()
+            self.acted("", "the watchdog resets the node")
+            self.reset()
 
     def wake(self) -> None:
         """Resume after a pause: run the delayed stops and kills, then check the deadlines."""
@@ -125,34 +117,34 @@ class Guardian:
         if self._asleep or self._is_off or self.watch.order is None:
             return
         self._looks += 1
-        seen = {name: self._runner.seen(name) for name, _ in self.watch.order.services}
-        self.watch, deeds, next_at = next_deeds(self.watch, seen, self._clock())
+        seen = {name: self.runner.seen(name) for name, _ in self.watch.order.services}
+        self.watch, deeds, next_at = next_deeds(self.watch, seen, self.clock())
         for deed in deeds:
             if isinstance(deed, StopInstance):
-                self._acted(deed.service, f"the guardian stops {deed.service}")
-                self._timeline.after(self.kill_s, self._stop, deed.service, deed.svcname)
+                self.acted(deed.service, f"the guardian stops {deed.service}")
+                self.timeline.after(self.kill_s, self._stop, deed.service, deed.svcname)
             elif isinstance(deed, KillInstance):
-                self._acted(deed.service, f"the guardian kills {deed.service}")
-                self._timeline.after(self.kill_s, self._kill, deed.service)
+                self.acted(deed.service, f"the guardian kills {deed.service}")
+                self.timeline.after(self.kill_s, self._kill, deed.service)
                 if deed.then_stops:
-                    self._timeline.after(self.kill_s, self._stop, deed.service, deed.svcname)
+                    self.timeline.after(self.kill_s, self._stop, deed.service, deed.svcname)
             else:
-                self._acted("", f"the guardian resets the node: {', '.join(deed.services)} held")
-                self._reset()
+                self.acted("", f"the guardian resets the node: {', '.join(deed.services)} held")
+                self.reset()
                 if self._is_off:
                     return
         if next_at is not None:
-            at = max(self._true(next_at), self._timeline.now) + ROUNDING_S
-            self._timeline.timer(at, self._due, self._looks)
+            at = max(self.true(next_at), self.timeline.now) + ROUNDING_S
+            self.timeline.timer(at, self._due, self._looks)
 
     def _stop(self, service: str, svcname: str) -> None:
         if self._asleep:
             self._late.append(lambda: self._stop(service, svcname))
         elif not self._is_off:
-            self._runner.run(RunAction(service, svcname, GUARDIAN_ACTION, ActionVerb.STOP, STOP_S), None)
+            self.runner.run(RunAction(service, svcname, GUARDIAN_ACTION, ActionVerb.STOP, STOP_S), None)
 
     def _kill(self, service: str) -> None:
         if self._asleep:
             self._late.append(lambda: self._kill(service))
         elif not self._is_off:
-            self._runner.kill_service(service, is_last=not self.holds_more)
+            self.runner.kill_service(service, is_last=not self.holds_more)

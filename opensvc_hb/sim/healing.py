@@ -15,11 +15,11 @@ from typing import Callable, Dict, List, Optional
 from opensvc_hb.core.instance import Instance, Purpose
 from opensvc_hb.core.node_state import Phase
 from opensvc_hb.core.remedy import retry_word
-from opensvc_hb.core.states import FROZEN, State
+from opensvc_hb.core.states import FROZEN, UP, State
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.target_sync import is_bound
 from opensvc_hb.sim.clocks import RATE_RATIO_MAX
-from opensvc_hb.sim.holds import HOLDS, HOLDS_ALONE, IS_UP, Hold, row_of
+from opensvc_hb.sim.holds import HOLDS, HOLDS_ALONE, Hold, row_of
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.invariants import InvariantWatch
 from opensvc_hb.sim.scenes import Scene
@@ -201,7 +201,7 @@ class Healing:
             host = self._world.hosts[where[0]]  # a reset brings it back, though
             is_left = host.core is None and name in dict(host.guardian.lease()[2])
             return f"{seen}: it has not ended there" if is_left else None
-        if where and states[where[0]] in IS_UP:
+        if where and states[where[0]] in UP:
             return None
         if is_obeyed:
             return f"{seen}, after operators did what the rows ask for"

@@ -16,6 +16,7 @@ from opensvc_hb.core.situation import Rule
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.summarise import resources_up
 from opensvc_hb.core.target import TargetState
+from opensvc_hb.sim.disk_threads import written
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.world import World
 
@@ -28,9 +29,6 @@ class Hold:
     deed: str  # what the row asks an operator for; "" where the other node's row does
     # whether what the row says is so in the world, whatever a core believes
     is_true: Callable[[World, Host, Instance], bool]
-
-
-IS_UP = frozenset({State.STARTED, State.FROZEN_START})  # states of an instance that runs
 
 
 def _always(_world: World, _host: Host, _instance: Instance) -> bool:
@@ -65,7 +63,7 @@ def _is_held_there(world: World, host: Host, instance: Instance) -> bool:
 def _proves_nothing(world: World, host: Host, _instance: Instance) -> bool:
     """Tell whether a peer fell silent before it wrote its current incarnation to its slot."""
     assert host.core is not None, "it shows a row"
-    known = [(world.disk_threads.written(node), peer) for node, peer in host.core.peers.items()]
+    known = [(written(world, node), peer) for node, peer in host.core.peers.items()]
     return any(said is None or said.incarnation < peer.incarnation for said, peer in known)
 
 

@@ -17,7 +17,7 @@ class LinkPlots(Plots):
     def weather(self, node: str) -> List[str]:
         """Beats are lost, delayed, duplicated or reordered, or arrive without their tables."""
         loss = self.random.choice([0.0, 0.3, 0.8, 0.95])
-        delay_s = self.random.choice([0.001, 0.1, 0.5, 2.0]) * self.scene.longest_timeout_s
+        delay_s = self.random.choice([0.001, 0.1, 0.5, 2.0]) * self.t
         bare = self.random.choice([0.0, 0.0, 0.5])
         return [
             f"weather loss={loss} doubles={self.random.choice([0.0, 0.3])} delay={delay_s:.4f} bare={bare}"
@@ -37,15 +37,13 @@ class LinkPlots(Plots):
 
     def isolated(self, node: str) -> List[str]:
         """All networks are cut; sometimes the node's disk also fails, or its daemon restarts."""
-        t = self.scene.longest_timeout_s
-        back_s = self.random.uniform(0.5, 5.0) * t
+        back_s = self._time(0.5, 5.0)
         lines = self._networks_cut(node, back_s)
-        if self.random.random() < 0.4 and "dio" in self.scene.links:
-            how = self.random.choice(["hangs", "fails"])
-            lines += [f"disk {node} {how}", f"+{back_s:.4f} disk {node} works"]
         if self.random.random() < 0.4:
-            dies_s = self.random.uniform(0.0, 0.8) * t
-            again_s = dies_s + self.random.uniform(0.0, 0.5) * t
+            lines += self._disk_fails(node, back_s)
+        if self.random.random() < 0.4:
+            dies_s = self._time(0.0, 0.8)
+            again_s = dies_s + self._time(0.0, 0.5)
             lines += [f"+{dies_s:.4f} daemon-kill {node}", f"+{again_s:.4f} daemon-start {node}"]
         return lines
 
@@ -54,40 +52,33 @@ class LinkPlots(Plots):
 
     def both_boot_apart(self, node: str) -> List[str]:
         """Both nodes boot without hearing each other; the disk may be read-only at first."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        boots_s = self.random.uniform(0.1, 1.0) * t
-        works_s = boots_s + self.random.uniform(1.0, 3.0) * t
-        back_s = works_s + self.random.uniform(0.5, 3.0) * t
+        other = self.other(node)
+        boots_s = self._time(0.1, 1.0)
+        works_s = boots_s + self._time(1.0, 3.0)
+        back_s = works_s + self._time(0.5, 3.0)
         disk = self.random.choice(["readonly", "readonly", "works"])
         lines = [f"kill {node}", f"kill {other}", *self._networks_cut(node, back_s), f"disk all {disk}"]
         return [
             *lines,
             f"+{boots_s:.4f} boot {node}",
-            f"+{boots_s + self.random.choice([0.0, 0.001, 0.3 * t]):.4f} boot {other}",
+            f"+{boots_s + self.random.choice([0.0, 0.001, 0.3 * self.t]):.4f} boot {other}",
             f"+{works_s:.4f} disk all works",
         ]
 
     def bare_return(self, node: str) -> List[str]:
         """A node is unreachable for a long time; then beats arrive again, mostly without their tables."""
-        t = self.scene.longest_timeout_s
-        back_s = self.random.uniform(1.0, 3.0) * t
-        later_s = back_s + self.random.uniform(0.2, 2.0) * t
+        back_s = self._time(1.0, 3.0)
+        later_s = back_s + self._time(0.2, 2.0)
         lines = [*self._networks_cut(node, back_s), f"+{back_s:.4f} weather loss=0.0 bare=0.8"]
-        if "dio" in self.scene.links:
-            lines += [
-                f"disk {node} {self.random.choice(['hangs', 'fails'])}",
-                f"+{later_s:.4f} disk {node} works",
-            ]
-        return [*lines, f"+{later_s:.4f} weather loss=0.0"]
+        return [*lines, *self._disk_fails(node, later_s), f"+{later_s:.4f} weather loss=0.0"]
 
     def slow_answers(self, node: str) -> List[str]:
         """Acknowledgements are very late while the disk fails; then all links are cut."""
-        t = self.scene.longest_timeout_s
-        silent_s = self.random.uniform(0.5, 2.5) * t
-        back_s = silent_s + self.random.uniform(1.0, 3.0) * t
+        silent_s = self._time(0.5, 2.5)
+        back_s = silent_s + self._time(1.0, 3.0)
         path = f"{node}<>{self.other(node)}"
         return [
-            f"weather loss=0.0 doubles=0.0 delay={self.random.uniform(0.5, 2.0) * t:.4f}",
+            f"weather loss=0.0 doubles=0.0 delay={self._time(0.5, 2.0):.4f}",
             f"disk {node} {self.random.choice(['hangs', 'fails'])}",
             f"+{silent_s:.4f} cut all {path}",
             f"+{back_s:.4f} heal all {path}",
@@ -97,8 +88,8 @@ class LinkPlots(Plots):
 
     def late_listeners(self, node: str) -> List[str]:
         """Listeners deliver beats up to two timeouts late, unless the core asks for them."""
-        late_s = self.random.uniform(0.5, 2.0) * self.scene.longest_timeout_s
-        back_s = self.random.uniform(1.0, 4.0) * self.scene.longest_timeout_s
+        late_s = self._time(0.5, 2.0)
+        back_s = self._time(1.0, 4.0)
         return [f"listeners {node} late {late_s:.4f}", f"+{back_s:.4f} listeners {node} prompt"]
 
     def deaf(self, node: str) -> List[str]:
@@ -116,55 +107,53 @@ class LinkPlots(Plots):
             lines = [f"key {node} {self.random.choice(['other', 'old'])}"]
             return [*lines, f"{self._back(1.0, 6.0)} key {node} same"]
         boots_s, mended_s = sorted(self.random.uniform(0.1, 8.0) for _ in range(2))
-        t = self.scene.longest_timeout_s
-        lines = [f"kill {node}", f"key {node} other", f"+{boots_s * t:.4f} boot {node}"]
-        return [*lines, f"+{mended_s * t:.4f} key {node} same"]
+        lines = [f"kill {node}", f"key {node} other", f"+{boots_s * self.t:.4f} boot {node}"]
+        return [*lines, f"+{mended_s * self.t:.4f} key {node} same"]
 
     def copy_heard(self, node: str) -> List[str]:
         """A clone of the cluster sends on the same addresses; later a node loses power."""
-        other, t = self.other(node), self.scene.longest_timeout_s
-        dies_s = self.random.choice([0.5, self.random.uniform(0.5, 4.0)]) * t
-        lines = [f"copy {node} on {other} {20 * t:.4f}", f"+{dies_s:.4f} kill {node}"]
-        return [*lines, f"+{16 * t:.4f} boot {node}"]
+        other = self.other(node)
+        dies_s = self.random.choice([0.5 * self.t, self._time(0.5, 4.0)])
+        lines = [f"copy {node} on {other} {20 * self.t:.4f}", f"+{dies_s:.4f} kill {node}"]
+        return [*lines, f"+{16 * self.t:.4f} boot {node}"]
 
     def both_networks_cut(self, node: str) -> List[str]:
-        return self._networks_cut(node, self.random.uniform(0.5, 8.0) * self.scene.longest_timeout_s)
+        return self._networks_cut(node, self._time(0.5, 8.0))
 
     def ended_as_it_is_taken_over(self, node: str) -> List[str]:
         """All networks are cut, and an operator stops a service during its takeover."""
-        t, name = self.scene.longest_timeout_s, self.random.choice(self.scene.service_names)
+        name = self._service()
         verb = self.random.choice(["switch", "stop", "retry", "force-stop"])
-        at_s = t + self.random.choice([0.0, self.scene.start_s]) - self.random.uniform(0.0, 0.2) * t
+        at_s = self.t + self.random.choice([0.0, self.scene.start_s]) - self._time(0.0, 0.2)
         return [
-            *self._networks_cut(node, self.random.uniform(2.0, 8.0) * t),
+            *self._networks_cut(node, self._time(2.0, 8.0)),
             f"+{at_s:.4f} {verb} {name} on {node}",
         ]
 
     def copies_apart(self, node: str) -> List[str]:
         """Replication is cut for a while; sometimes the nodes are also isolated, or a node or daemon dies."""
-        t = self.scene.longest_timeout_s
-        back_s = self.random.uniform(0.1, 6.0) * t
+        back_s = self._time(0.1, 6.0)
         lines = ["copies apart", f"+{back_s:.4f} copies together"]
         kind = self.random.choice(["alone", "nodes", "nodes", "killed", "daemon"])
         if kind == "nodes":
             lines += self.isolated(node)
         elif kind == "killed":
-            lines.append(f"+{self.random.uniform(0.0, 2.5) * t:.4f} kill {node}")
+            lines.append(f"+{self._time(0.0, 2.5):.4f} kill {node}")
         elif kind == "daemon":
-            dies_s = self.random.uniform(0.0, 2.0) * t
+            dies_s = self._time(0.0, 2.0)
             lines += [f"+{dies_s:.4f} daemon-kill {node}"]
-            lines += [f"+{dies_s + self.random.uniform(0.0, 3.0) * t:.4f} daemon-start {node}"]
+            lines += [f"+{dies_s + self._time(0.0, 3.0):.4f} daemon-start {node}"]
         return lines
 
     def copy_left_behind(self, node: str) -> List[str]:
         """n1 is silent while n2 writes to its own replica; n2 dies just as n1 returns."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        if self.now - self._paused_at < 6 * t:
+        other = self.other(node)
+        if self.now - self._paused_at < 6 * self.t:
             return []
         self._paused_at = self.now
         ends, back = self.random.choice([("daemon-kill", "daemon-start"), ("daemon-pause", "daemon-resume")])
-        dies_s = self.random.uniform(1.5, 3.0) * t
-        back_s, later_s = dies_s + self.random.uniform(-0.02, 0.1) * t, dies_s + 4 * t
+        dies_s = self._time(1.5, 3.0)
+        back_s, later_s = dies_s + self._time(-0.02, 0.1), dies_s + 4 * self.t
         lines = [
             "copies apart",
             f"{ends} {node}",
@@ -175,10 +164,10 @@ class LinkPlots(Plots):
 
     def disks_stolen(self, node: str) -> List[str]:
         """A host outside of the cluster takes the disks of a service again and again."""
-        t, name = self.scene.longest_timeout_s, self.random.choice(self.scene.service_names)
-        takes = f"stranger {name} takes {self.scene.start_s + self.random.uniform(0.0, 1.0) * t:.4f}"
+        name = self._service()
+        takes = f"stranger {name} takes {self.scene.start_s + self._time(0.0, 1.0):.4f}"
         lines = [takes, f"stop {name} on {node}", f"stop {name} on {self.other(node)}"]
-        return [*lines, f"+{self.random.uniform(2.0, 40.0) * t:.4f} stranger {name} goes"]
+        return [*lines, f"+{self._time(2.0, 40.0):.4f} stranger {name} goes"]
 
     def no_power_device(self, node: str) -> List[str]:
         """A fencing device fails for a while, and its node loses power or is isolated."""
@@ -190,12 +179,12 @@ class LinkPlots(Plots):
 
     def recorded(self, node: str) -> List[str]:
         """A node is off, and its old beats are replayed to the other node's new daemon."""
-        other, t = self.other(node), self.scene.longest_timeout_s
-        lines = [f"kill {node}", f"daemon-kill {other}", f"+{0.1 * t:.4f} daemon-start {other}"]
-        return [*lines, f"+{0.2 * t:.4f} echo {node} on {other}", f"+{16 * t:.4f} boot {node}"]
+        other = self.other(node)
+        lines = [f"kill {node}", f"daemon-kill {other}", f"+{0.1 * self.t:.4f} daemon-start {other}"]
+        return [*lines, f"+{0.2 * self.t:.4f} echo {node} on {other}", f"+{16 * self.t:.4f} boot {node}"]
 
     def disk(self, node: str) -> List[str]:
-        slow_s = self.random.choice([0.02, 0.2, 0.8]) * self.scene.longest_timeout_s
+        slow_s = self.random.choice([0.02, 0.2, 0.8]) * self.t
         hows = [
             "hangs",
             "hangs",
@@ -209,15 +198,14 @@ class LinkPlots(Plots):
 
     def other_disk(self, node: str) -> List[str]:
         """A node's device name points to another disk, at a boot or suddenly; then networks are cut."""
-        t = self.scene.longest_timeout_s
-        boots_s = self.random.uniform(0.0, 1.0) * t
-        cut_s = boots_s + self.random.uniform(0.0, 4.0) * t
-        back_s = cut_s + self.random.uniform(1.5, 5.0) * t
+        boots_s = self._time(0.0, 1.0)
+        cut_s = boots_s + self._time(0.0, 4.0)
+        back_s = cut_s + self._time(1.5, 5.0)
         lines = [f"disk {node} other"]
         if self.random.random() < 0.6:
             lines = [f"kill {node}", *lines, f"+{boots_s:.4f} boot {node}"]
         lines += self._networks_cut(node, back_s, cut_s)
-        return [*lines, f"+{back_s + self.random.uniform(0.0, 4.0) * t:.4f} disk {node} same"]
+        return [*lines, f"+{back_s + self._time(0.0, 4.0):.4f} disk {node} same"]
 
     def disk_everywhere(self, node: str) -> List[str]:
         return [
@@ -227,35 +215,33 @@ class LinkPlots(Plots):
 
     def lost_writes(self, node: str) -> List[str]:
         """Networks are cut, and a disk confirms writes that it has lost."""
-        back_s = self.random.uniform(1.0, 5.0) * self.scene.longest_timeout_s
+        back_s = self._time(1.0, 5.0)
         how = self.random.choice(["loses 1000", "loses 1000", "tears 1000"])
         cut = self._networks_cut(node, back_s)
         return [*cut, f"disk {node} {how}", f"+{back_s:.4f} disk {node} works"]
 
     def slow_writes(self, node: str) -> List[str]:
         """Networks are cut, writes take long and then fail, and services are slow to stop."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
-        silent_s = self.random.uniform(0.8, 2.5) * t
-        back_s = silent_s + self.random.uniform(1.0, 3.0) * t
+        name = self._service()
+        silent_s = self._time(0.8, 2.5)
+        back_s = silent_s + self._time(1.0, 3.0)
         return [
             *self._networks_cut(node, back_s),
-            f"action {name} stop on {node} takes {self.random.uniform(0.1, 1.0) * t:.3f}s",
-            f"disk {node} slow {self.random.uniform(0.2, 0.55) * t:.4f}",
+            f"action {name} stop on {node} takes {self._time(0.1, 1.0):.3f}s",
+            f"disk {node} slow {self._time(0.2, 0.55):.4f}",
             f"+{silent_s:.4f} disk {node} {self.random.choice(['hangs', 'fails'])}",
             f"+{back_s:.4f} disk {node} works",
         ]
 
     def woken_late(self, node: str) -> List[str]:
         """Networks are cut, the disk hangs until the lease has expired, and services are slow to stop."""
-        t = self.scene.longest_timeout_s
-        works_s = self.random.uniform(0.6, 1.6) * t
-        back_s = works_s + self.random.uniform(0.5, 2.0) * t
-        name = self.random.choice(self.scene.service_names)
+        works_s = self._time(0.6, 1.6)
+        back_s = works_s + self._time(0.5, 2.0)
+        name = self._service()
         who = self.random.choice([node, "all"])
         return [
             *self._networks_cut(node, back_s),
-            f"action {name} stop on {node} takes {self.random.uniform(0.1, 2.0) * t:.3f}s",
+            f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s",
             f"disk {who} hangs",
             f"+{works_s:.4f} disk {who} works",
         ]

@@ -15,15 +15,15 @@ from __future__ import annotations
 from typing import Callable, Dict, Set, Tuple
 
 from opensvc_hb.core.effects import RunAction
-from opensvc_hb.core.events import ActionFinished, ActionResult, Event, LegacyBeat
+from opensvc_hb.core.events import ActionFinished, ActionResult, LegacyBeat
 from opensvc_hb.core.states import ActionVerb, Role, State, Verb
+from opensvc_hb.sim.carriage import LINK_DELAY_S
 from opensvc_hb.sim.stage import Stage
 
 BEAT_S = 1.0
 LOOK_S = 2.0
 OFFER_S = 5.0
 CONVERGE_S = 2.0  # from the start of its heartbeats to that of its monitor
-LINK_DELAY_S = 0.001
 
 _WANTED = frozenset({State.STOPPED, State.FROZEN_STOP, State.UNKNOWN})
 _WIRE = {State.FROZEN_START: State.START_READY}  # OpenHA has one number for both
@@ -32,11 +32,9 @@ _WIRE = {State.FROZEN_START: State.START_READY}  # OpenHA has one number for bot
 class OpenHaNode:
     """The C program on one machine. Its scripts are the machine's runner's."""
 
-    # `stage`: the world's. `node`: the machine. `later`: puts an event into the inbox of one of our
-    # daemons, after so many seconds.
-    def __init__(self, stage: Stage, node: str, later: Callable[[float, str, Event], None]) -> None:
+    # `stage`: the world's. `node`: the machine.
+    def __init__(self, stage: Stage, node: str) -> None:
         self._stage = stage
-        self._later = later
         self._node = node
         self._config = stage.hosts[node].config
         self._is_dead = False
@@ -101,10 +99,10 @@ class OpenHaNode:
 
     # -- inside --------------------------------------------------------------------------------
 
-    def _after(self, seconds: float, do: object, *arguments: object) -> None:
+    def _after(self, seconds: float, do: Callable[..., None], *arguments: object) -> None:
         def if_alive() -> None:
             if not self._is_dead:
-                do(*arguments)  # type: ignore[operator]  # a method of this very class
+                do(*arguments)
 
         self._stage.timeline.after(seconds, if_alive)
 
@@ -119,7 +117,7 @@ class OpenHaNode:
                 if listener == self._node or (link.id, listener) in stage.cuts:
                     continue
                 if other.core is not None:
-                    self._later(LINK_DELAY_S, listener, event)
+                    stage.later(LINK_DELAY_S, listener, event)
                 elif other.openha is not None:
                     stage.timeline.after(LINK_DELAY_S, other.openha.hear, link.id, dict(states))
         self._after(BEAT_S, self._beat)

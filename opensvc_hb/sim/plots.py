@@ -39,6 +39,7 @@ class Plots:
     def __init__(self, random: Random, scene: Scene) -> None:
         self.random = random
         self.scene = scene
+        self.t = scene.longest_timeout_s  # T, seconds
         self.now = 0.0  # the moment that is being written, true seconds
         # Timeouts change, and are between these shares of the longest.
         self.shortest_share, self.longest_share = 1.0, 1.0
@@ -51,9 +52,22 @@ class Plots:
         names = self.scene.node_names
         return names[(names.index(node) + self.step) % len(names)]
 
+    def _service(self) -> str:
+        return self.random.choice(self.scene.service_names)
+
+    def _time(self, low: float, high: float) -> float:
+        """Return a random duration between `low` and `high` times T."""
+        return self.random.uniform(low, high) * self.t
+
+    def _disk_fails(self, node: str, back_s: float) -> List[str]:
+        """Return lines that make a node's disk hang or fail until `back_s`; none if there is no disk."""
+        if "dio" not in self.scene.links:
+            return []
+        return [f"disk {node} {self.random.choice(['hangs', 'fails'])}", f"+{back_s:.4f} disk {node} works"]
+
     def operator(self, node: str) -> List[str]:
         word = self.random.choices(list(_OPERATORS), list(_OPERATORS.values()))[0]
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         if word == "confirm":
             return [f"confirm-dead {self.other(node)} on {node}"]
         verb, _, force = word.partition(" ")
@@ -61,11 +75,8 @@ class Plots:
 
     def _back(self, low: float = 0.0, high: float = 4.0) -> str:
         """Return a random delay for the end of a fault: very short, about T, or `low` to `high` times T."""
-        t = self.scene.longest_timeout_s
-        share = self.random.choice(
-            [self.random.uniform(0.0, 0.1), self.random.uniform(0.3, 1.3), self.random.uniform(low, high)]
-        )
-        return f"+{share * t:.4f}"
+        back_s = self.random.choice([self._time(0.0, 0.1), self._time(0.3, 1.3), self._time(low, high)])
+        return f"+{back_s:.4f}"
 
     def _kinds(self) -> Sequence[str]:
         kinds = [word.partition(":")[0] for word in self.scene.links.split(",")]
@@ -82,8 +93,8 @@ class Plots:
 
     def one_path_cut(self, node: str) -> List[str]:
         """One of two networks is cut, always the same one in a run; the other delivers every beat."""
-        number, t = 1 + self.scene.seed % 2, self.scene.longest_timeout_s
-        path, back_s = f"net{number} {node}<>{self.other(node)}", self.random.uniform(2.0, 12.0) * t
+        number = 1 + self.scene.seed % 2
+        path, back_s = f"net{number} {node}<>{self.other(node)}", self._time(2.0, 12.0)
         return [f"cut {path}", f"+{back_s:.4f} heal {path}"]
 
     def restart(self, node: str) -> List[str]:
@@ -91,8 +102,8 @@ class Plots:
 
     def halt(self, node: str) -> List[str]:
         """A node is shut down cleanly, and boots again."""
-        off_s = self.random.uniform(0.2, 6.0) * self.scene.longest_timeout_s
-        up_s = off_s + self.random.uniform(0.1, 3.0) * self.scene.longest_timeout_s
+        off_s = self._time(0.2, 6.0)
+        up_s = off_s + self._time(0.1, 3.0)
         return [f"leave {node}", f"+{off_s:.4f} kill {node}", f"+{up_s:.4f} boot {node}"]
 
     def power_cut(self, node: str) -> List[str]:
@@ -109,10 +120,10 @@ class Plots:
         """A whole node is paused; if double starts are checked, at most once in three timeouts."""
         t = self.scene.timeout_s * min(1.0, self.scene.uneven)
         share = self.random.uniform(0.0, MACHINE_PAUSE_SHARE if self.scene.judged else 4.0)
-        longest_s = self.longest_share * self.scene.longest_timeout_s
+        longest_s = self.longest_share * self.t
         if self.scene.judged and self.now - self._paused_at < 3 * longest_s:
             return []
-        t = min(t, self.shortest_share * self.scene.longest_timeout_s)
+        t = min(t, self.shortest_share * self.t)
         self._paused_at = self.now
         return [f"pause {node}", f"+{share * t:.4f} resume {node}"]
 
@@ -121,11 +132,10 @@ class Plots:
         pause = self.machine_paused(node)
         if not pause or not self.scene.is_leased:
             return pause
-        t = self.scene.longest_timeout_s
-        back_s, at_s = self.random.uniform(2.0, 4.0) * t, self.random.uniform(0.5, 0.8) * t
+        back_s, at_s = self._time(2.0, 4.0), self._time(0.5, 0.8)
         cut = [*self._networks_cut(node, back_s), f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
-        name = self.random.choice(self.scene.service_names)
-        takes_s = self.random.choice([0.1, 0.5]) * t
+        name = self._service()
+        takes_s = self.random.choice([0.1, 0.5]) * self.t
         slow = f"action {name} stop on {node} takes {takes_s:.3f}s"
         asleep_s = float(pause[1].split()[0])
         return [*cut, slow, f"+{at_s:.4f} {pause[0]}", f"+{at_s + asleep_s:.4f} resume {node}"]
@@ -137,22 +147,22 @@ class Plots:
         again = "daemon-start" if what == "daemon" else "boot"
         # Something to crash in the middle of.
         verb = self.random.choice(["switch", "unfreeze", "stop", "freeze-stop", "start"])
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         lines = [
             f"crash {node} {what} {self.random.randrange(12)}",
             f"{verb} {name} on {self.random.choice(self.scene.node_names)}",
         ]
-        return [*lines, f"{back} {again} {node}", f"+{5 * self.scene.longest_timeout_s:.4f} {again} {node}"]
+        return [*lines, f"{back} {again} {node}", f"+{5 * self.t:.4f} {again} {node}"]
 
     def reinstalled(self, node: str) -> List[str]:
         """A machine is reinstalled, which empties its store."""
-        back = self.random.uniform(0.1, 3.0) * self.scene.longest_timeout_s
+        back = self._time(0.1, 3.0)
         return [f"kill {node}", f"+0.001 lose-store {node}", f"+{back:.4f} boot {node}"]
 
     def restored(self, node: str) -> List[str]:
         """A machine is restored from a backup: its store is older."""
-        old_s = self.random.uniform(1.0, 12.0) * self.scene.longest_timeout_s
-        back_s = old_s + self.random.uniform(0.1, 3.0) * self.scene.longest_timeout_s
+        old_s = self._time(1.0, 12.0)
+        back_s = old_s + self._time(0.1, 3.0)
         off = [f"+{old_s:.4f} kill {node}", f"+{old_s + 0.001:.4f} restore {node}"]
         return [f"backup {node}", *off, f"+{back_s:.4f} boot {node}"]
 
@@ -160,9 +170,9 @@ class Plots:
         """A daemon restarts cleanly; its peer is restored from a backup, and so forgets the promise."""
         if not self.scene.is_leased:
             return []  # nothing remembers it
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        off_s = self.random.uniform(0.01, 0.5) * t
-        on_s = off_s + self.random.uniform(0.1, 1.0) * t
+        other = self.other(node)
+        off_s = self._time(0.01, 0.5)
+        on_s = off_s + self._time(0.1, 1.0)
         back_s = self.random.uniform(0.5, 1.1) * self.scene.restart_within_s
         lost = [f"+{off_s:.4f} kill {other}", f"+{off_s + 0.001:.4f} restore {other}"]
         lines = [f"backup {other}", f"daemon-stop {node}", *lost, f"+{on_s:.4f} boot {other}"]
@@ -173,29 +183,27 @@ class Plots:
         return [f"configure {node} services={self.scene.services}"]
 
     def store(self, node: str) -> List[str]:
-        takes_s = self.random.choice([0.01, self.random.uniform(0.0, 1.5) * self.scene.longest_timeout_s])
+        takes_s = self.random.choice([0.01, self._time(0.0, 1.5)])
         how = self.random.choice(["fails", f"takes {takes_s:.3f}"])
         return [f"store {node} {how}", f"{self._back()} store {node} works"]
 
     def slow_store(self, node: str) -> List[str]:
         """Storing a decision takes longer than the permission to act on it lasts."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         other = self.other(node)
         return [
             f"switch {name} on {other}",
             f"stop {name} on {other}",
             f"+{self.scene.start_s * self.random.choice([0.0, 0.9, 1.0]):.4f} store {node} "
-            f"takes {self.random.uniform(0.5, 3.0) * t:.3f}",
-            f"+{self.random.uniform(1.0, 4.0) * t:.4f} store {node} works",
+            f"takes {self._time(0.5, 3.0):.3f}",
+            f"+{self._time(1.0, 4.0):.4f} store {node} works",
         ]
 
     def slow_stores(self, node: str) -> List[str]:
         """All stores are slow, and the service is switched away: several nodes may offer to start it."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
-        takes_s = 3 * QUICK_S + self.random.uniform(0.0, 0.2) * t  # beats do not wait for that
-        works_s = takes_s + self.random.uniform(1.0, 4.0) * t
+        name = self._service()
+        takes_s = 3 * QUICK_S + self._time(0.0, 0.2)  # beats do not wait for that
+        works_s = takes_s + self._time(1.0, 4.0)
         slow = [f"store {each} takes {takes_s:.4f}" for each in self.scene.node_names]
         works = [f"+{works_s:.4f} store {each} works" for each in self.scene.node_names]
         return [*slow, *(f"switch {name} on {each}" for each in self.scene.node_names), *works]
@@ -207,7 +215,7 @@ class Plots:
 
     def asleep_while_asking(self, node: str) -> List[str]:
         """A node is paused just when it asks for permission to start, or has received it."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         other = self.other(node)
         asks = self.random.choice(
             [
@@ -220,10 +228,9 @@ class Plots:
                 [f"stop {name} on {node}", f"stop {name} on {other}"],
             ]
         )
-        t = self.scene.longest_timeout_s
         asked_s = self.random.choice([0.0, self.scene.start_s, self.scene.start_s * 1.5])
         asked_s += self.random.uniform(0.0, 0.01)
-        wakes_s = asked_s + t * self.random.uniform(0.5, 3.0)
+        wakes_s = asked_s + self._time(0.5, 3.0)
         lines = [*asks, f"+{asked_s:.4f} daemon-pause {node}"]
         if self.random.random() < 0.6:
             begins_s = self.random.choice([0.0, max(0.0, self.scene.start_s - 0.01)])
@@ -233,41 +240,44 @@ class Plots:
             ]
         if self.scene.is_leased and self.random.random() < 0.6:
             # Nothing newer waits for it when it wakes.
-            cut_s = asked_s + self.random.uniform(0.0, 0.5) * t
-            heals_s = wakes_s + self.random.uniform(0.0, 0.5) * t
+            cut_s = asked_s + self._time(0.0, 0.5)
+            heals_s = wakes_s + self._time(0.0, 0.5)
             lines += [f"+{cut_s:.4f} cut all {other}>{node}", f"+{heals_s:.4f} heal all {other}>{node}"]
         return [*lines, f"+{wakes_s:.4f} daemon-resume {node}"]
 
     def maintenance(self, node: str) -> List[str]:
         """A running service is frozen, and the daemon ends; the other daemon may restart meanwhile."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         goes = self.random.choice([f"daemon-kill {node}", f"daemon-stop {node}"])
-        back_s = self.random.uniform(1.0, 8.0) * t
-        lines = [f"freeze-start {name} on {node}", f"+{self.random.uniform(0.0, 0.5) * t:.4f} {goes}"]
+        back_s = self._time(1.0, 8.0)
+        lines = [f"freeze-start {name} on {node}", f"+{self._time(0.0, 0.5):.4f} {goes}"]
         if self.random.random() < 0.5:
-            other, again_s = self.other(node), self.random.uniform(0.5, 2.0) * t
+            other, again_s = self.other(node), self._time(0.5, 2.0)
             lines += [
                 f"+{again_s:.4f} daemon-kill {other}",
-                f"+{again_s + 0.05 * t:.4f} daemon-start {other}",
+                f"+{again_s + 0.05 * self.t:.4f} daemon-start {other}",
             ]
-        return [*lines, f"+{back_s:.4f} daemon-start {node}", f"+{back_s + t:.4f} unfreeze {name} on {node}"]
+        return [
+            *lines,
+            f"+{back_s:.4f} daemon-start {node}",
+            f"+{back_s + self.t:.4f} unfreeze {name} on {node}",
+        ]
 
     def both_restart(self, node: str) -> List[str]:
         """n1's daemon restarts cleanly; n2's daemon dies and is back before n1's promise has expired."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        dies_s = self.random.uniform(0.05, 1.5) * t
+        other = self.other(node)
+        dies_s = self._time(0.05, 1.5)
         back_s = self.random.uniform(0.5, 1.1) * self.scene.restart_within_s
-        again_s = dies_s + self.random.uniform(0.0, 0.3) * t
+        again_s = dies_s + self._time(0.0, 0.3)
         lines = [f"daemon-stop {node}", f"+{dies_s:.4f} daemon-kill {other}"]
         return [*lines, f"+{again_s:.4f} daemon-start {other}", f"+{back_s:.4f} daemon-start {node}"]
 
     def last_word_in_a_queue(self, node: str) -> List[str]:
         """n1 leaves while n2 is paused, and boots again before n2 has read n1's last beat."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
+        other = self.other(node)
         sleeps_s = self.scene.start_s * self.random.choice([0.0, 0.9, 0.9, 1.1])
-        off_s = 1.1 * self.scene.start_s + self.random.uniform(0.0, 0.3) * t
-        wakes_s = off_s + self.random.uniform(1.1, 3.0) * t
+        off_s = 1.1 * self.scene.start_s + self._time(0.0, 0.3)
+        wakes_s = off_s + self._time(1.1, 3.0)
         return [
             f"leave {node}",
             f"+{sleeps_s:.4f} daemon-pause {other}",

@@ -32,19 +32,19 @@ class ReloadPlots(ServicePlots, LinkPlots):
 
     def timeouts(self, node: str) -> List[str]:
         """The timeouts of the monitor files change; something else goes wrong before or after."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        seconds = self.random.choice(TIMEOUT_SHARES) * t
+        other = self.other(node)
+        seconds = self.random.choice(TIMEOUT_SHARES) * self.t
         lines = [f"timeout {node} {seconds:.4f}"]
         way = self.random.choice(["one", "both", "both", "back"])
-        again_s = self.random.choice([0.0, self.random.uniform(0.0, 0.1), self.random.uniform(0.1, 4.0)]) * t
+        again_s = self.random.choice([0.0, self._time(0.0, 0.1), self._time(0.1, 4.0)])
         if way == "both":
             lines.append(f"+{again_s:.4f} timeout {other} {seconds:.4f}")
         elif way == "back":
-            lines.append(f"+{again_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * t:.4f}")
+            lines.append(f"+{again_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
         if self.random.random() < 0.2:
             return lines
         trouble = self._trouble(self.random.choice([node, other]))
-        apart_s = self.random.choice([0.0, self.random.uniform(0.0, 0.05), self.random.uniform(0.0, 1.5)]) * t
+        apart_s = self.random.choice([0.0, self._time(0.0, 0.05), self._time(0.0, 1.5)])
         if self.random.random() < 0.4:
             return [*trouble, *later(lines, apart_s)]
         return [*lines, *later(trouble, apart_s)]
@@ -57,66 +57,57 @@ class ReloadPlots(ServicePlots, LinkPlots):
 
     def cut_off(self, node: str) -> List[str]:
         """A node reaches neither its peer nor the disk, and a service may be slow to stop there."""
-        t = self.scene.longest_timeout_s
-        back_s = self.random.uniform(1.0, 2.0 + LONGEST_SHARE) * t
-        name = self.random.choice(self.scene.service_names)
-        lines = self._networks_cut(node, back_s)
-        if "dio" in self.scene.links:
-            lines += [
-                f"disk {node} {self.random.choice(['hangs', 'fails'])}",
-                f"+{back_s:.4f} disk {node} works",
-            ]
+        back_s = self._time(1.0, 2.0 + LONGEST_SHARE)
+        name = self._service()
+        lines = [*self._networks_cut(node, back_s), *self._disk_fails(node, back_s)]
         if self.random.random() < 0.6:
-            lines.append(f"action {name} stop on {node} takes {self.random.uniform(0.1, 2.0) * t:.3f}s")
+            lines.append(f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s")
         return lines
 
     def unstored(self, node: str) -> List[str]:
         """A store fails; then the daemon ends, T changes, or links are cut."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         verb = self.random.choice(["freeze-start", "freeze-start", "freeze-stop", "switch"])
-        works_s = self.random.uniform(1.0, 6.0) * t
+        works_s = self._time(1.0, 6.0)
         lines = [self._unable(node), f"{verb} {name} on {node}", f"+{works_s:.4f} store {node} works"]
-        soon_s = self.random.uniform(0.05, 0.5) * t
+        soon_s = self._time(0.05, 0.5)
         what = self.random.choice(["restart", "timeout", "cut off"])
         if what == "restart":
             lines += later(self.restart(node), soon_s)
         if what == "timeout":
-            lines.append(f"+{soon_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * t:.4f}")
+            lines.append(f"+{soon_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
         if what != "restart":
-            lines += later(self.cut_off(node), soon_s + self.random.uniform(0.2, 1.0) * t)
-        return [*lines, f"+{works_s + t:.4f} unfreeze {name} on {node}"]
+            lines += later(self.cut_off(node), soon_s + self._time(0.2, 1.0))
+        return [*lines, f"+{works_s + self.t:.4f} unfreeze {name} on {node}"]
 
     def _unable(self, node: str) -> str:
         """Return a line that makes a node's store fail or be very slow."""
-        takes_s = self.random.uniform(0.3, 6.0) * self.scene.longest_timeout_s
+        takes_s = self._time(0.3, 6.0)
         return f"store {node} {self.random.choice(['fails', f'takes {takes_s:.3f}'])}"
 
     def longer_while_unstored(self, node: str) -> List[str]:
         """A node's store fails, its T is raised, and it is isolated while a service is slow to stop."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
-        cut_s = self.random.uniform(0.3, 1.5) * t
-        works_s = cut_s + self.random.uniform(2.0, 5.0) * t
+        name = self._service()
+        cut_s = self._time(0.3, 1.5)
+        works_s = cut_s + self._time(2.0, 5.0)
         verb = self.random.choice(["freeze-stop", "unfreeze"])
         return [
             self._unable(node),
             f"{verb} {name} on {node}",
-            f"action {name} stop on {node} takes {0.5 * LONGEST_SHARE * t:.3f}s",
-            f"+{0.1 * t:.4f} timeout {node} {LONGEST_SHARE * t:.4f}",
+            f"action {name} stop on {node} takes {0.5 * LONGEST_SHARE * self.t:.3f}s",
+            f"+{0.1 * self.t:.4f} timeout {node} {LONGEST_SHARE * self.t:.4f}",
             *later(self.cut_off(node), cut_s),
             f"+{works_s:.4f} store {node} works",
-            f"+{works_s:.4f} timeout {node} {t:.4f}",
-            f"+{works_s + t:.4f} unfreeze {name} on {node}",
+            f"+{works_s:.4f} timeout {node} {self.t:.4f}",
+            f"+{works_s + self.t:.4f} unfreeze {name} on {node}",
         ]
 
     def asleep_with_a_longer_timeout(self, node: str) -> List[str]:
         """A node is paused while it asks for permission to start, and its peer's T is shorter."""
-        t = self.scene.longest_timeout_s
-        soon_s = self.random.uniform(0.05, 0.5) * t
+        soon_s = self._time(0.05, 0.5)
         return [
-            f"timeout {node} {LONGEST_SHARE * t:.4f}",
-            f"timeout {self.other(node)} {self.random.choice([SHORTEST_SHARE, 1.0]) * t:.4f}",
+            f"timeout {node} {LONGEST_SHARE * self.t:.4f}",
+            f"timeout {self.other(node)} {self.random.choice([SHORTEST_SHARE, 1.0]) * self.t:.4f}",
             *later(self.asleep_while_asking(node), soon_s),
         ]
 
@@ -124,51 +115,50 @@ class ReloadPlots(ServicePlots, LinkPlots):
         """One node's file of a service lists other nodes for a while; another fault occurs in that time."""
         # It may name that node alone, or leave it out, so that the service is new there when the file is
         # right.
-        t = self.scene.longest_timeout_s
         words = self.scene.services.split(",")
         place = self.random.randrange(len(words))
         name = words[place].partition("@")[0]
         count = self.random.choice([1, 2, self.scene.nodes])
         listed = self.random.choice([[node], self.random.sample(self.scene.node_names, count)])
         words[place] = f"{name}@{'+'.join(listed)}"
-        back_s = self.random.choice([self.random.uniform(0.1, 1.0), self.random.uniform(1.0, 8.0)]) * t
+        back_s = self.random.choice([self._time(0.1, 1.0), self._time(1.0, 8.0)])
         someone = self.random.choice(self.scene.node_names)
         trouble = self.restart(node) if self.random.random() < 0.3 else self._trouble(someone)
         return [
             f"configure {node} services={','.join(words)}",
             *later(trouble, self.random.uniform(0.0, 0.5) * back_s),
             f"+{back_s:.4f} configure {node} services={self.scene.services}",
-            f"+{back_s + self.random.uniform(0.0, 2.0) * t:.4f} unfreeze {name} on {node}",
+            f"+{back_s + self._time(0.0, 2.0):.4f} unfreeze {name} on {node}",
         ]
 
     def moved_by_hand(self, node: str) -> List[str]:
         """A service runs on an isolated node only, and an operator configures it on another node."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
+        other = self.other(node)
         first, *rest = self.scene.services.split(",")
         name = first.partition("@")[0]
-        back_s = self.random.uniform(4.0, 8.0) * t + 2 * self.scene.start_s
-        cut_s = 2 * self.scene.start_s + self.random.uniform(0.5, 1.0) * t
+        back_s = self._time(4.0, 8.0) + 2 * self.scene.start_s
+        cut_s = 2 * self.scene.start_s + self._time(0.5, 1.0)
         here, there = (",".join([f"{name}@{who}", *rest]) for who in (node, other))
         forgets = [f"daemon-kill {other}", f"+0.1 daemon-start {other}"] if self.random.random() < 0.5 else []
         return [
             f"freeze-stop {name} on {other}",
             f"unfreeze {name} on {node}",
             *later([f"configure {n} services={here}" for n in (other, node)], cut_s),
-            *later([*self._networks_cut(node, back_s), f"disk {node} fails"], cut_s + 0.5 * t),
-            *later(forgets, cut_s + 0.8 * t),
-            f"+{cut_s + t:.4f} configure {other} services={there}",
-            f"+{cut_s + 1.5 * t:.4f} unfreeze {name} on {other}",
+            *later([*self._networks_cut(node, back_s), f"disk {node} fails"], cut_s + 0.5 * self.t),
+            *later(forgets, cut_s + 0.8 * self.t),
+            f"+{cut_s + self.t:.4f} configure {other} services={there}",
+            f"+{cut_s + 1.5 * self.t:.4f} unfreeze {name} on {other}",
             f"+{cut_s + back_s:.4f} disk {node} works",
             *later(
-                [f"configure {n} services={self.scene.services}" for n in (node, other)], cut_s + back_s + t
+                [f"configure {n} services={self.scene.services}" for n in (node, other)],
+                cut_s + back_s + self.t,
             ),
         ]
 
     def undeclared(self, node: str) -> List[str]:
         """A daemon starts while the agent does not report the list of services."""
-        t = self.scene.longest_timeout_s
-        again_s = self.random.choice([0.0, self.random.uniform(0.0, 0.5), self.random.uniform(0.5, 1.0)]) * t
-        known_s = self.random.choice([self.random.uniform(0.0, 0.3), self.random.uniform(0.3, 4.0)]) * t
+        again_s = self.random.choice([0.0, self._time(0.0, 0.5), self._time(0.5, 1.0)])
+        known_s = self.random.choice([self._time(0.0, 0.3), self._time(0.3, 4.0)])
         known_s += again_s
         lines = [f"services {node} unknown", f"{self.random.choice(['daemon-kill', 'daemon-stop'])} {node}"]
         lines += [f"+{again_s:.4f} daemon-start {node}", f"+{known_s:.4f} services {node} known"]
@@ -179,10 +169,9 @@ class ReloadPlots(ServicePlots, LinkPlots):
 
     def files_gone(self, node: str) -> List[str]:
         """The service files disappear for a while; another fault may occur in that time."""
-        t = self.scene.longest_timeout_s
-        back_s = self.random.choice([self.random.uniform(0.0, 0.5), self.random.uniform(0.5, 4.0)]) * t
+        back_s = self.random.choice([self._time(0.0, 0.5), self._time(0.5, 4.0)])
         lines = [f"services {node} gone", f"+{back_s:.4f} services {node} known"]
-        lines += [f"+{back_s + t:.4f} unfreeze {name} on {node}" for name in self.scene.service_names]
+        lines += [f"+{back_s + self.t:.4f} unfreeze {name} on {node}" for name in self.scene.service_names]
         if self.scene.is_leased or not self.scene.judged:
             trouble = self.random.choice([self.cut_off, self.isolated])
             lines += later(trouble(node), self.random.uniform(0.0, 1.0) * back_s)
@@ -190,9 +179,8 @@ class ReloadPlots(ServicePlots, LinkPlots):
 
     def file_wrong(self, node: str) -> List[str]:
         """A service's file is wrong for a while, and its service is moved, stopped or started meanwhile."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
-        back_s = self.random.uniform(0.3, 4.0) * t + 2 * self.scene.start_s
+        name = self._service()
+        back_s = self._time(0.3, 4.0) + 2 * self.scene.start_s
         verb = self.random.choice(["stop", "stop", "switch", "start", "unfreeze"])
         at = self.random.uniform(0.0, 0.5) * back_s
         return [
@@ -203,12 +191,12 @@ class ReloadPlots(ServicePlots, LinkPlots):
 
     def file_wrong_while_asking(self, node: str) -> List[str]:
         """A node asks for permission to start and gets no answer; then the service's file turns invalid."""
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        name = self.random.choice(self.scene.service_names)
-        asks_s = 2 * self.scene.start_s + 0.1 * t
-        wakes_s = asks_s + self.random.uniform(0.3, 1.5) * t
-        wrong_s = asks_s + self.random.uniform(0.01, 0.3) * t
-        right_s = wakes_s + self.random.uniform(0.1, 2.0) * t
+        other = self.other(node)
+        name = self._service()
+        asks_s = 2 * self.scene.start_s + 0.1 * self.t
+        wakes_s = asks_s + self._time(0.3, 1.5)
+        wrong_s = asks_s + self._time(0.01, 0.3)
+        right_s = wakes_s + self._time(0.1, 2.0)
         return [
             f"freeze-stop {name} on {other}",
             f"freeze-stop {name} on {node}",

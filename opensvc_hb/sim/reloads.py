@@ -11,10 +11,11 @@ runs keeps those that it has.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Callable
+from functools import partial
 
 from opensvc_hb.core.config import Config
-from opensvc_hb.core.events import ConfigurationChanged, Event
+from opensvc_hb.core.events import ConfigurationChanged
+from opensvc_hb.sim.disk_threads import connect, when_running
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.stage import Stage
 
@@ -24,96 +25,81 @@ CLOSE_MAX_S, CLOSE_SHARE = 2.0, 0.2
 WRONG = "its file is wrong"  # what keeps a service with such a file from being started anew
 
 
-class Reloads:
-    """The configuration reloads of all simulated nodes."""
+def as_read(host: Host) -> Config:
+    """Return the configuration as the daemon of a host reads it now."""
+    if host.are_gone:
+        return replace(host.config, services={})
+    if host.is_undeclared:
+        return replace(host.config, services={} if host.core is None else host.core.config.services)
+    services = dict(host.config.services)
+    for name in host.wrong_files & set(services):
+        services[name] = replace(services[name], obstacle=WRONG)
+    return replace(host.config, services=services)
 
-    def __init__(
-        self,
-        stage: Stage,  # the world's
-        give: Callable[[str, Event], None],  # puts an event into a daemon's inbox
-        connect: Callable[[Host], None],  # opens the disk links of a host
-        # calls something in a host's present life, now or when its daemon goes on
-        when_running: Callable[[Host, Callable[[], None]], None],
-    ) -> None:
-        self._stage = stage
-        self._give = give
-        self._connect = connect
-        self._when_running = when_running
 
-    @staticmethod
-    def as_read(host: Host) -> Config:
-        """Return the configuration as the daemon of a host reads it now."""
-        if host.are_gone:
-            return replace(host.config, services={})
-        if host.is_undeclared:
-            return replace(host.config, services={} if host.core is None else host.core.config.services)
-        services = dict(host.config.services)
-        for name in host.wrong_files & set(services):
-            services[name] = replace(services[name], obstacle=WRONG)
-        return replace(host.config, services=services)
+def changed(stage: Stage, node: str, config: Config) -> None:
+    """Give a node another configuration, which a running daemon reads at once."""
+    host = stage.hosts[node]
+    before, host.config = host.config, config
+    if host.core is None:
+        return
+    if config.links == before.links:
+        stage.give(node, ConfigurationChanged(as_read(host)))
+    else:
+        when_running(host, lambda: _close(stage, host, before))
 
-    def changed(self, node: str, config: Config) -> None:
-        """Give a node another configuration, which a running daemon reads at once."""
-        host = self._stage.hosts[node]
-        before, host.config = host.config, config
-        if host.core is None:
-            return
-        if config.links == before.links:
-            self._give(node, ConfigurationChanged(self.as_read(host)))
-        else:
-            self._when_running(host, lambda: self._close(host, before))
 
-    def declared(self, node: str) -> None:
-        """Let the agent report its services again, and reload the configuration."""
-        host = self._stage.hosts[node]
-        if not host.is_undeclared and not host.are_gone:
-            return
-        host.is_undeclared = host.are_gone = False
-        self._read_again(node)
+def declared(stage: Stage, node: str) -> None:
+    """Let the agent report its services again, and reload the configuration."""
+    host = stage.hosts[node]
+    if not host.is_undeclared and not host.are_gone:
+        return
+    host.is_undeclared = host.are_gone = False
+    _read_again(stage, node)
 
-    def judged(self, node: str, service: str, is_right: bool) -> None:
-        """Mark a service's file as valid or invalid, and reload the configuration if that is a change."""
-        host = self._stage.hosts[node]
-        wrong = host.wrong_files - {service} if is_right else host.wrong_files | {service}
-        if wrong != host.wrong_files:
-            host.wrong_files = wrong
-            self._read_again(node)
 
-    def gone(self, node: str) -> None:
-        """Remove a node's service files, and reload the configuration."""
-        self._stage.hosts[node].are_gone = True
-        self._read_again(node)
+def judged(stage: Stage, node: str, service: str, is_right: bool) -> None:
+    """Mark a service's file as valid or invalid, and reload the configuration if that is a change."""
+    host = stage.hosts[node]
+    wrong = host.wrong_files - {service} if is_right else host.wrong_files | {service}
+    if wrong != host.wrong_files:
+        host.wrong_files = wrong
+        _read_again(stage, node)
 
-    def _read_again(self, node: str) -> None:
-        host = self._stage.hosts[node]
-        if host.core is not None and not host.relinks:
-            self._give(node, ConfigurationChanged(self.as_read(host)))
 
-    def _close(self, host: Host, before: Config) -> None:
-        """Close the old links; messages that wait on them are lost."""
-        host.relinks += 1
-        host.links_opened += 1
-        host.writers.clear()
-        host.readers.clear()
-        host.unread.clear()
-        shortest_s = min(link.timeout_s for link in before.links)
-        is_stuck = host.path.hangs or host.path.slow_s > 0
-        wait_s = min(CLOSE_MAX_S, CLOSE_SHARE * shortest_s) if is_stuck else CLOSE_S
-        self._stage.timeline.after(wait_s, self._when_running, host, self._opener(host))
+def gone(stage: Stage, node: str) -> None:
+    """Remove a node's service files, and reload the configuration."""
+    stage.hosts[node].are_gone = True
+    _read_again(stage, node)
 
-    def _opener(self, host: Host) -> Callable[[], None]:
-        life = host.life
 
-        def opens() -> None:
-            if host.life != life:
-                return
-            host.relinks -= 1
-            if host.relinks:
-                return  # it was changed once more meanwhile
-            host.newest.clear()
-            self._connect(host)
-            self._give(host.name, ConfigurationChanged(self.as_read(host), has_new_links=True))
-            for reader in list(host.readers.values()):
-                reader.begin()
+def _read_again(stage: Stage, node: str) -> None:
+    host = stage.hosts[node]
+    if host.core is not None and not host.relinks:
+        stage.give(node, ConfigurationChanged(as_read(host)))
 
-        return opens
+
+def _close(stage: Stage, host: Host, before: Config) -> None:
+    """Close the old links; messages that wait on them are lost."""
+    host.relinks += 1
+    host.links_opened += 1
+    host.writers.clear()
+    host.readers.clear()
+    host.unread.clear()
+    shortest_s = min(link.timeout_s for link in before.links)
+    is_stuck = host.path.hangs or host.path.slow_s > 0
+    wait_s = min(CLOSE_MAX_S, CLOSE_SHARE * shortest_s) if is_stuck else CLOSE_S
+    stage.timeline.after(wait_s, when_running, host, partial(_open, stage, host, host.life))
+
+
+def _open(stage: Stage, host: Host, life: int) -> None:
+    if host.life != life:
+        return
+    host.relinks -= 1
+    if host.relinks:
+        return  # it was changed once more meanwhile
+    host.newest.clear()
+    connect(stage, host)
+    stage.give(host.name, ConfigurationChanged(as_read(host), has_new_links=True))
+    for reader in list(host.readers.values()):
+        reader.begin()

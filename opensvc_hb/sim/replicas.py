@@ -9,9 +9,9 @@ again, the older copy gets what it lacks; where both have grown meanwhile nobody
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Callable, Dict, List, Optional, Tuple
+from typing import Dict, List, Optional, Tuple
 
-from opensvc_hb.core.events import Event, ReplicaTold
+from opensvc_hb.core.events import ReplicaTold
 from opensvc_hb.core.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.replica import EXIT_STATUS, proof
 from opensvc_hb.sim.hosts import Host
@@ -43,10 +43,8 @@ class Copy:
 class Replicas:
     """The copies of all disks."""
 
-    # `tell`: puts an event into the inbox of a daemon.
-    def __init__(self, stage: Stage, tell: Callable[[str, Event], None]) -> None:
+    def __init__(self, stage: Stage) -> None:
         self._stage = stage
-        self._tell = tell
         self._copies: Dict[Tuple[str, str], Copy] = {}
         self._connected: Dict[str, bool] = {}
         # what must never be: a copy was written to that lacks a write which somebody was told is there, or
@@ -143,7 +141,7 @@ class Replicas:
         before = copy.told
         if before is None or (before.lacks, before.is_cut) != (lacks, is_cut):
             copy.told = ReplicaTold(name, lacks, is_cut, connected_at=copy.connected_at)
-            self._tell(node, copy.told)
+            self._stage.give(node, copy.told)
 
 
 def _hears(core: NodeState) -> bool:

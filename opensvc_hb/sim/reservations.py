@@ -8,9 +8,9 @@ stays away from there; a machine that stands still does not look.
 
 from __future__ import annotations
 
-from typing import Callable, Dict, Set, Tuple
+from typing import Dict, Set, Tuple
 
-from opensvc_hb.core.events import DisksGivenBack, DisksTaken, Event
+from opensvc_hb.core.events import DisksGivenBack, DisksTaken
 from opensvc_hb.core.reservations_lost import is_lost
 from opensvc_hb.core.states import HAS_DISKS
 from opensvc_hb.sim.stage import Stage
@@ -21,10 +21,8 @@ STRANGER = "a stranger"
 class Reservations:
     """Who has the disks of each service."""
 
-    # `tell`: puts an event into the inbox of a daemon.
-    def __init__(self, stage: Stage, tell: Callable[[str, Event], None]) -> None:
+    def __init__(self, stage: Stage) -> None:
         self._stage = stage
-        self._tell = tell
         self._holders: Dict[str, str] = {}
         # by (node, service), when its disks were taken from it, true seconds, and the epoch of the instance
         # that had them
@@ -103,14 +101,14 @@ class Reservations:
             for name in tuple(self.free_since):
                 lost = host.core.instances.get(name)
                 if lost is not None and is_lost(lost):
-                    self._tell(node, DisksGivenBack(name, lost.epoch))
+                    stage.give(node, DisksGivenBack(name, lost.epoch))
         for (node, service), (_, epoch) in tuple(self.lost_at.items()):
             host = stage.hosts[node]
             instance = host.core.instances.get(service) if host.core is not None else None
             if instance is None or host.asleep or not instance.verified or instance.epoch != epoch:
                 continue
             if instance.state in HAS_DISKS:
-                self._tell(node, DisksTaken(service, epoch, self._whose(service)))
+                stage.give(node, DisksTaken(service, epoch, self._whose(service)))
         stage.timeline.after(stage.nature.watch_s, self._look)
 
     def _whose(self, service: str) -> str:

@@ -6,7 +6,7 @@ from conversations, so that a failure found by chance can be kept as a text.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Dict, List, Mapping, Tuple
 
 from opensvc_hb.core.config import (
@@ -165,21 +165,8 @@ class Scene:
     def world(self) -> Tuple[World, Network]:
         """Return a world in which nothing has happened yet."""
         rates = dict(zip(self.node_names, (float(rate) for rate in self.rates.split(","))))
-        nature = Nature(
-            seed=self.seed,
-            rates=rates,
-            evaluate_every_s=self.evaluate_every_s or None,
-            reboot_s=self.reboot_s,
-            kill_s=self.kill_s,
-            holds_more=self.holds_more,
-            has_others_begin=self.has_others_begin,
-            resets=self.resets,
-            has_twins=self.has_twins,
-            fence_s=self.fence_s,
-            watch_s=self.watch_s,
-            copies_s=self.copies_s,
-            watchdog_s=self.watchdog_s,
-        )
+        alike = {field.name: getattr(self, field.name) for field in fields(Nature)}
+        nature = replace(Nature(**alike), rates=rates, evaluate_every_s=self.evaluate_every_s or None)
         world = World(tuple(self.config(node) for node in self.node_names), nature)
         world.manners.default_s = self.start_s
         world.manners.ready_s = self.ready_s
@@ -195,9 +182,7 @@ class Scene:
         for field in fields(self):
             value = getattr(self, field.name)
             if value != getattr(usual, field.name):
-                words.append(
-                    f"{field.name}={value!r}" if isinstance(value, float) else f"{field.name}={value}"
-                )
+                words.append(f"{field.name}={value}")
         return " ".join(["scene", *words])
 
 

@@ -15,12 +15,9 @@ class ServicePlots(Plots):
 
     def action(self, node: str) -> List[str]:
         """Actions are slow, fail, hang, or leave a service half started."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         verb = self.random.choice(["start", "stop", "verify"])
-        takes_s = (
-            self.random.choice([self.random.uniform(0.0, 0.1), self.random.uniform(0.0, 3.0)])
-            * self.scene.longest_timeout_s
-        )
+        takes_s = self.random.choice([self._time(0.0, 0.1), self._time(0.0, 3.0)])
         hows = [f"takes {takes_s:.3f}s"] * 4 + ["works"] * 2
         if verb != "stop" or not self.scene.is_leased:
             hows.append("fails")
@@ -36,46 +33,45 @@ class ServicePlots(Plots):
 
     def slow_to_verify(self, node: str) -> List[str]:
         """A daemon restarts quickly, but its probe of a service is slow."""
-        t = self.scene.longest_timeout_s
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         return [
-            f"action {name} verify on {node} takes {self.random.uniform(0.5, 4.0) * t:.3f}s",
+            f"action {name} verify on {node} takes {self._time(0.5, 4.0):.3f}s",
             f"daemon-kill {node}",
-            f"+{self.random.uniform(0.0, 0.4) * t:.4f} daemon-start {node}",
-            f"+{6 * t:.4f} action {name} verify on {node} takes 0.01s",
+            f"+{self._time(0.0, 0.4):.4f} daemon-start {node}",
+            f"+{6 * self.t:.4f} action {name} verify on {node} takes 0.01s",
         ]
 
     def taken_while_looked_at(self, node: str) -> List[str]:
         """The disks of a service are taken while the agent is busy with a long check."""
-        t, start_s = self.scene.longest_timeout_s, self.scene.start_s
-        name, looked_at = (self.random.choice(self.scene.service_names) for _ in range(2))
-        takes_s = start_s + self.random.uniform(0.5, 2.0) * t
-        at = start_s + takes_s - self.random.uniform(0.1, 0.4) * t
+        start_s = self.scene.start_s
+        name, looked_at = (self._service() for _ in range(2))
+        takes_s = start_s + self._time(0.5, 2.0)
+        at = start_s + takes_s - self._time(0.1, 0.4)
         asks = [f"+{at:.4f} force-stop {looked_at} on {node}"]
         if self.random.random() < 0.5:
-            asks = [f"+{at:.4f} daemon-kill {node}", f"+{at + 0.05 * t:.4f} daemon-start {node}"]
-        over = f"+{at + 6 * t:.4f}"
+            asks = [f"+{at:.4f} daemon-kill {node}", f"+{at + 0.05 * self.t:.4f} daemon-start {node}"]
+        over = f"+{at + 6 * self.t:.4f}"
         return [
             f"stranger {name} takes {takes_s:.4f}",
             *(f"stop {name} on {each}" for each in self.scene.node_names),
-            f"action {looked_at} verify on {node} takes {self.random.uniform(1.0, 4.0) * t:.3f}s",
+            f"action {looked_at} verify on {node} takes {self._time(1.0, 4.0):.3f}s",
             *asks,
             f"{over} action {looked_at} verify on {node} takes 0.01s",
             f"{over} stranger {name} goes",
         ]
 
     def service_dies(self, node: str) -> List[str]:
-        return [f"resources {self.random.choice(self.scene.service_names)} down on {node}"]
+        return [f"resources {self._service()} down on {node}"]
 
     def stop_hangs(self, node: str) -> List[str]:
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         how = self.random.choice(["hangs", "fails"])
         works = f"action {name} stop on {node} works"
         return [f"action {name} stop on {node} {how}", f"{self._back()} {works}"]
 
     def stuck(self, node: str) -> List[str]:
         """Some processes cannot be killed, and their stop hangs."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         back = self._back()
         return [
             f"processes {name} on {node} stuck",
@@ -86,8 +82,8 @@ class ServicePlots(Plots):
 
     def leaves_with_a_failed_stop(self, node: str) -> List[str]:
         """A node leaves, but the stop of a service fails."""
-        name = self.random.choice(self.scene.service_names)
-        back_s = self.random.uniform(2.0, 6.0) * self.scene.longest_timeout_s
+        name = self._service()
+        back_s = self._time(2.0, 6.0)
         return [
             f"action {name} stop on {node} fails",
             f"leave {node}",
@@ -97,7 +93,7 @@ class ServicePlots(Plots):
 
     def not_ready(self, node: str) -> List[str]:
         """A start succeeds, but its resources get ready late or too late; an operator may stop it first."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         late_s = self.random.uniform(0.1, 2.5) * self.scene.ready_s
         lines = [f"action {name} start on {node} late {late_s:.3f}s", f"switch {name} on {self.other(node)}"]
         if self.random.random() < 0.5:
@@ -108,28 +104,26 @@ class ServicePlots(Plots):
 
     def keeps_something(self, node: str) -> List[str]:
         """A stop leaves something active that no status shows, and then the node is silent."""
-        name = self.random.choice(self.scene.service_names)
-        at = self.random.uniform(1.0, 6.0) * self.scene.longest_timeout_s
+        name = self._service()
+        at = self._time(1.0, 6.0)
         lines = [f"action {name} stop on {node} keeps", f"switch {name} on {node}"]
         return [*lines, *self._unheard(node, at), f"+{2 * at:.4f} action {name} stop on {node} works"]
 
     def half_started(self, node: str) -> List[str]:
         """A start hangs until its limit and leaves something active; then the node is silent."""
-        name = self.random.choice(self.scene.service_names)
-        t = self.scene.longest_timeout_s
-        at = self.scene.limit_s + self.scene.start_s + self.random.uniform(0.0, 2.0) * t
+        name = self._service()
+        at = self.scene.limit_s + self.scene.start_s + self._time(0.0, 2.0)
         start, stop = f"action {name} start on {node}", f"action {name} stop on {node}"
         lines = [f"{stop} keeps", f"{start} hangs", f"{start} dirty", f"switch {name} on {self.other(node)}"]
-        end = f"+{at + 5 * t:.4f}"
+        end = f"+{at + 5 * self.t:.4f}"
         return [*lines, *self._unheard(node, at), f"{end} {start} works", f"{end} {stop} works"]
 
     def taken_over_in_vain(self, node: str) -> List[str]:
         """n1 is isolated and the takeover fails on n2; then n1 is heard again."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         start = f"action {name} start on {self.other(node)}"
-        t = self.scene.longest_timeout_s
-        back_s = self.random.uniform(1.5, 5.0) * t
-        works_s = self.random.uniform(1.0, 8.0) * t
+        back_s = self._time(1.5, 5.0)
+        works_s = self._time(1.0, 8.0)
         lines = [f"{start} fails", *self._networks_cut(node, back_s), f"+{works_s:.4f} {start} works"]
         if self.scene.is_leased:
             lines += [f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
@@ -138,39 +132,35 @@ class ServicePlots(Plots):
     def _unheard(self, node: str, at: float) -> List[str]:
         """Return lines that isolate a node and make its disk read-only for four timeouts from `at`."""
         cut = [line for line in self._networks_cut(node, 0.0) if not line.startswith("+")]
-        back_s = at + 4 * self.scene.longest_timeout_s
+        back_s = at + 4 * self.t
         lines = [f"+{at:.4f} {line}" for line in [*cut, f"disk {node} readonly"]]
         return [*lines, f"+{back_s:.4f} heal", f"+{back_s:.4f} disk {node} works"]
 
     def resource_dies(self, node: str) -> List[str]:
         """A monitored resource dies; sometimes an operator repairs it, or acts meanwhile."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         lines = [f"resource {name} down on {node}"]
         if self.random.random() < 0.3:
             lines.append(f"{self._back()} resource {name} up on {node}")
         if self.random.random() < 0.3:
-            lines += [
-                f"+{self.random.uniform(0.0, 0.3) * self.scene.longest_timeout_s:.4f} {line}"
-                for line in self.operator(node)
-            ]
+            lines += [f"+{self._time(0.0, 0.3):.4f} {line}" for line in self.operator(node)]
         return lines
 
     def resource_dies_on_both(self, node: str) -> List[str]:
         """A resource is broken for a while on every node that runs the service."""
-        name = self.random.choice(self.scene.service_names)
-        t = self.scene.longest_timeout_s
+        name = self._service()
         lines = [f"unfreeze {name} on {each}" for each in self.scene.node_names]
         for number in range(self.random.choice([3, 6, 9])):
-            at = (number + self.random.random()) * 0.7 * t
+            at = (number + self.random.random()) * 0.7 * self.t
             lines += [f"+{at:.4f} resource {name} down on {each}" for each in self.scene.node_names]
         return lines
 
     def resource_dies_after_a_switch_in_vain(self, node: str) -> List[str]:
         """A service fails to start on n2 and returns to n1, where its monitored resource then dies."""
-        name = self.random.choice(self.scene.service_names)
-        t, other = self.scene.longest_timeout_s, self.other(node)
-        back_s = 3 * self.scene.start_s + 0.2 * t
-        works_s = back_s + self.random.uniform(1.0, 4.0) * t
+        name = self._service()
+        other = self.other(node)
+        back_s = 3 * self.scene.start_s + 0.2 * self.t
+        works_s = back_s + self._time(1.0, 4.0)
         return [
             f"action {name} start on {other} fails",
             f"switch {name} on {node}",
@@ -181,15 +171,15 @@ class ServicePlots(Plots):
 
     def resource_cannot_be_asked(self, node: str) -> List[str]:
         """A check hangs, and the resource may have died."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         lines = [f"agent {name} on {node} blind", f"{self._back()} agent {name} on {node} sees"]
         if self.random.random() < 0.5:
             lines.insert(self.random.choice([0, 1]), f"resource {name} down on {node}")
         return lines
 
     def restart_does_not_help(self, node: str) -> List[str]:
-        name = self.random.choice(self.scene.service_names)
-        takes_s = self.random.uniform(0.0, 2.0) * self.scene.longest_timeout_s
+        name = self._service()
+        takes_s = self._time(0.0, 2.0)
         how = self.random.choice(["fails", "fails", "hangs", f"takes {takes_s:.3f}s"])
         lines = [f"action {name} restart on {node} {how}", f"resource {name} down on {node}"]
         return [*lines, f"{self._back()} action {name} restart on {node} works"]

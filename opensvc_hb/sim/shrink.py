@@ -8,7 +8,7 @@ is made plainer where that does not hide the failure.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Callable, List, Optional, Sequence, Tuple
+from typing import Callable, Dict, Optional, Sequence, Tuple
 
 from opensvc_hb.sim.deeds import Deed
 from opensvc_hb.sim.scenes import Scene
@@ -79,12 +79,10 @@ def _fewer_services(scene: Scene) -> Optional[Scene]:
 
 
 def _fewer_links(scene: Scene) -> Optional[Scene]:
-    words = scene.links.split(",")
-    kept: List[str] = []
-    for word in words:
-        if word.partition(":")[0] not in [other.partition(":")[0] for other in kept]:
-            kept.append(word)
-    return replace(scene, links=",".join(kept))
+    first: Dict[str, str] = {}
+    for word in scene.links.split(","):
+        first.setdefault(word.partition(":")[0], word)
+    return replace(scene, links=",".join(first.values()))
 
 
 # Each gives a plainer scene, None where it is plain in this already.

@@ -16,25 +16,21 @@ class SuspendPlots(TwinPlots):
 
     def suspended(self, node: str) -> List[str]:
         """A node is suspended, and resumes before, during or long after the takeover."""
-        t = self.scene.longest_timeout_s
-        away_s = t * self.random.choice(
-            [self.random.uniform(0.0, 0.9), self.random.uniform(0.9, 1.4), self.random.uniform(1.5, 6.0)]
-        )
+        away_s = self.random.choice([self._time(0.0, 0.9), self._time(0.9, 1.4), self._time(1.5, 6.0)])
         return [f"suspend {node}", f"+{away_s:.4f} resume {node}"]
 
     def suspended_unheard(self, node: str) -> List[str]:
         """A node is suspended while the networks are cut, so that the nodes have only their slots."""
-        t = self.scene.longest_timeout_s
-        return [*self._networks_cut(node, self.random.uniform(3.0, 8.0) * t), *self.suspended(node)]
+        return [*self._networks_cut(node, self._time(3.0, 8.0)), *self.suspended(node)]
 
     def suspended_in_turn(self, node: str) -> List[str]:
         """n1 is suspended, and so is n2 after its takeover, before or after n1 resumes."""
-        behind_s = self.random.uniform(1.2, 5.0) * self.scene.longest_timeout_s
+        behind_s = self._time(1.2, 5.0)
         return [*self.suspended(node), *later(self.suspended(self.other(node)), behind_s)]
 
     def suspended_while_asking(self, node: str) -> List[str]:
         """A node is suspended just when it asks for permission to start, or has received it."""
-        name = self.random.choice(self.scene.service_names)
+        name = self._service()
         asks = self.random.choice(
             [
                 [f"switch {name} on {self.other(node)}"],
@@ -46,9 +42,8 @@ class SuspendPlots(TwinPlots):
 
     def reverted(self, node: str) -> List[str]:
         """A node is reverted to a memory snapshot, at once or after it was off or suspended."""
-        t = self.scene.longest_timeout_s
-        old_s = self.random.choice([0.1, self.random.uniform(0.5, 3.0), self.random.uniform(3.0, 12.0)]) * t
-        away_s = self.random.choice([0.0, self.random.uniform(0.0, 3.0) * t])
+        old_s = self.random.choice([0.1 * self.t, self._time(0.5, 3.0), self._time(3.0, 12.0)])
+        away_s = self.random.choice([0.0, self._time(0.0, 3.0)])
         off = self.random.choice([f"kill {node}", f"suspend {node}"])
         back_s = old_s + away_s
         back = [f"+{back_s:.4f} revert {node}", f"+{back_s + 0.01:.4f} resume {node}"]

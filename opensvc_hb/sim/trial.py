@@ -8,7 +8,6 @@ trace, whose hash tells.
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Dict, List, Optional, Sequence, Tuple
@@ -83,8 +82,6 @@ def try_one(
 def perform(scene: Scene, deeds: Sequence[Deed], with_liveness: bool = True) -> TrialResult:
     """Run a schedule and check all invariants; liveness is checked only if `with_liveness`."""
     world, network = scene.world()
-    trace = hashlib.blake2b(digest_size=8)
-    world.trace = trace
     watch = InvariantWatch(world, one_instance=scene.judged)
     violation: Optional[Violation] = None
     trial = Trial(scene, world, network, watch)
@@ -97,12 +94,12 @@ def perform(scene: Scene, deeds: Sequence[Deed], with_liveness: bool = True) -> 
     except _RAISED as error:
         violation = Violation(CORE_RAISED, f"{type(error).__name__}: {error}", world.now, log_lines(world))
     for line in world.log:
-        trace.update(f"{line.at:.6f} {line.node} {line.text}".encode())
+        world.trace.update(f"{line.at:.6f} {line.node} {line.text}".encode())
     return TrialResult(
         scene,
         tuple(deeds),
         violation,
-        trace.hexdigest(),
+        world.trace.hexdigest(),
         replace(_tally(world, watch), healing_steps=world.steps_count - trial.steps_then),
         dict(watch.rules),
         watch.is_live,

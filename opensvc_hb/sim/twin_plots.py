@@ -18,12 +18,11 @@ class TwinPlots(WishPlots):
         return [f"copy-on {node}", f"{self._back(2.0, 8.0)} copy-off {node}"]
 
     def both_copied(self, node: str) -> List[str]:
-        soon_s = self.random.choice([0.0, self.random.uniform(0.0, 2.0)]) * self.scene.longest_timeout_s
+        soon_s = self.random.choice([0.0, self._time(0.0, 2.0)])
         return [*self.copied(node), *later(self.copied(self.other(node)), soon_s)]
 
     def copied_while_busy(self, node: str) -> List[str]:
         """A clone is powered on while its original is paused, restarting, booting or off."""
-        t = self.scene.longest_timeout_s
         draw = self.random.choice([self.restart, self.daemon_killed, self.power_cut, self.daemon_paused])
-        at = self.random.choice([0.0, self.random.uniform(0.0, 0.9), self.random.uniform(0.0, 4.0)]) * t
+        at = self.random.choice([0.0, self._time(0.0, 0.9), self._time(0.0, 4.0)])
         return [*draw(node), *later(self.copied(node), at)]

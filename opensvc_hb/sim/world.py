@@ -11,26 +11,22 @@ Every event carries the time of its node's own clock; `now` is the world's true 
 
 from __future__ import annotations
 
-from typing import Dict, List, Optional, Set, Tuple
+from typing import List, Optional, Tuple
 
 from opensvc_hb.core import events as ev
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.node_state import new_node
 from opensvc_hb.core.start_permit import StartPermit
-from opensvc_hb.core.states import Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.states import Avail, State, Verb
 from opensvc_hb.core.stored_state import Stored
-from opensvc_hb.sim.actions import ActionKey
-from opensvc_hb.sim.agents import Agents, report
-from opensvc_hb.sim.carriage import Carriage
+from opensvc_hb.sim.agents import report
 from opensvc_hb.sim.clocks import Clock
-from opensvc_hb.sim.disk_threads import DiskThreads, when_running
-from opensvc_hb.sim.fences import Fences
+from opensvc_hb.sim.disk_threads import connect
 from opensvc_hb.sim.hosts import Crash, CrashKind
 from opensvc_hb.sim.inboxes import Inboxes
-from opensvc_hb.sim.machines import Machines
+from opensvc_hb.sim.machines import new_clock, new_guardian, new_host
 from opensvc_hb.sim.openha_node import OpenHaNode
-from opensvc_hb.sim.performer import Deeds
-from opensvc_hb.sim.reloads import Reloads
+from opensvc_hb.sim.reloads import as_read
 from opensvc_hb.sim.replicas import Replicas
 from opensvc_hb.sim.reservations import Reservations
 from opensvc_hb.sim.snapshots import Snapshot, put_back
@@ -43,41 +39,17 @@ class World(Stage):
 
     def __init__(self, configs: Tuple[Config, ...], nature: Optional[Nature] = None) -> None:
         super().__init__(nature or Nature())
-
-        def tell(node: str, event: ev.Event) -> None:
-            self.inboxes.give(node, event)  # made below
-
-        def tell_later(delay_s: float, node: str, event: ev.Event) -> None:
-            self.inboxes.later(delay_s, node, event)
-
-        self.reservations = Reservations(self, tell)
-        self.replicas = Replicas(self, tell)
-        self._agents = Agents(self, tell)
-        self._machines = Machines(self, self._agents, self.reservations, tell, self._reset)
-        self.disk_threads = DiskThreads(self, tell)
-        self._carriage = Carriage(self, tell_later, self.disk_threads)
-        deeds = Deeds(
-            self.kill,
-            self.kill_daemon,
-            self.pause_daemon,
-            self.reset,
-            self._agents.look_again,
-            self._carriage.deliver,
-            self._carriage.call,
-            Fences(self, self._switched_off, tell).ask,
-        )
-        self.inboxes = Inboxes(self, deeds)
-        self._reloads = Reloads(self, tell, self.disk_threads.connect, when_running)
+        self.reservations = Reservations(self)
+        self.replicas = Replicas(self)
+        self.inboxes = Inboxes(self)
         for config in configs:
-            self.hosts[config.node] = self._machines.new_host(config, config.node)
+            self.hosts[config.node] = new_host(self, self.reservations, config, config.node)
 
-    @property
-    def action_s(self) -> Dict[ActionKey, float]:
-        return self.manners.action_s
+    def give(self, node: str, event: ev.Event) -> None:
+        self.inboxes.give(node, event)
 
-    @property
-    def failing(self) -> Set[ActionKey]:
-        return self.manners.failing
+    def later(self, delay_s: float, node: str, event: ev.Event) -> None:
+        self.inboxes.later(delay_s, node, event)
 
     # -- what a driver does to the world -------------------------------------------------
 
@@ -90,17 +62,17 @@ class World(Stage):
             self.replicas.booted(node)
             host.runner.power_off()
             host.guardian.power_off()
-            host.guardian = self._machines.new_guardian(node, host.runner)
-            host.clock = self._machines.new_clock(node)
+            host.guardian = new_guardian(self, node, host.runner)
+            host.clock = new_clock(self, node)
             host.is_on, host.asleep = True, False
             host.has_spoken = not self.nature.has_twins
             host.path.booted_with = host.path.other
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
         host.forget_daemon()
         host.woke_at = self.now
-        config = self._reloads.as_read(host)
+        config = as_read(host)
         host.core, host.leave = new_node(config), StartPermit()
-        self.disk_threads.connect(host)
+        connect(self, host)
         self.say(node, "boots" if booted else "daemon starts")
         was_off = not host.has_spoken
         inherited = host.guardian.lease()
@@ -117,7 +89,7 @@ class World(Stage):
         """Power on a clone of a node, with a copy of the node's current store."""
         name = node + MARK
         if name not in self.hosts:
-            self.hosts[name] = self._machines.new_host(self.hosts[node].config, name)
+            self.hosts[name] = new_host(self, self.reservations, self.hosts[node].config, name)
         self.hosts[name].stored = self.hosts[node].stored
         self.boot(name)
 
@@ -140,7 +112,7 @@ class World(Stage):
         if booted:
             host.runner.power_off()
             host.is_on, host.asleep = True, False
-        host.openha = OpenHaNode(self, node, self.inboxes.later)
+        host.openha = OpenHaNode(self, node)
 
     def kill_daemon(self, node: str) -> None:
         """Kill the daemon, ours or the C program; its services keep running."""
@@ -171,13 +143,13 @@ class World(Stage):
         """Restore a machine from a snapshot; it is paused until it is resumed."""
         host = self.hosts[node]
         self.kill(node)
-        host.guardian = self._machines.new_guardian(node, host.runner)
+        host.guardian = new_guardian(self, node, host.runner)
         host.is_on = host.paused = host.asleep = host.has_spoken = True
         host.forget_daemon()
         put_back(host, snapshot)
         host.runner.sleep()
         host.guardian.sleep()
-        self.disk_threads.connect(host)
+        connect(self, host)
         for reader in list(host.readers.values()):
             reader.begin()
         self.say(node, "is put back to its snapshot")
@@ -196,8 +168,7 @@ class World(Stage):
         if host.stopped_at_s is not None:
             host.clock = Clock(self.now, host.stopped_at_s, host.clock.rate)
             host.stopped_at_s = None
-            if self.on_resumed is not None:
-                self.on_resumed(node)
+            self.on_resumed(node)
         if host.asleep:
             host.asleep = False
             host.runner.wake()
@@ -236,14 +207,6 @@ class World(Stage):
                 failed = ev.LinkFailed(link.id, "Address already in use", is_deaf=True)
                 self.inboxes.give(node, failed if is_deaf else ev.LinkWorks(link.id))
 
-    def echo(self, node: str, listener: str) -> None:
-        """Replay to `listener` old beats of a node, up to the sequence in the listener's store."""
-        self._carriage.echo(node, listener)
-
-    def overhear_copy(self, node: str, listener: str, seconds: float) -> None:
-        """Have a copy of the cluster with another key send in a node's name, on the same addresses."""
-        self._carriage.overhear_copy(node, listener, seconds)
-
     def confirm_dead(self, node: str, dead: str) -> int:
         """Have an operator on `node` confirm that another node is dead."""
         number = self.timeline.number()
@@ -253,22 +216,6 @@ class World(Stage):
     def stop(self, node: str, kind: ev.StopKind) -> None:
         """Stop a daemon cleanly."""
         self.inboxes.give(node, ev.DaemonStopping(kind))
-
-    def reconfigure(self, node: str, config: Config) -> None:
-        self._reloads.changed(node, config)
-
-    def declare(self, node: str, is_known: bool, is_gone: bool = False) -> None:
-        """Set whether a node's agent reports its services, reports that they are gone, or does not answer."""
-        if is_known:
-            self._reloads.declared(node)
-        elif is_gone:
-            self._reloads.gone(node)
-        else:
-            self.hosts[node].is_undeclared = True
-
-    def judge_file(self, node: str, service: str, is_right: bool) -> None:
-        """Make a service's file on a node valid, or so invalid that the service cannot start."""
-        self._reloads.judged(node, service, is_right)
 
     def lose_store(self, node: str) -> None:
         """Empty a node's store, as a reinstallation does; its daemon must not run."""
@@ -288,10 +235,6 @@ class World(Stage):
         host = self.hosts[node]
         host.frozen = host.frozen | {service} if frozen else host.frozen - {service}
         self.inboxes.give(node, ev.AgentFlagsSeen(host.frozen))
-
-    def resource(self, node: str, service: str, answer: ProbeStatus) -> None:
-        """Set the state of the first monitored resource of a service that runs on a node."""
-        self.hosts[node].runner.set_resource(service, answer)
 
     def run(self, seconds: float) -> None:
         self.timeline.run_until(self.now + seconds)
@@ -314,17 +257,13 @@ class World(Stage):
 
     # -- power ----------------------------------------------------------------------------
 
-    def reset(self, node: str, how: str) -> None:
-        """Reset a machine on its daemon's order; `how` is the word for the log."""
-        self.say(node, f"is {how}")
-        self._reset(node)
-
-    def _reset(self, node: str) -> None:
+    def reset(self, node: str) -> None:
+        """Reset a machine on the order of its daemon or its guardian."""
         self.resets_count += 1
         if self.nature.resets:
-            self._switched_off(node)
+            self.switch_off(node)
 
-    def _switched_off(self, node: str) -> None:
+    def switch_off(self, node: str) -> None:
         self.kill(node)
         if self.nature.reboot_s is not None:
             self.timeline.after(self.nature.reboot_s, self._boot_again, node)

@@ -95,7 +95,7 @@ def test_the_status_page_of_a_cluster_in_order(world, check):
 def test_the_status_page_puts_alarms_first(world, check):
     """A silent peer, a failed start, a full disk and a wrong file, before all that is well."""
     world.kill(NODES[0])
-    world.failing.add((NODES[1], "registry", ActionVerb.START))
+    world.manners.failing.add((NODES[1], "registry", ActionVerb.START))
     world.run(20)
     notices = Notices(
         store="no space",

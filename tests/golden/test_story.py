@@ -34,7 +34,7 @@ def check(golden):
 def test_a_takeover_is_told_from_the_last_beat_to_the_end_of_the_start(check):
     """Last beats by path, when the node was believed dead and why, the lease, the action, the outage."""
     cluster = Cluster()
-    cluster.world.action_s["n2", "web", ActionVerb.START] = 4.2
+    cluster.world.manners.action_s["n2", "web", ActionVerb.START] = 4.2
     cluster.world.run(30)
     cluster.world.kill("n1")
     cluster.world.run(30)
@@ -47,7 +47,7 @@ def test_a_takeover_is_told_from_the_last_beat_to_the_end_of_the_start(check):
 def test_who_is_notified_reads_the_same_times_as_who_asks():
     """Of a node that was still stopping the service, slowly, as it lost its power."""
     cluster = Cluster()
-    cluster.world.action_s["n1", "web", ActionVerb.STOP] = 30.0
+    cluster.world.manners.action_s["n1", "web", ActionVerb.STOP] = 30.0
     cluster.world.run(30)
     cluster.world.command("n1", "web", Verb.SWITCH)
     cluster.world.run(8)
@@ -111,7 +111,7 @@ def test_a_switch_that_fails_comes_home(check):
     cluster.world.run(30)
     cluster.world.command("n2", "web", Verb.SWITCH)
     cluster.world.run(30)
-    cluster.world.failing.add(("n2", "web", ActionVerb.START))
+    cluster.world.manners.failing.add(("n2", "web", ActionVerb.START))
     cluster.world.command("n1", "web", Verb.SWITCH, reason="new memory")
     cluster.world.run(30)
     assert cluster.world.state("n1", "web") == "STARTED"
@@ -121,7 +121,7 @@ def test_a_switch_that_fails_comes_home(check):
 def test_a_takeover_that_fails_says_so(check):
     """Nobody has the service: no outage that is over can be told."""
     cluster = Cluster()
-    cluster.world.failing.add(("n2", "web", ActionVerb.START))
+    cluster.world.manners.failing.add(("n2", "web", ActionVerb.START))
     cluster.world.run(30)
     cluster.world.kill("n1")
     cluster.world.run(30)

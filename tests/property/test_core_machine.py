@@ -146,7 +146,7 @@ class Cluster(RuleBasedStateMachine):
     @rule(node=nodes, service=services, verb=st.sampled_from([ActionVerb.START, ActionVerb.STOP]))
     def failing_action(self, node, service, verb):
         key = (node, service, verb)
-        self.do("mend" if key in self.world.failing else "fail", key)
+        self.do("mend" if key in self.world.manners.failing else "fail", key)
 
     @rule(node=nodes, service=services)
     def service_dies(self, node, service):
@@ -199,17 +199,17 @@ def perform(world, network, what, how):
     if what == "loss":
         network.loss = how[0]
     elif what == "action_s":
-        world.action_s[how[0]] = how[1]
+        world.manners.action_s[how[0]] = how[1]
     elif what == "fail":
-        world.failing.add(how[0])
+        world.manners.failing.add(how[0])
     elif what == "mend":
-        world.failing.discard(how[0])
+        world.manners.failing.discard(how[0])
     elif what == "daemon":
         world.boot(how[0], booted=False)
     elif what == "calm":
         world.cuts.clear()
-        world.failing.clear()
-        world.action_s.clear()
+        world.manners.failing.clear()
+        world.manners.action_s.clear()
         network.loss = 0.0
     else:
         getattr(world, what)(*how)
@@ -302,7 +302,7 @@ class Wild(Cluster):
         self.do("run", 3 * TIMEOUT_S + self.wait_s + 2.0)
         for service in SERVICES:
             states = {node: self.state(node, service) for node in NODES}
-            where = [n for n in self.watch.instances(service) if states[n] is not State.STOP_FAILED]
+            where = [n for n in self.world.where(service) if states[n] is not State.STOP_FAILED]
             self.watch.must(len(where) <= 1, f"{service} is up on {where} after the faults: {states}")
             if all(state in (State.STOPPED, State.STARTED) for state in states.values()):
                 started = [node for node, state in states.items() if state is State.STARTED]

@@ -55,7 +55,7 @@ def failing_run(profile, seed, steps, nodes):
     lines += ["action svc1 stop on deb1 hangs", "processes svc1 on deb1 stuck"]
     lines += ["cut net deb1<>deb2", "disk deb1 fails"]
     outcome = perform(scene, [Deed(0.8 * place, line) for place, line in enumerate(lines)])
-    return Run(profile, seed, outcome.trace, outcome.tally, 0, outcome)
+    return Run(profile, seed, 2, outcome.trace, outcome.tally, 0, outcome)
 
 
 def test_a_violation_is_shown_short_and_saved(tmp_path):

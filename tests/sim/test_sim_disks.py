@@ -25,9 +25,7 @@ class Bench:
         self.paths = Path(), Path()
         self.cut = False
         self.writer = Writer(LINK, self.disk, self.port(0, self.written))
-        self.reader = Reader(
-            LINK, self.disk, self.port(1, self.read), self.read.append, lambda: self.cut, floor
-        )
+        self.reader = Reader(LINK, self.disk, self.port(1, self.read), lambda: self.cut, floor)
 
     def port(self, end, events):
         """What a thread at one end needs of its daemon."""

@@ -158,7 +158,7 @@ def test_two_different_disks_break_it():
 
     def two_disks(world):
         for node in NODES:
-            world.disk_threads.share(node, "/dev/shared", Disk())
+            world.disks[node, "/dev/shared"] = Disk()
 
     cut = Deed(6.0, "cut net deb1<>deb2")
     assert violation_of(LEASED, (*OPENING, cut)) is None
@@ -167,8 +167,8 @@ def test_two_different_disks_break_it():
 
     def stale_copy(world):
         shared, copy = Disk(), Disk()
-        world.disk_threads.share("deb1", "/dev/shared", shared)
-        world.disk_threads.share("deb2", "/dev/shared", copy)
+        world.disks["deb1", "/dev/shared"] = shared
+        world.disks["deb2", "/dev/shared"] = copy
         world.timeline.after(4.0, lambda: copy.slots.update(shared.slots))
 
     assert violation_of(LEASED, (*OPENING, cut), two_disks) is None

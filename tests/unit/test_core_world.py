@@ -8,6 +8,7 @@ from core_builders import TIMEOUT_S, make_config
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import StopKind
 from opensvc_hb.core.states import ActionVerb, Avail, Verb
+from opensvc_hb.sim import reloads
 from opensvc_hb.sim.hosts import CrashKind
 from opensvc_hb.sim.stage import Nature
 from opensvc_hb.sim.world import World
@@ -42,7 +43,7 @@ def test_a_takeover_with_a_lease_waits_for_one_question():
         world.run(1.1 * TIMEOUT_S)
         assert world.where("svc1") == ["deb2"]
         assert (len(asked), claimed) == (1, [])
-        world.on_step = None
+        world.on_step = lambda *_told: None
         world.boot("deb1")
         world.run(2.0 * TIMEOUT_S)
         world.command("deb2", "svc1", Verb.SWITCH)
@@ -65,7 +66,7 @@ def test_another_timeout_on_one_node_first_is_no_silence(first, before_s, after_
         world.command(node, "svc1", Verb.UNFREEZE)
         world.run(2.13)
     assert world.where("svc1") == ["deb1"]
-    world.reconfigure(first, make_config(first, timeout_s=after_s))
+    reloads.changed(world, first, make_config(first, timeout_s=after_s))
     for _ in range(100):
         world.run(0.05)
         assert world.where("svc1") == ["deb1"]
@@ -143,7 +144,7 @@ def test_what_is_lost_does_not_arrive():
 def test_a_kill_ends_what_runs_and_what_is_under_way():
     """Power off: no resource, no action, no beat in flight is left; the store is."""
     world = two_nodes()
-    world.action_s["deb1", "svc1", ActionVerb.STOP] = 3.0
+    world.manners.action_s["deb1", "svc1", ActionVerb.STOP] = 3.0
     world.command("deb1", "svc1", Verb.FREEZE_STOP)
     world.kill("deb1")
     assert world.hosts["deb1"].running == set()
@@ -189,7 +190,7 @@ def test_two_at_once_are_seen_whatever_the_cores_believe():
 def test_an_action_that_fails_changes_nothing_and_says_what_the_agent_sees():
     """A stop that fails leaves the resources up."""
     world = two_nodes()
-    world.failing.add(("deb1", "svc1", ActionVerb.STOP))
+    world.manners.failing.add(("deb1", "svc1", ActionVerb.STOP))
     number = world.command("deb1", "svc1", Verb.STOP)
     world.run(2.0)
     assert world.hosts["deb1"].running == {"svc1"}
