@@ -196,10 +196,10 @@ def parse(text: str, path: str, words: Words = NO_WORDS) -> Configuration:
     if text.count("\n") > LINES_MAX:
         what = f"has more than {LINES_MAX} lines: this is another file"
         raise ConfigurationErrors([ConfigurationError(path, LINES_MAX, "", what)])
-    gatherer = _Gatherer(path, words)
-    for line in lines_of(text, words):
-        gatherer.take(line)
-    return gatherer.result()
+    configuration, errors = _Gatherer(path, words).gather(text)
+    if errors:
+        raise ConfigurationErrors(errors)
+    return configuration
 
 
 def read_some(path: Path) -> Tuple[Configuration, Tuple[ConfigurationError, ...]]:
@@ -210,10 +210,7 @@ def read_some(path: Path) -> Tuple[Configuration, Tuple[ConfigurationError, ...]
         text = ""
     except ConfigurationError as error:
         return Configuration(str(path), {}, {}), (error,)
-    gatherer = _Gatherer(str(path), NO_WORDS)
-    for line in lines_of(text):
-        gatherer.take(line)
-    return gatherer.what_is_right(), tuple(gatherer.errors)
+    return _Gatherer(str(path), NO_WORDS).gather(text)
 
 
 def read(path: Path, shown: str = "", words: Words = NO_WORDS) -> Configuration:
@@ -316,9 +313,20 @@ class _Gatherer:
         self.parts: Dict[Tuple[str, str], List[str]] = {}
         self.above = ""  # the key before the one that is read
 
-    def take(self, line: Line) -> None:
+    def gather(self, text: str) -> Tuple[Configuration, Tuple[ConfigurationError, ...]]:
+        for line in lines_of(text, self.words):
+            self._take(line)
+        for (section, key), parts in self.parts.items():
+            self.sections[section][key] = self.sections[section][key]._replace(value="\n".join(parts))
+        notices, repeated = tuple(self.notices), tuple(self.repeated)
+        return Configuration(self.path, self.sections, self.section_lines, notices, repeated), tuple(
+            self.errors
+        )
+
+    def _take(self, line: Line) -> None:
         if line.role is Role.WRONG:
-            self.errors.append(ConfigurationError(self.path, line.number, "", self._visible(line.text)))
+            what = text_file.cannot_be(line.text, ("Cf", "Zs")) or line.text
+            self.errors.append(ConfigurationError(self.path, line.number, "", what))
         elif line.role is Role.HEAD:
             self._open(line)
         elif line.role is Role.KEY:
@@ -329,9 +337,6 @@ class _Gatherer:
             if parts and parts[-1].endswith("\\"):
                 parts[-1] = parts[-1][:-1].rstrip()  # as a shell has it: the value goes on
             parts.append(self._readable(line))
-
-    def _visible(self, text: str) -> str:
-        return text_file.cannot_be(text, ("Cf", "Zs")) or text
 
     def _open(self, line: Line) -> None:
         reason = text_file.cannot_be(line.section)
@@ -379,16 +384,3 @@ class _Gatherer:
         where = printable(f"{line.section}.{line.key}")
         self.errors.append(ConfigurationError(self.path, line.number, where, reason))
         return ""
-
-    def result(self) -> Configuration:
-        if self.errors:
-            raise ConfigurationErrors(self.errors)
-        return self.what_is_right()
-
-    def what_is_right(self) -> Configuration:
-        for (section, key), parts in self.parts.items():
-            entry = self.sections[section][key]
-            self.sections[section][key] = entry._replace(value="\n".join(parts))
-        return Configuration(
-            self.path, self.sections, self.section_lines, tuple(self.notices), tuple(self.repeated)
-        )

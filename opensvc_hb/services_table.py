@@ -95,9 +95,11 @@ def read_right_services(path: Path) -> Services:
     found: Dict[str, ServiceLine] = {}
     wrong: Set[str] = set()
     try:
-        text = _text(path)
-    except ConfigurationErrors as unreadable:
-        return Services((), unreadable.errors, None)
+        text = read(path).text
+    except FileNotFoundError:
+        return NO_SERVICES
+    except ConfigurationError as error:
+        return Services((), (error,), None)
     for number, columns in columns_of(text):
         line = _parse(str(path), number, columns, errors)
         if line is None:
@@ -162,8 +164,8 @@ def _read_right(path: Path) -> _Right:
     by_name: Dict[str, ServiceLine] = {}
     by_link: Dict[str, ServiceLine] = {}
     try:
-        text = _text(path)
-    except ConfigurationErrors:
+        text = read(path).text
+    except (FileNotFoundError, ConfigurationError):
         text = ""
     for number, columns in columns_of(text):
         line = _parse(str(path), number, columns, [])
@@ -221,15 +223,6 @@ def _linked(script: str, suffix: str) -> Optional[str]:
             return svcname
         path = path.parent / target
     return None
-
-
-def _text(path: Path) -> str:
-    try:
-        return read(path).text
-    except FileNotFoundError:
-        return ""
-    except ConfigurationError as error:
-        raise ConfigurationErrors([error]) from None
 
 
 def _parse(

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from typing import Any, Callable, Dict, List, Optional, Sequence, Tuple
+from typing import Any, Dict, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent import as_started
 from opensvc_hb.agent.drivers import FAULTS
@@ -93,9 +93,8 @@ class Acting:
                 self._hand.look_ahead(first[0])
         if not started_mark.is_marked(self.loader.root, self.service.name):
             self._idle = [member for step in self._start_steps for member in step]
-            self._strays = find_strays(
-                self._idle, started_mark.has_ended(self.loader.root, self.service.name)
-            )
+            was_killed = started_mark.has_ended(self.loader.root, self.service.name)
+            self._strays = find_strays(self._idle, was_killed)
 
     def complete(self, action: str) -> int:
         try:
@@ -280,23 +279,20 @@ class Acting:
     ) -> None:
         """Act on all resources in parallel child processes; a failure is raised after all have ended."""
 
-        def task(member: ServiceResource) -> Callable[[], Any]:
-            def act() -> Any:
-                mine: List[ServiceResource] = []
-                try:
-                    self._hand.act(verb, member, mine)
-                except StoppedError:
-                    return {"failed": True, "activated": bool(mine), "unstopped": verb == STOP}
-                unstopped = member.rid in self._hand.unstopped
-                return {"failed": False, "activated": bool(mine), "unstopped": unstopped}
-
-            return act
+        def act(member: ServiceResource) -> Tuple[bool, bool, bool]:
+            """Return whether the resource has failed, was activated, and is left unstopped."""
+            mine: List[ServiceResource] = []
+            try:
+                self._hand.act(verb, member, mine)
+            except StoppedError:
+                return True, bool(mine), verb == STOP
+            return False, bool(mine), member.rid in self._hand.unstopped
 
         def told(index: int, pid: int) -> None:
             members[index].resource.context.info(f"action {verb} started in child process {pid}")
 
         try:
-            answers = answer_all([task(member) for member in members], None, len(members), told)
+            answers = answer_all([functools.partial(act, each) for each in members], None, len(members), told)
         except OSError as error:
             self.log.error(reason_of(error))
             raise StoppedError from None
@@ -305,14 +301,16 @@ class Acting:
             if answer.problem:
                 member.resource.context.error(answer.problem)
                 self.log.trace(answer.trace or answer.problem)
-                failed = failed or not member.optional
-                self._hand.unstopped.update([member.rid] if verb == STOP else [])
-            else:
-                failed = failed or bool(answer.value["failed"])
-                if answer.value["activated"]:
-                    run.append(member)
-                if answer.value["unstopped"]:
-                    self._hand.unstopped.add(member.rid)
+            has_failed, is_activated, is_unstopped = answer.value or (
+                not member.optional,
+                False,
+                verb == STOP,
+            )
+            failed = failed or has_failed
+            if is_activated:
+                run.append(member)
+            if is_unstopped:
+                self._hand.unstopped.add(member.rid)
         if failed:
             raise StoppedError
 
@@ -364,13 +362,11 @@ def in_order(members: Sequence[ServiceResource], verb: str) -> List[ServiceResou
     """
     if verb == START:
         return list(members)
-    keyed: List[Tuple[Any, ServiceResource]] = []
-    for member in reversed(members):
-        key = member.resource.stop_sort_key
-        if key is None:
-            return list(reversed(members))
-        keyed.append((key, member))
-    return [member for _, member in sorted(keyed, key=lambda pair: pair[0])]
+    backwards = list(reversed(members))
+    keys: List[Any] = [member.resource.stop_sort_key for member in backwards]
+    if None in keys:
+        return backwards
+    return [member for _, member in sorted(zip(keys, backwards), key=lambda pair: pair[0])]
 
 
 def reason_of(error: OSError) -> str:

@@ -21,14 +21,7 @@ from opensvc_hb.agent.declared import (
     written_at,
 )
 from opensvc_hb.agent.drivers import FAULTS, fault_text
-from opensvc_hb.agent.holdings import (
-    LOOK_UP_S,
-    all_holds_of,
-    belongings_of,
-    holds_of,
-    looked_up,
-    within_limit,
-)
+from opensvc_hb.agent.holdings import LOOK_UP_S, belongings_of, holds_of, looked_up, within_limit
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource_monitor import monitoring_of
 from opensvc_hb.agent.service_file.clashes import (
@@ -55,7 +48,7 @@ def declare(loader: Loader, look_up_s: float = LOOK_UP_S) -> Declarations:
     """Return the services with an enabled hb resource of type OpenHA that list this node."""
     found: Dict[str, Declaration] = {}
     errors = [str(error) for error in loader.node_configuration.wrong]
-    claimants: List[Claimant] = []
+    claimants: Dict[str, Claimant] = {}
     others: List[ResolvedConfig] = []
     disabled: List[str] = []
     built: Dict[str, Tuple[ResolvedConfig, Service]] = {}
@@ -88,17 +81,15 @@ def declare(loader: Loader, look_up_s: float = LOOK_UP_S) -> Declarations:
             wrong.insert(0, f"{reading.file.path}: its drivers fail: {fault_text(error)}")
             claims = claimant(reading.file, svcname, None, declaration.name, standing)
             found[svcname] = _with_resources(declaration, None, wrong)
-        claimants.append(claims)
+        claimants[svcname] = claims
         errors.extend(wrong)
     for svcname, (one, more) in _with_belongings(loader, found, built, look_up_s).items():
         found[svcname] = one
-        claimants = (
-            [it._replace(claims=(*it.claims, *more)) if it.svcname == svcname else it for it in claimants]
-            if more
-            else claimants
-        )
-    claimants.extend(_started_otherwise(loader, others, claimants, ran))
-    for clash in clashes(claimants):
+        claimants[svcname] = claimants[svcname]._replace(claims=(*claimants[svcname].claims, *more))
+    # A service outside the heartbeat may use the same address, disk or name as a heartbeat service.
+    wanted = [claim for each in claimants.values() for claim in each.claims]
+    outside = [each for reading in others for each in _claimant_of(loader, reading, wanted, None, ran)]
+    for clash in clashes([*claimants.values(), *outside]):
         errors.append(clash.text)
         for svcname in clash.refused:
             if svcname in found and not found[svcname].obstacle:
@@ -142,9 +133,8 @@ def _with_belongings(
             graph.fetch(units)  # one call for all services
         started = loader.started_otherwise(svcname)  # what its file has lost is still running
         running = service if started is None else with_former(service, started)
-        holds = looked_up(
-            one.holds if started is None else holds_of(running), belongings_of(running).values()
-        )
+        in_file = one.holds if started is None else holds_of(running)
+        holds = looked_up(in_file, belongings_of(running).values())
         completed = replace(one, holds=holds, monitoring=monitoring_of(service, asks=True))
         return completed, tuple(container_claims(reading.file, service))
 
@@ -169,15 +159,6 @@ def _one_for_each_name(
                 key=lambda d: (_standing(ran, d), is_marked(loader.root, d.svcname), d.svcname == d.name),
             )
     return tuple(by_name.values())
-
-
-def _started_otherwise(
-    loader: Loader, readings: Sequence[ResolvedConfig], driven: Sequence[Claimant], ran: Mapping[str, Ran]
-) -> Iterator[Claimant]:
-    """Yield non-heartbeat services that may use the same address, disk or name as a heartbeat service."""
-    wanted = [claim for one in driven for claim in one.claims]
-    for reading in readings:
-        yield from _claimant_of(loader, reading, wanted, None, ran)
 
 
 def _claimant_of(
@@ -224,9 +205,8 @@ def is_copy(loader: Loader, service: Service) -> bool:
 
 
 def _clash_of(loader: Loader, service: Service, file: Optional[Configuration] = None) -> Optional[Clash]:
-    reading = ResolvedConfig(
-        file or loader.file(service.name), service.name, loader.node, loader.cluster_nodes
-    )
+    file = file or loader.file(service.name)
+    reading = ResolvedConfig(file, service.name, loader.node, loader.cluster_nodes)
     ran = service_history.read(loader.root)
     claimants = [_claimant(reading, service, declared(reading), ran)]
     wanted = claimants[0].claims
@@ -245,16 +225,15 @@ def _clash_of(loader: Loader, service: Service, file: Optional[Configuration] = 
 def declare_as(loader: Loader, svcname: str, name: str, nodes: Tuple[str, ...]) -> Declaration:
     """Return the declaration of a service whose name and nodes are in the `services` file, not in its own."""
     reading = loader.reading(svcname)
-    limits_s = [limit_s(reading, keyword) for keyword in ("start_timeout", "stop_timeout")]
     service = loader.judge(reading.svcname, reading.file).service
     return Declaration(
         name,
         svcname,
         nodes,
-        limits_s[0],
-        limits_s[1],
+        limit_s(reading, "start_timeout"),
+        limit_s(reading, "stop_timeout"),
         monitoring_of(service),
-        holds=all_holds_of(service) if service is not None else (),
+        holds=looked_up(holds_of(service), belongings_of(service).values()),
         file=file_mark(reading),
         file_at=written_at(reading),
         reserves=service is not None and bool(service.reservations),

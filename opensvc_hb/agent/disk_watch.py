@@ -66,10 +66,10 @@ def look_at_copies(disks: Sequence[Any], are_old: bool) -> Look:
             disk.take_up()
         began_at = boottime()
         seen = [disk.look() for disk in disks]
-        if are_old and any(each is not None and each.is_behind for each in seen):
-            for disk, each in zip(disks, seen):
-                if each is not None and each.is_behind:
-                    disk.give_up()
+        behind = [disk for disk, each in zip(disks, seen) if each is not None and each.is_behind]
+        if are_old and behind:
+            for disk in behind:
+                disk.give_up()
             seen = [disk.look() for disk in disks]
         if all(each is not None and each.is_connected for each in seen):
             connected_at = began_at
@@ -100,8 +100,7 @@ class Watched:
         self._began_at: Optional[float] = None
         self._hurry = threading.Event()
         self._is_over = False
-        self._thread = threading.Thread(target=self._run, daemon=True)
-        self._thread.start()
+        threading.Thread(target=self._run, daemon=True).start()
 
     def look_now(self) -> None:
         self._hurry.set()

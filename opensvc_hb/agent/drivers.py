@@ -16,20 +16,7 @@ import threading
 import zlib
 from pathlib import Path
 from types import ModuleType
-from typing import (
-    Callable,
-    Collection,
-    Dict,
-    FrozenSet,
-    List,
-    NamedTuple,
-    Optional,
-    Set,
-    Tuple,
-    Type,
-    TypeVar,
-    Union,
-)
+from typing import Callable, Collection, Dict, List, NamedTuple, Optional, Tuple, Type, TypeVar, Union
 
 import opensvc_hb
 from opensvc_hb.agent.resource import Keyword, Resource
@@ -42,18 +29,11 @@ SITE_PACKAGE = "opensvc_hb_site_drivers"
 AUTO = "auto"  # the type of a section that names none, in a group that has a driver for it
 
 # Families of section names that the later agents merged into [disk#N].
-_GROUP_OF_FAMILY = {
-    "loop": "disk",
-    "vg": "disk",
-    "drbd": "disk",
-    "vdisk": "disk",
-    "vmdg": "disk",
-    "pool": "disk",
-}
+_DISK_FAMILIES = ("loop", "vg", "drbd", "vdisk", "vmdg", "pool")
 
 
 def group_of(family: str) -> str:
-    return _GROUP_OF_FAMILY.get(family, family)
+    return "disk" if family in _DISK_FAMILIES else family
 
 
 SITE_LIMIT_S = 10.0  # so long may a site's driver take to be imported, or to make a resource
@@ -134,9 +114,7 @@ def chooser_of(driver: DriverChoice) -> str:
     if isinstance(driver, Missing):
         return ""
     name = driver.__module__.rpartition(".")[2]
-    return next(
-        (keyword.name for keyword in driver.keywords if keyword.required and keyword.name == name), ""
-    )
+    return name if any(keyword.required and keyword.name == name for keyword in driver.keywords) else ""
 
 
 class DriverFinder:
@@ -151,8 +129,8 @@ class DriverFinder:
             self._folders.append((name, site))
         self._folders.append((PACKAGE, OUR_FOLDER))
         self._groups: Dict[str, Tuple[Path, ...]] = {}
-        self._listed: Dict[Path, Tuple[int, FrozenSet[str]]] = {}
-        self._loaded: Dict[Tuple[str, str, str], Union[Type[Resource], Missing, None]] = {}
+        self._listed: Dict[Path, Tuple[int, List[str]]] = {}
+        self._loaded: Dict[Tuple[str, str, str], Optional[DriverChoice]] = {}
 
     def choose(self, family: str, type_text: str, written: Collection[str] = ()) -> DriverChoice:
         """Return the driver for a section of this family and `type` ("" if absent).
@@ -201,11 +179,9 @@ class DriverFinder:
             return driver
         raise AssertionError(f"our own driver {group}/{stem} cannot be loaded: {driver}")
 
-    def all(
-        self, groups: Optional[Collection[str]] = None, only_ours: bool = False
-    ) -> List[Union[Type[Resource], Missing]]:
+    def all(self, groups: Optional[Collection[str]] = None, only_ours: bool = False) -> List[DriverChoice]:
         """Return all drivers, or those of some groups; one that cannot be imported is `Missing`."""
-        found: List[Union[Type[Resource], Missing]] = []
+        found: List[DriverChoice] = []
         for package, folder in self._folders[-1:] if only_ours else self._folders:
             # without the package of the embedded agent there is no folder of ours
             for group in sorted(p.name for p in folder.glob("resource/*") if p.is_dir()):
@@ -220,42 +196,36 @@ class DriverFinder:
     def _stems(self, group: str) -> List[str]:
         if group not in self._groups:
             self._groups[group] = tuple(folder / "resource" / group for _, folder in self._folders)
-        names: Set[str] = set()
-        for folder in self._groups[group]:
-            names.update(self._stems_of(folder))
-        return sorted(names)
+        return sorted({stem for folder in self._groups[group] for stem in self._stems_of(folder)})
 
-    def _stems_of(self, folder: Path) -> FrozenSet[str]:
+    def _stems_of(self, folder: Path) -> List[str]:
         """Return the names of the drivers in a folder, cached until the folder changes."""
         try:
             changed_ns = folder.stat().st_mtime_ns
         except OSError:
-            return frozenset()
+            return []
         known = self._listed.get(folder)
         if known is None or known[0] != changed_ns:
-            stems = frozenset(p.stem for p in folder.glob("*.py") if not p.name.startswith("_"))
+            stems = [p.stem for p in folder.glob("*.py") if not p.name.startswith("_")]
             known = self._listed[folder] = (changed_ns, stems)
         return known[1]
 
-    def _load(self, package: str, group: str, stem: str) -> Union[Type[Resource], Missing, None]:
+    def _load(self, package: str, group: str, stem: str) -> Optional[DriverChoice]:
         key = (package, group, stem)
         if key not in self._loaded:
             folder = dict(self._folders)[package]
             path = folder / "resource" / group / f"{stem}.py"
-            self._loaded[key] = (
-                _import_driver(f"{package}.resource.{group}.{stem}", path) if path.exists() else None
-            )
+            name = f"{package}.resource.{group}.{stem}"
+            self._loaded[key] = _import_driver(name, path) if path.exists() else None
         return self._loaded[key]
 
 
 def _serves(driver: Type[Resource], family: str, type_name: str) -> bool:
     # An old family name ([loop#1]) is itself the type of a driver that [disk#1] chooses by type.
-    if not driver.types or family in _GROUP_OF_FAMILY:
-        return True
-    return type_name in driver.types
+    return not driver.types or family in _DISK_FAMILIES or type_name in driver.types
 
 
-def _import_driver(name: str, path: Path) -> Union[Type[Resource], Missing, None]:
+def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
     """Import a file, and return its driver; None if it defines no resource."""
     try:
         module = call_site_code(name, lambda: importlib.import_module(name))

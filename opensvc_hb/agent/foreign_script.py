@@ -51,10 +51,8 @@ def run_program(
         try:
             pid = launch(argv, output, own_environment())
         except OSError as error:
-            return ScriptEnd(
-                NOT_EXECUTED,
-                (f"Error: exec failed: {error.strerror}", f"{script} exited with {NOT_EXECUTED}"),
-            )
+            words = (f"Error: exec failed: {error.strerror}", f"{script} exited with {NOT_EXECUTED}")
+            return ScriptEnd(NOT_EXECUTED, words)
         lines = _Lines(output, say)
         while not ended_within(pid, look_s):
             lines.pass_on()

@@ -12,31 +12,6 @@ from pathlib import Path
 from opensvc_hb.files import sync_directory
 from opensvc_hb.paths import Root
 
-# Actions that a frozen service does not refuse; they take no lock either.
-ALLOWED_ACTIONS = frozenset(
-    [
-        "get",
-        "set",
-        "unset",
-        "update",
-        "enable",
-        "disable",
-        "delete",
-        "freeze",
-        "thaw",
-        "status",
-        "frozen",
-        "push",
-        "push_appinfo",
-        "printsvc",
-        "print_status",
-        "print_config",
-        "print_config_keywords",
-        "json_status",
-        "validate_config",
-    ]
-)
-
 REFUSAL = "Abort action for frozen service"
 
 

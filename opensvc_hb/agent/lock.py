@@ -96,13 +96,10 @@ LastUse = Optional[Tuple[int, int, int, bytes]]
 def last_use(root: Root, svcname: str) -> LastUse:
     """Return a value that changes with each action on the service."""
     try:
-        descriptor = os.open(f"{root.locks}/{svcname}", os.O_RDONLY | os.O_CLOEXEC)
+        with open(f"{root.locks}/{svcname}", "rb", buffering=0) as file:  # noqa: PTH123  # text
+            return _last_use(file.fileno())
     except OSError:
         return None
-    try:
-        return _last_use(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _last_use(descriptor: int) -> LastUse:
@@ -125,19 +122,14 @@ def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Option
         descriptor = open_lock_in_new_folder(f"{root.locks}/{svcname}")
     except OSError:
         return None
-    is_had = False
-    try:
-        is_had = (
-            lock_now(descriptor)
-            and _last_use(descriptor) == since
-            and not os.access(f"{root.earlier_locks}/{svcname}", os.F_OK)
-        )
-        if is_had:
-            _write_holder(descriptor, action)
-        return descriptor if is_had else None
-    finally:
-        if not is_had:
-            os.close(descriptor)
+    with contextlib.ExitStack() as undone:
+        undone.callback(os.close, descriptor)
+        is_unused = lock_now(descriptor) and _last_use(descriptor) == since
+        if not is_unused or os.access(f"{root.earlier_locks}/{svcname}", os.F_OK):
+            return None
+        _write_holder(descriptor, action)
+        undone.pop_all()
+    return descriptor
 
 
 def _take_earlier(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:

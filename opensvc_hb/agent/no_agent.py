@@ -48,17 +48,12 @@ class NoAgent:
     ) -> int:
         return self._refuse(svcname)
 
-    def prepare(self, svcname: str) -> int:
-        return self._refuse(svcname)
-
-    def announce(self, svcname: str) -> int:
-        return self._refuse(svcname)
+    prepare = announce = _refuse
 
     def verify(self, svcname: str) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._why)
 
-    def held(self, svcname: str) -> ProbeResult:
-        return ProbeResult(Avail.UNKNOWN, self._why)
+    held = verify
 
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._why)

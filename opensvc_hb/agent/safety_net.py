@@ -7,24 +7,10 @@ is exit 1: a daemon must not believe that its start worked. Pure.
 
 from __future__ import annotations
 
-from opensvc_hb.agent.frozen import ALLOWED_ACTIONS as ALLOWED_ON_FROZEN
 from opensvc_hb.agent.service_file.service import Service
 
 # Actions that need no --cluster.
-ALLOWED_ACTIONS = ALLOWED_ON_FROZEN | frozenset(
-    [
-        "boot",
-        "docker",
-        "startstandby",
-        "resource_monitor",
-        "toc",
-        "presync",
-        "postsync",
-        "syncdrp",
-        "syncnodes",
-        "syncall",
-    ]
-)
+ALLOWED_ACTIONS = ("boot", "docker", "startstandby", "presync", "postsync", "syncdrp", "syncnodes", "syncall")
 
 REFUSAL = (
     "this service is managed by a clusterware, thus direct service manipulation is disabled. "

@@ -126,7 +126,7 @@ class ForeignService:
             return 1
         # An earlier whole start says nothing once a later one has failed half-way.
         started_mark.remove_mark(self._root, self._line.name)
-        status = self._call(self._line.script, "start")
+        status = self._call("start")
         with contextlib.suppress(ActionError):  # its status reports that
             self.belongings.protect(self._line.name)
         if status == 0:
@@ -138,23 +138,21 @@ class ForeignService:
 
     def _stop(self, at_once: bool) -> int:
         """Run the stop script; if it succeeds, end the service's remaining processes."""
-        status = self._call(self._line.script, "stop")
-        if status == 0:
-            left, grace_s = (
-                functools.partial(started_by, str(self._root.run), self._line.name),
-                STOP_LIMIT_S / 2,
-            )
-            end_those(left, LEAVE_S, GRACE_S if at_once else grace_s, self._log.warning)
-            try:
-                self.belongings.stop(boottime() + (GRACE_S if at_once else grace_s), self._log.warning)
-            except ActionError as error:
-                self._log.error(f"failed to stop: {error}")
-                return 1
-            started_mark.remove_mark(self._root, self._line.name)
-            self._log.info("stopped")
-        else:
+        status = self._call("stop")
+        if status != 0:
             self._log.error("failed to stop")
-        return status
+            return status
+        left = functools.partial(started_by, str(self._root.run), self._line.name)
+        grace_s = GRACE_S if at_once else STOP_LIMIT_S / 2
+        end_those(left, LEAVE_S, grace_s, self._log.warning)
+        try:
+            self.belongings.stop(boottime() + grace_s, self._log.warning)
+        except ActionError as error:
+            self._log.error(f"failed to stop: {error}")
+            return 1
+        started_mark.remove_mark(self._root, self._line.name)
+        self._log.info("stopped")
+        return 0
 
-    def _call(self, script: str, verb: str) -> int:
-        return call(script, verb, self._line.name, self._root, self._log, self._run)
+    def _call(self, verb: str) -> int:
+        return call(self._line.script, verb, self._line.name, self._root, self._log, self._run)

@@ -17,7 +17,7 @@ from opensvc_hb.agent.service_file.declared_keywords import declared
 from opensvc_hb.agent.service_file.keywords import boolean, kind_of
 from opensvc_hb.agent.service_file.names import SUFFIXES
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.sections import WORDS, resource_id
+from opensvc_hb.agent.service_file.sections import WORDS, misnamed
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.ini import DEFAULT, parse, section_name
@@ -283,8 +283,8 @@ class _NoSectionToSetError(file_text.MissingSectionError):
 
 def _names(rid: str, section: str) -> bool:
     """Tell whether an item of --rid names this section or its family."""
-    known, reason = resource_id(section)
-    return section_name(rid) == section or (not reason and section_name(rid) == known.family)
+    name = section_name(rid)
+    return name == section or (not misnamed(section) and name == section.partition("#")[0])
 
 
 def say(text: str, code: ExitCode = ExitCode.FAILED) -> int:

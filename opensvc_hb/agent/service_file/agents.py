@@ -95,23 +95,16 @@ REFUSED: Mapping[str, Mapping[str, str]] = {
         **dict.fromkeys(
             ("start_requires", "stop_requires", "sync_nodes_requires", "sync_drp_requires"), _REQUIRES
         ),
-        **dict.fromkeys(
-            [
-                f"blocking_{moment}_{action}"
-                for moment in ("pre", "post")
-                for action in ("sync_nodes", "sync_drp", "syncnodes", "syncdrp")
-            ],
-            _BLOCKING,
-        ),
+        **{
+            f"blocking_{moment}_{action}": _BLOCKING
+            for moment in ("pre", "post")
+            for action in ("sync_nodes", "sync_drp", "syncnodes", "syncdrp")
+        },
     },
-    "app": dict.fromkeys(
-        [
-            f"limit_{what}"
-            for what in ("as", "core", "cpu", "data", "fsize", "memlock", "nofile", "nproc", "rss", "stack")
-        ]
-        + ["limit_vmem"],
-        _LIMIT,
-    ),
+    "app": {
+        f"limit_{what}": _LIMIT
+        for what in _words("as core cpu data fsize memlock nofile nproc rss stack vmem")
+    },
     "container": dict.fromkeys(
         ["docker_service", "run_swarm"], "swarm services are not available: use run_image"
     ),

@@ -29,7 +29,7 @@ from opensvc_hb.agent.service_file.declared_keywords import (
 from opensvc_hb.agent.service_file.keywords import Keyword, boolean, kind_of, known_nodes, scoped
 from opensvc_hb.agent.service_file.merged import merged
 from opensvc_hb.agent.service_file.reading import ENV, ResolvedConfig
-from opensvc_hb.agent.service_file.scopes import SCOPE_GROUPS
+from opensvc_hb.agent.service_file.scopes import SCOPE_GROUPS, scopes_of
 from opensvc_hb.agent.service_file.sections import (
     INTERNAL_SYNCS,
     READY_LIMIT_S,
@@ -37,7 +37,7 @@ from opensvc_hb.agent.service_file.sections import (
     SERVICE_TYPES,
     STONITH,
     TRIGGERS,
-    resource_id,
+    misnamed,
     subset_name,
 )
 from opensvc_hb.agent.service_file.service import Service, ServiceResource, log_name, subset_names
@@ -106,10 +106,8 @@ class ServiceBuilder:
         self.reading = ResolvedConfig(file, name, node, cluster_nodes)
         self.nodes = self.reading.nodes
         self.drpnodes = self.reading.drpnodes
-        encapnodes = self.reading.encapnodes
-        groups = (("nodes", self.nodes), ("drpnodes", self.drpnodes))
-        self._names_of_node = {node, *(group for group, members in groups if node in members)}
-        self.known_scopes = {*self.nodes, *self.drpnodes, *encapnodes, *SCOPE_GROUPS, node}
+        self._names_of_node = set(scopes_of(node, self.nodes, self.drpnodes))
+        self.known_scopes = {*self.nodes, *self.drpnodes, *self.reading.encapnodes, *SCOPE_GROUPS, node}
 
     def build(self) -> Service:
         """Build the service; raises ConfigurationErrors if the file has errors."""
@@ -183,12 +181,12 @@ class ServiceBuilder:
 
     def _driven(self, section: str) -> Optional[ServiceResource]:
         line = self.file.section_lines[section]
-        rid, reason = resource_id(section)
+        family, reason = section.partition("#")[0], misnamed(section)
         if reason:
             self._refuse(line, section, reason)
             return None
         entry = self.reading.entry(section, TYPE)
-        if entry is None and rid.family == "disk" and not self.file.sections[section]:
+        if entry is None and family == "disk" and not self.file.sections[section]:
             what = "says nothing, and makes no resource"
             self.notices.append(Notice(self.file.path, line, section, what))
             return None
@@ -198,14 +196,14 @@ class ServiceBuilder:
         written = {entry.keyword for entry in self.file.entries(section)}
         if type_name.lower() in _LAUNCHED and "unit" in written and "script" not in written:
             type_name = ""  # what a unit runs is its own matter
-        driver = self.finder.choose(rid.family, type_name, written)
+        driver = self.finder.choose(family, type_name, written)
         served = () if isinstance(driver, Missing) else driver.types
         if type_name.lower() not in served and not (isinstance(driver, Missing) and driver.is_broken):
-            reason = agents.missing_type(rid.family, type_name.lower())
+            reason = agents.missing_type(family, type_name.lower())
         if reason or isinstance(driver, Missing):
             where = f"{section}.type" if entry else section
             if isinstance(driver, Missing):
-                reason = reason or ("" if driver.is_broken else agents.missing_section(rid.family))
+                reason = reason or ("" if driver.is_broken else agents.missing_section(family))
                 reason = reason or driver.reason
             if reason.startswith("type must be set"):
                 where, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
@@ -287,16 +285,8 @@ class ServiceBuilder:
             "no_preempt_abort": self._value(section, RESERVATION_KEYWORDS[1]),
         }
         resource = reserving(rid, options, context)
-        triggers: Mapping[str, Tuple[str, ...]] = {}
-        return [
-            member._replace(
-                resource=resource,
-                set_name=resource.type_name,
-                subset="",
-                restart_count_max=0,
-                triggers=triggers,
-            )
-        ]
+        plain = member._replace(subset="", restart_count_max=0, triggers={})
+        return [plain._replace(resource=resource, set_name=resource.type_name)]
 
     def _disabled(self, values: Mapping[str, Any]) -> bool:
         """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""
@@ -374,13 +364,12 @@ class ServiceBuilder:
 
     def _check_default_keys(self) -> None:
         """Check the keys of [DEFAULT]: its own keywords, and those that sections inherit."""
-        names = ANY_BY_NAME
         for entry in self.file.entries(DEFAULT):
-            if entry.keyword in names:
-                self._check_key(entry, names)
-                self._convert(names[entry.keyword], entry)
+            if entry.keyword in ANY_BY_NAME:
+                self._check_key(entry, ANY_BY_NAME)
+                self._convert(ANY_BY_NAME[entry.keyword], entry)
             elif entry.keyword not in self.inherited:
-                self._check_unknown(entry, names)
+                self._check_unknown(entry, ANY_BY_NAME)
 
     def _value(self, section: str, keyword: Keyword) -> Any:
         entry = self.reading.entry(section, keyword)

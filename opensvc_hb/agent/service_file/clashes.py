@@ -100,9 +100,8 @@ def container_claims(file: Configuration, service: Service) -> Iterator[SoleUse]
                 role, keyword = _MANAGED[thing.kind]
                 if belongings is not None:
                     keyword = "containers" if thing in member.resource.options["containers"] else "unit"
-                yield SoleUse(
-                    role, identity_of(thing).name, PlaceReader(file, service).text(member.rid, keyword)
-                )
+                place = PlaceReader(file, service).text(member.rid, keyword)
+                yield SoleUse(role, identity_of(thing).name, place)
 
 
 def may_clash(values: Sequence[str], claims: Sequence[SoleUse]) -> bool:
@@ -139,9 +138,8 @@ def clashes(claimants: Sequence[Claimant]) -> Tuple[Clash, ...]:
                 outer = claimants[places[0]]
                 what = f"lies in {path}, which {outer.svcname} unmounts when it stops"
                 first, second = (outer, inner) if places[0] < at else (inner, outer)
-                found.append(
-                    _refusal(f"{claim.place}: '{claim.value}' {what}", first, second)._replace(is_copy=False)
-                )
+                clash = _refusal(f"{claim.place}: '{claim.value}' {what}", first, second)
+                found.append(clash._replace(is_copy=False))
     return tuple(found)
 
 
@@ -166,11 +164,7 @@ def _refusal(text: str, one: Claimant, other: Claimant) -> Clash:
 
 def _are_told_apart(one: Claimant, other: Claimant) -> bool:
     """Tell whether two services with one start script differ in something that each one owns."""
-
-    def own(claims: Sequence[SoleUse]) -> Iterator[Tuple[str, str]]:
-        return ((claim.role, claim.value) for claim in claims if claim.role in _TELLING)
-
-    return bool(set(own(one.claims)) and set(own(other.claims)))
+    return all(any(claim.role in _TELLING for claim in each.claims) for each in (one, other))
 
 
 _TELLING = (

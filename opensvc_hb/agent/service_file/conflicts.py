@@ -8,8 +8,7 @@ is accepted. A start asks none of it: a service that runs is not refused its own
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
-from typing import Dict, Iterator, List, Optional, Sequence, Tuple
+from typing import Dict, Iterator, List, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.agent.service_file.keywords import boolean
 from opensvc_hb.agent.service_file.scopes import scopes_of
@@ -25,8 +24,7 @@ IPV4_BITS = 32
 _IPV4 = re.compile(r"[0-9.]+\Z")
 
 
-@dataclass(frozen=True)
-class _Unique:
+class _Unique(NamedTuple):
     """A keyword whose value belongs to one resource of the service."""
 
     group: str
@@ -47,8 +45,7 @@ _UNIQUE = (
 )
 
 
-@dataclass(frozen=True)
-class _Place:
+class _Place(NamedTuple):
     """The location of a value: its line, and its key with the scope that applies on the node."""
 
     line: int
@@ -81,13 +78,14 @@ def conflicts(file: Configuration, service: Service) -> List[ConfigurationError]
     """Return contradictions in the file, on the node for which the service was built."""
     read = PlaceReader(file, service)
     enabled = [member for member in service.members if not member.disable]
+    mounted = _Mounted(enabled)
     return [
         *_heartbeat_and_boot(read, service, enabled),
         *_netmasks(read, enabled),
         *_strange_containers(read, enabled),
         *_twice(read, enabled),
-        *_hidden_mounts(read, service, enabled),
-        *_files_on_later_mounts(read, enabled),
+        *_hidden_mounts(read, service, mounted),
+        *_files_on_later_mounts(read, enabled, mounted),
     ]
 
 
@@ -109,10 +107,7 @@ def _strangers(
             continue
         same = [known for known in cluster_nodes if known.partition(".")[0] == name.partition(".")[0]]
         hint = f": write {same[0]}" if len(same) == 1 else ""
-        yield (
-            entry.line,
-            f"'{name}' is not in /etc/opensvc/hb/nodes (have {', '.join(cluster_nodes)}){hint}",
-        )
+        yield entry.line, f"'{name}' is not in /etc/opensvc/hb/nodes (have {', '.join(cluster_nodes)}){hint}"
 
 
 def oddities(
@@ -163,9 +158,10 @@ def unique_values(enabled: Sequence[ServiceResource]) -> Iterator[Tuple[str, str
     for unique in _UNIQUE:
         for member in enabled:
             if member.group == unique.group and member.resource.type_name == unique.type_name:
-                for keyword, value in _first_given(member, unique.names):
-                    if keyword != "dev" or not _may_be_shared(member, value):
-                        yield unique.role, keyword, member, value
+                keyword = next((name for name in unique.names if _text_of(member, name)), "")
+                value = _text_of(member, keyword)
+                if keyword and (keyword != "dev" or not _may_be_shared(member, value)):
+                    yield unique.role, keyword, member, value
 
 
 def _strange_containers(
@@ -202,51 +198,31 @@ def _twice(read: PlaceReader, enabled: Sequence[ServiceResource]) -> Iterator[Co
             yield read.error(place, f"'{value}' is {role} of {known[0]} already (line {known[1].line})")
 
 
-def _first_given(member: ServiceResource, names: Sequence[str]) -> Iterator[Tuple[str, str]]:
-    """Yield the first of these keywords that the resource has, with its value as text."""
-    for name in names:
-        value = member.resource.options.get(name)
-        if value is not None and str(value):
-            yield name, str(value)
-            return
-
-
 def _may_be_shared(member: ServiceResource, device: str) -> bool:
     """Tell whether several file systems may use a device: pseudo, network, or with subvolumes."""
     kind = str(member.resource.options.get("type") or "").lower()
     return kind in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
 
 
-def _hidden_mounts(
-    read: PlaceReader, service: Service, enabled: Sequence[ServiceResource]
-) -> Iterator[ConfigurationError]:
+def _hidden_mounts(read: PlaceReader, service: Service, mounted: _Mounted) -> Iterator[ConfigurationError]:
     """Report file systems that would be mounted before, or in parallel with, their parent mount."""
-    order = _mounted_in_order(enabled)
-    mounted = _Mounted(order)
-    for at, inner in enumerate(order):
+    for at, inner in enumerate(mounted.order):
         for later, outer in mounted.above(_mount_point(inner)):
             place = read.place(inner.rid, "mnt")
+            lies = f"'{_mount_point(inner)}' lies on {_mount_point(outer)}, which {outer.rid} mounts"
             if later > at:
-                what = (
-                    f"'{_mount_point(inner)}' lies on {_mount_point(outer)}, which {outer.rid} mounts later, "
-                    f"over it: subset '{outer.subset}' comes after '{inner.subset}'"
-                )
+                what = f"{lies} later, over it: subset '{outer.subset}' comes after '{inner.subset}'"
                 yield read.error(place, what)
             elif inner.set_name == outer.set_name and inner.set_name in service.parallel_sets:
-                what = (
-                    f"'{_mount_point(inner)}' lies on {_mount_point(outer)}, which {outer.rid} mounts at the "
-                    f"same time: the subset '{inner.subset}' cannot be parallel"
-                )
+                what = f"{lies} at the same time: the subset '{inner.subset}' cannot be parallel"
                 yield read.error(place, what)
 
 
 def _files_on_later_mounts(
-    read: PlaceReader, enabled: Sequence[ServiceResource]
+    read: PlaceReader, enabled: Sequence[ServiceResource], mounted: _Mounted
 ) -> Iterator[ConfigurationError]:
     """Report image files and directories on a file system that is mounted after they are used."""
-    order = _mounted_in_order(enabled)
-    mounted = _Mounted(order)
-    for at, member in enumerate(order):
+    for at, member in enumerate(mounted.order):
         yield from _file_on(read, member, "dev", mounted, at)
     for member in enabled:
         if member.resource.type_name == "disk.loop":
@@ -258,21 +234,20 @@ def _file_on(
 ) -> Iterator[ConfigurationError]:
     """Report a path that is on a file system mounted after position `at` in the mount order."""
     path = str(member.resource.options.get(keyword) or "")
-    later = sorted((place, other.rid) for place, other in mounted.above(path) if place > at)
+    later = [place for place, _ in mounted.above(path) if place > at]
     if path.startswith("/") and later:
-        rid = later[0][1]
-        mount_point = _mount_point(mounted.order[later[0][0]])
-        what = f"'{path}' lies on {mount_point}, which {rid} mounts after {member.rid} needs it"
+        other = mounted.order[min(later)]
+        what = f"'{path}' lies on {_mount_point(other)}, which {other.rid} mounts after {member.rid} needs it"
         yield read.error(read.place(member.rid, keyword), what)
 
 
 class _Mounted:
     """A service's file systems indexed by mount point, to find parent mounts without a full scan."""
 
-    def __init__(self, order: Sequence[ServiceResource]) -> None:
-        self.order = order
+    def __init__(self, enabled: Sequence[ServiceResource]) -> None:
+        self.order = [member for member in enabled if member.group == "fs" and _mount_point(member)]
         self._by_mount_point: Dict[str, List[int]] = {}
-        for at, member in enumerate(order):
+        for at, member in enumerate(self.order):
             self._by_mount_point.setdefault(_mount_point(member), []).append(at)
 
     def above(self, path: str) -> Iterator[Tuple[int, ServiceResource]]:
@@ -284,10 +259,10 @@ class _Mounted:
             above = above.rpartition("/")[0]
 
 
-def _mounted_in_order(enabled: Sequence[ServiceResource]) -> List[ServiceResource]:
-    return [member for member in enabled if member.group == "fs" and _mount_point(member)]
-
-
 def _mount_point(member: ServiceResource) -> str:
-    value: Optional[object] = member.resource.options.get("mnt")
-    return "" if value is None else str(value).rstrip("/")
+    return _text_of(member, "mnt").rstrip("/")
+
+
+def _text_of(member: ServiceResource, keyword: str) -> str:
+    value = member.resource.options.get(keyword)
+    return "" if value is None else str(value)

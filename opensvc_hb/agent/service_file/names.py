@@ -47,13 +47,8 @@ def is_service_name(name: str) -> bool:
     """Tell whether a name is valid for a service, and thus for its file, command and lock."""
     allowed = all(letter.isalnum() or letter in ".-_" for letter in name)
     ends = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
-    return (
-        bool(name)
-        and allowed
-        and name.isascii()
-        and name[0].isalnum()
-        and not (name in NOT_SERVICES or name.endswith(ends))
-    )
+    is_reserved = name in NOT_SERVICES or name.endswith(ends)
+    return allowed and name.isascii() and name[:1].isalnum() and not is_reserved
 
 
 def list_services(root: Root) -> List[str]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import functools
 import re
-from typing import Callable, Mapping, Optional, Sequence, Tuple
+from typing import Optional, Sequence, Tuple
 
 from opensvc_hb.agent.service_file.keywords import PROSE, Keyword, kind_of, node_list
 from opensvc_hb.agent.service_file.scopes import scopes_of
@@ -183,17 +183,16 @@ class ResolvedConfig:
         return str(len(value.split())) if counts else value
 
     def _word(self, name: str) -> Optional[str]:
-        words: Mapping[str, Callable[[], str]] = {
-            "svcname": lambda: self.svcname.partition("@")[0],
-            "short_svcname": lambda: self.svcname.partition("@")[0].partition(".")[0],
-            "nodename": lambda: self.node,
-            "short_nodename": lambda: self.node.partition(".")[0],
-            "clusternodes": lambda: " ".join(self.cluster_nodes or (self.node,)),
-            "svcmgr": lambda: "svcmgr",
-            "nodemgr": lambda: "nodemgr",
+        words = {
+            "svcname": self.svcname.partition("@")[0],
+            "short_svcname": self.svcname.partition("@")[0].partition(".")[0],
+            "nodename": self.node,
+            "short_nodename": self.node.partition(".")[0],
+            "clusternodes": " ".join(self.cluster_nodes or (self.node,)),
+            "svcmgr": "svcmgr",
+            "nodemgr": "nodemgr",
         }
-        found = words.get(name.lower())
-        return None if found is None else found()
+        return words.get(name.lower())
 
 
 _NAMES = (Kind.WORD, Kind.WORDS, Kind.NODES, Kind.PATH, Kind.PATHS, Kind.DEVICE, Kind.ADDRESS)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from typing import NamedTuple, Tuple
+from typing import Tuple
 
 from opensvc_hb.agent.service_file.agents import all_names
 from opensvc_hb.agent.service_file.keywords import (
@@ -309,26 +309,16 @@ STONITH_KEYWORDS: Tuple[Keyword, ...] = (
 # Sections that may carry options of the implicit syncs.
 INTERNAL_SYNCS = ("sync#i0", "sync#i1")
 
-_RESOURCE_ID = re.compile(r"([a-z]+)#([A-Za-z0-9_][A-Za-z0-9_.-]*)\Z")
+_RESOURCE_ID = re.compile(r"[a-z]+#[A-Za-z0-9_][A-Za-z0-9_.-]*\Z")
 
 
-class ResourceId(NamedTuple):
-    """A section's name taken apart: `fs#1` is family fs, name 1."""
-
-    family: str
-    number: str
-
-
-def resource_id(section: str) -> Tuple[ResourceId, str]:
-    """Split a section's name [family#N], where N may be a word; else return why it is no resource."""
-    found = _RESOURCE_ID.match(section)
-    if found:
-        return ResourceId(found.group(1), found.group(2)), ""
-    family, sign, number = section.partition("#")
-    reason = "is no section of a service: one is [family#N], such as [fs#1]"
-    if sign:
-        reason = "a resource's name has letters, digits, '_', '-' and '.', and no blank"
-    return ResourceId(family, number), reason
+def misnamed(section: str) -> str:
+    """Return why a section is no resource; "" if its name is [family#N], where N may be a word."""
+    if _RESOURCE_ID.match(section):
+        return ""
+    if "#" in section:
+        return "a resource's name has letters, digits, '_', '-' and '.', and no blank"
+    return "is no section of a service: one is [family#N], such as [fs#1]"
 
 
 def subset_name(section: str) -> str:
@@ -337,20 +327,10 @@ def subset_name(section: str) -> str:
     return name if family == "subset" else ""
 
 
+_ALL = (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS, *SUBSET_KEYWORDS, *STONITH_KEYWORDS)
 # What tells an indented keyword from more of the value above; a keyword of a site's own driver needs blanks
 # around its sign for that.
 WORDS = Words(
-    keywords=frozenset(
-        name
-        for keyword in (
-            *DEFAULT_KEYWORDS,
-            *RESOURCE_KEYWORDS,
-            *RESERVATION_KEYWORDS,
-            *SUBSET_KEYWORDS,
-            *STONITH_KEYWORDS,
-        )
-        for name in (keyword.name, *keyword.aliases)
-    )
-    | all_names(),
+    keywords=all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)),
     prose=PROSE,
 )

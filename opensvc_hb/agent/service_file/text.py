@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Container, Dict, List, Mapping, Sequence, Tuple
 
 from opensvc_hb.agent.service_file.sections import WORDS
@@ -64,7 +65,7 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
     """
     lines = _lines(text)
     section, key = section_name(section), key.strip().lower()
-    end = _line_end(text)
+    end = "\r\n" if "\r\n" in text else "\n"
     new = _value_lines(value, end)
     places = [at for at, line in enumerate(lines) if (line.section, line.key) == (section, key)]
     begins = [at for at in places if lines[at].begins]
@@ -84,18 +85,12 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
     if not of_section and not may_add_section:
         raise MissingSectionError(section)
     texts = [line.text for line in lines]
-    if of_section:
-        at = of_section[-1] + 1
-    else:
-        at = len(texts)
-        head = f"[{section}]{end}"
-        new_head = f"{end}{head}" if texts and texts[-1].strip() else head
-        _end_last_line(texts, end)
-        texts.append(new_head)
-        at += 1
-    if at == len(texts):
-        _end_last_line(texts, end)
-    texts.insert(at, f"{key} = {new}")
+    at = of_section[-1] + 1 if of_section else len(texts)
+    if texts and at == len(texts) and not texts[-1].endswith("\n"):
+        texts[-1] += end
+    gap = end if texts and texts[-1].strip() else ""
+    head = "" if of_section else f"{gap}[{section}]{end}"
+    texts.insert(at, f"{head}{key} = {new}")
     return _checked(text, "".join(texts), {(section, key): value})
 
 
@@ -125,7 +120,7 @@ def delete_sections(text: str, sections: Sequence[str]) -> str:
             continue
         if line.counts:
             goes = True
-        elif goes and not any(later.counts for later in _rest_of_block(lines, at)):
+        elif goes and not any(each.counts for each in takewhile(lambda it: not it.heads, lines[at:])):
             goes = False
             if not line.text.strip() and (not kept or not kept[-1].strip()):
                 continue  # the blank line that stood behind it: one is there already
@@ -138,30 +133,12 @@ def delete_sections(text: str, sections: Sequence[str]) -> str:
     return _checked(text, "".join(kept), {}, gone)
 
 
-def _rest_of_block(lines: Sequence[_Line], at: int) -> List[_Line]:
-    block: List[_Line] = []
-    for line in lines[at:]:
-        if line.heads:
-            break
-        block.append(line)
-    return block
-
-
 def _lines(text: str) -> List[_Line]:
     pieces = re.findall(r"[^\n]*\n|[^\n]+", text)
     return [
         _Line(raw, line.section, line.key, begins=line.role is Role.KEY, heads=line.role is Role.HEAD)
         for raw, line in zip(pieces, lines_of(text, WORDS))
     ]
-
-
-def _line_end(text: str) -> str:
-    return "\r\n" if "\r\n" in text else "\n"
-
-
-def _end_last_line(texts: List[str], end: str) -> None:
-    if texts and not texts[-1].endswith("\n"):
-        texts[-1] += end
 
 
 def _value_lines(value: str, end: str) -> str:

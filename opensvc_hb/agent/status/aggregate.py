@@ -76,10 +76,7 @@ _MERGES = tuple(tuple(_merge(one, other) for other in Merged) for one in Merged)
 
 
 def merge_all(statuses: Iterable[Merged], start: Merged = Merged.UNDEF) -> Merged:
-    result = start
-    for status in statuses:
-        result = merge(result, status)
-    return result
+    return functools.reduce(merge, statuses, start)
 
 
 class ResourceStatus(NamedTuple):

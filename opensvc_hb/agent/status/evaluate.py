@@ -7,6 +7,7 @@ Called by `print status`, `svcmon` and the daemon's adapter.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.drivers import FAULTS, fault_text
@@ -61,11 +62,9 @@ def evaluate(
     apps = tuple(member for member in apps if member.rid not in known)
     if not asks_apps and not evaluate_apps:
         asked = [member for member in apps if member.resource.tells_elsewhere]
-        if stands_on_data(service.members) and is_due(loader.root, service.name):
-            # any other may be up from when the service was here
-            stopped = [m for m in apps if m not in asked and m.resource.options.get("stop") is not None]
-        else:
-            stopped = []
+        # any other may be up from when the service was here
+        others = apps if stands_on_data(service.members) and is_due(loader.root, service.name) else ()
+        stopped = [m for m in others if m not in asked and m.resource.options.get("stop") is not None]
         for member in (*asked, *stopped):
             member.resource.is_elsewhere = True
         take([*asked, *stopped])
@@ -75,9 +74,7 @@ def evaluate(
         apps = tuple(member for member in apps if member.rid not in strays)
     if not asks_apps:
         known.update((it.rid, _shown(it, Status.NA, tuple(_alarms(known.get(it.rid))))) for it in apps)
-    runs_here = rest
-    if rest is Status.NA:
-        runs_here = _by_launchers(loader, service, known)
+    runs_here = _by_launchers(loader, service, known) if rest is Status.NA else rest
     for member in service.of_group("sync"):
         member.resource.rest = runs_here
         known[member.rid] = _in_process(member, log)
@@ -140,9 +137,7 @@ def _ask_members(
     found: Dict[str, ResourceStatus] = {}
     outside: List[ServiceResource] = []
     for member in members:
-        if member.disable:
-            found[member.rid] = _shown(member, Status.NA, ("disabled",))._replace(disable=True)
-        elif member.group == "hb":
+        if member.disable or member.group == "hb":
             found[member.rid] = _in_process(member, log)
         else:
             outside.append(member)
@@ -150,7 +145,7 @@ def _ask_members(
         found[outside[0].rid] = _in_process(outside[0], log)
         return found
     together = _asked_together(outside)
-    answers = ask([_task(some) for some in together], limit_s) if outside else []
+    answers = ask([partial(_reports, some) for some in together], limit_s) if outside else []
     for some, answer in zip(together, answers):
         if answer.trace:
             log.trace(answer.trace)
@@ -171,28 +166,16 @@ def _keeps(resource: Resource, limit_s: float) -> bool:
 
 def _asked_together(members: Sequence[ServiceResource]) -> List[List[ServiceResource]]:
     """Group the resources by the process that checks them: usually one each."""
-    apart: List[List[ServiceResource]] = []
-    shared: Dict[str, List[ServiceResource]] = {}
-    for member in members:
-        if not member.resource.asked_together:
-            apart.append([member])
-        elif member.resource.type_name in shared:
-            shared[member.resource.type_name].append(member)
-        else:
-            shared[member.resource.type_name] = [member]
-            apart.append(shared[member.resource.type_name])
-    return apart
+    groups: Dict[object, List[ServiceResource]] = {}
+    for at, member in enumerate(members):
+        groups.setdefault(member.resource.type_name if member.resource.asked_together else at, []).append(
+            member
+        )
+    return list(groups.values())
 
 
-def _task(members: Sequence[ServiceResource]) -> Callable[[], Any]:
-    def tell_one(member: ServiceResource) -> Any:
-        status = _asked(member)
-        return [int(status), member.resource.messages, member.resource.label]
-
-    def tell() -> Any:
-        return [tell_one(member) for member in members]
-
-    return tell
+def _reports(members: Sequence[ServiceResource]) -> List[Tuple[int, List[str], str]]:
+    return [(int(_asked(member)), member.resource.messages, member.resource.label) for member in members]
 
 
 def _in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:

@@ -8,7 +8,8 @@ Runs in: a worker of the daemon's runner, which ends without waiting for a threa
 
 from __future__ import annotations
 
-from typing import Callable, List, Tuple
+from functools import partial
+from typing import List, Tuple
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
@@ -25,7 +26,7 @@ def look_for_held(
     members = [m for m in service.members if _may_hold(m)]
     for member in members:
         member.resource.is_unstopped = is_unstopped
-    answers = answer_in_threads([_question(member) for member in members], limit_s) if members else []
+    answers = answer_in_threads([partial(_held_by, member) for member in members], limit_s)
     held: List[str] = []
     untold: List[str] = []
     for member, answer in zip(members, answers):
@@ -43,11 +44,8 @@ def _may_hold(member: ServiceResource) -> bool:
     return own and member.group not in ("hb", "sync")
 
 
-def _question(member: ServiceResource) -> Callable[[], Tuple[Tuple[str, ...], str]]:
-    def ask() -> Tuple[Tuple[str, ...], str]:
-        try:
-            return tuple(member.resource.held()), ""
-        except ActionError as error:
-            return (), " ".join(str(error).split()) or "no reason given"
-
-    return ask
+def _held_by(member: ServiceResource) -> Tuple[Tuple[str, ...], str]:
+    try:
+        return tuple(member.resource.held()), ""
+    except ActionError as error:
+        return (), " ".join(str(error).split()) or "no reason given"

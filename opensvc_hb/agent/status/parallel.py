@@ -17,13 +17,13 @@ import contextlib
 import gc
 import json
 import os
-import select
 import selectors
 import signal
 import sys
 import threading
 from typing import Any, Callable, Dict, List, NamedTuple, NoReturn, Optional, Sequence
 
+from opensvc_hb.linux.ending import ended_within
 from opensvc_hb.linux.processes import boottime
 
 _CHUNK_BYTES = 65536
@@ -203,11 +203,7 @@ class _Questions:
             for send in (os.kill,) if self._limit_s is None else (os.killpg, os.kill):
                 with contextlib.suppress(ProcessLookupError):
                     send(child.pid, signal.SIGKILL)
-        descriptor = os.pidfd_open(child.pid)
-        try:
-            select.select([descriptor], [], [], _DEATH_S)
-        finally:
-            os.close(descriptor)
+        ended_within(child.pid, _DEATH_S)
         ended, status = os.waitpid(child.pid, os.WNOHANG)
         return os.waitstatus_to_exitcode(status) if ended else None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, List, Sequence, Tuple
 
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.status.aggregate import AVAIL_GROUPS, ResourceStatus, ServiceStatus
+from opensvc_hb.agent.status.aggregate import AVAIL_GROUPS, GROUPS, ResourceStatus, ServiceStatus
 from opensvc_hb.printable import visible
 
 if TYPE_CHECKING:
@@ -55,13 +55,8 @@ def _group_line(head: str, status: Status) -> str:
 
 def flags(resource: ResourceStatus) -> str:
     """Return the four characters: monitored, disabled, optional, encap."""
-    marks = (
-        ("M", resource.monitor),
-        ("D", resource.disable),
-        ("O", resource.optional),
-        ("E", resource.encap),
-    )
-    return "".join(letter if there else "." for letter, there in marks)
+    marks = (resource.monitor, resource.disable, resource.optional, resource.encap)
+    return "".join(letter if there else "." for letter, there in zip("MDOE", marks))
 
 
 def _resource_lines(resource: ResourceStatus, indent: str, is_last: bool) -> List[str]:
@@ -90,23 +85,15 @@ def message_lines(messages: Sequence[str], under: str) -> List[str]:
 def render_table(rows: Sequence[Row]) -> str:
     """Return svcmon's table, including its trailing blanks."""
     name_width = max([7, *(len(row.svcname) for row in rows)])
-    heads = [
-        _table_line(name_width, "service", [head[0] for head in TABLE_HEADS]),
-        _table_line(name_width, "name", [head[1] for head in TABLE_HEADS]),
-        _table_line(name_width, "-------", [head[2] for head in TABLE_HEADS]),
-    ]
+    first = ("service", "name", "-------")
+    heads = [_table_line(name_width, name, cells) for name, cells in zip(first, zip(*TABLE_HEADS))]
     return visible("".join(f"{line}\n" for line in [*heads, *(_table_row(name_width, row) for row in rows)]))
 
 
 def _table_row(name_width: int, row: Row) -> str:
-    statuses = [
-        row.statuses[group] for group in ("container", "ip", "disk", "fs", "share", "app", "hb", "sync")
-    ]
-    return _table_line(
-        name_width,
-        row.svcname,
-        [row.service_type, row.mode, *statuses, row.avail, row.overall, str(row.frozen)],
-    )
+    statuses = [row.statuses[group] for group in GROUPS]
+    cells = [row.service_type, row.mode, *statuses, row.avail, row.overall, str(row.frozen)]
+    return _table_line(name_width, row.svcname, cells)
 
 
 def _table_line(name_width: int, name: str, cells: Sequence[str]) -> str:

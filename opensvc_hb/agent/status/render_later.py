@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 from typing import List, Sequence, Tuple
 
-from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
+from opensvc_hb.agent.status.aggregate import GROUPS, ResourceStatus, ServiceStatus
 from opensvc_hb.agent.status.document import Row, message_level
 from opensvc_hb.agent.status.render import flags
 from opensvc_hb.printable import visible
@@ -87,6 +87,5 @@ def _row(row: Row, code: str, width: int, verbose: bool) -> str:
         f"{frozen:<6} {'no':<8} | {row.avail:<10} {row.overall:<10}"
     )
     if verbose:
-        groups = ("container", "ip", "disk", "fs", "share", "app", "hb", "sync")
-        line += " | " + " ".join(f"{row.statuses[group]:<10}" for group in groups)
+        line += " | " + " ".join(f"{row.statuses[group]:<10}" for group in GROUPS)
     return line
