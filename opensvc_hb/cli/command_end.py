@@ -55,11 +55,7 @@ def _be_ordinary() -> None:
     # If the parent process ignores SIGCHLD, as some schedulers do, all its descendants inherit that,
     # and a launcher's exit status would be lost.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    _open_streams()
-
-
-def _open_streams() -> None:
-    """Replace standard streams that are closed, so that output to them is ignored."""
+    # Standard streams that are closed are replaced, so that output to them is ignored.
     # A letter that the terminal's language does not have is printed as its number.
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)

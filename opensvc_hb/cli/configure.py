@@ -7,6 +7,7 @@ judged. The words of a refusal are the agents'.
 from __future__ import annotations
 
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Callable, List, Mapping, Tuple
 
@@ -29,8 +30,14 @@ NO_PARAMETER = "no parameter. set --param"
 MALFORMED = "malformed parameter. format as 'section.key'"
 NOTHING_TO_DELETE = "no resource flagged for deletion"
 
+
+class _RefusedError(HbError):
+    """The command line asks for something that the file cannot have."""
+
+
 # Errors that are said without time and level in front, as the agents do.
 _PLAIN = (
+    _RefusedError,
     file_text.MissingSectionError,
     file_text.MissingKeyError,
     file_text.UnwritableError,
@@ -46,15 +53,17 @@ TEMPLATE = "[DEFAULT]\nservice_type = {service_type}\nnodes = {nodes}\n"
 def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], int]]:
     """Return the function for each action on one service, by the action's name."""
     command = _Configure(loader, line)
-    return {
-        "get": command.get,
-        "set": command.set,
-        "unset": command.unset,
-        "enable": command.enable,
-        "disable": command.disable,
-        "delete": command.delete,
-        "create": command.create,
-    }
+    actions = (command.get, command.set, command.unset, command.enable, command.disable, command.delete)
+    return {action.__name__: partial(_run, action) for action in (*actions, command.create)}
+
+
+def _run(action: Callable[[str], None], svcname: str) -> int:
+    try:
+        action(svcname)
+    except _PLAIN as error:
+        sys.stderr.write(f"{error}\n")
+        return int(ExitCode.FAILED)
+    return int(ExitCode.DONE)
 
 
 class _Configure:
@@ -65,38 +74,35 @@ class _Configure:
         self.line = line
         self.dry_run = line.has("dry-run")
 
-    def get(self, svcname: str) -> int:
+    def get(self, svcname: str) -> None:
         """Print a keyword's value as written; with --eval, print the value that applies on this node."""
         parameters = self.line.values("param")
         if not parameters:
-            return say(NO_PARAMETER)
+            raise _RefusedError(NO_PARAMETER)
         section, key = file_change.split_parameter(parameters[-1])
         if not section or not key:
-            return say(MALFORMED)
+            raise _RefusedError(MALFORMED)
         reading = self.loader.reading(svcname)
         file = reading.file
         if section not in file.sections:
-            return say(str(file_text.MissingSectionError(section)))
+            raise file_text.MissingSectionError(section)
         entry = file.own(section, key) or file.own(DEFAULT, key)
         if self.line.has("eval"):
             entry = file.lookup(section, key, reading.scopes)
         if entry is None:
-            return say(str(file_text.MissingKeyError(section, key)))
+            raise file_text.MissingKeyError(section, key)
         keyword = declared(self.loader.finder, reading, entry.section, entry.keyword)
         text = meant(entry.value, kind_of(keyword)).text
         if self.line.has("eval"):
             try:
                 text = reading.text(entry, keyword).text
             except ValueError as error:
-                return say(str(ConfigurationError(file.path, entry.line, f"{section}.{key}", str(error))))
+                raise ConfigurationError(file.path, entry.line, f"{section}.{key}", str(error)) from None
         sys.stdout.write(f"{text}\n")
-        return int(ExitCode.DONE)
 
-    def set(self, svcname: str) -> int:
+    def set(self, svcname: str) -> None:
         """Set one keyword or several, all of them or none."""
-        pairs, refusal = self._pairs()
-        if refusal:
-            return say(refusal)
+        pairs = self._pairs()
         force = self.line.has("force")
         reading = self.loader.reading(svcname)
 
@@ -106,63 +112,54 @@ class _Configure:
                 try:
                     text = file_text.set_value(text, section, key, value, may_add_section=force)
                 except file_text.MissingSectionError as error:
-                    raise _NoSectionToSetError(str(error)) from None
+                    raise _RefusedError(f"{error} (--force adds it)") from None
             return text
 
-        done = self._change(svcname, edit)
-        if done == 0 and self.dry_run:
+        file_change.change_file(self.loader, svcname, edit, self.dry_run)
+        if self.dry_run:
             for section, key, value in pairs:
                 self.loader.log(svcname).info(f"set {section}.{key} = {value}")
-        return done
 
     def _as_written(self, reading: ResolvedConfig, section: str, key: str, value: str) -> str:
         """Return a value with quotes if the file needs them."""
         keyword = declared(self.loader.finder, reading, section, key.partition("@")[0])
         return as_written(value, kind_of(keyword))
 
-    def unset(self, svcname: str) -> int:
-        places, refusal = self._places()
-        if refusal:
-            return say(refusal)
+    def unset(self, svcname: str) -> None:
+        places = self._places()
 
         def edit(text: str) -> str:
             for section, key in places:
                 text = file_text.unset(text, section, key)
             return text
 
-        done = self._change(svcname, edit)
-        if done == 0 and self.dry_run:
+        file_change.change_file(self.loader, svcname, edit, self.dry_run)
+        if self.dry_run:
             for section, key in places:
                 self.loader.log(svcname).info(f"unset {section}.{key}")
-        return done
 
-    def enable(self, svcname: str) -> int:
+    def enable(self, svcname: str) -> None:
         """Write `disable = False`."""
-        return self._write_disable(svcname, "False")
+        self._write_disable(svcname, "False")
 
-    def disable(self, svcname: str) -> int:
+    def disable(self, svcname: str) -> None:
         """Write `disable = True`."""
-        return self._write_disable(svcname, "True")
+        self._write_disable(svcname, "True")
 
-    def _write_disable(self, svcname: str, value: str) -> int:
-        sections, absent = self._sections(svcname)
-        if absent:
-            return say(absent)
-        sections = sections or [DEFAULT]
+    def _write_disable(self, svcname: str, value: str) -> None:
+        sections = self._sections(svcname) or [DEFAULT]
 
         def edit(text: str) -> str:
             for section in sections:
                 text = file_text.set_value(text, section, "disable", value, may_add_section=True)
             return text
 
-        done = self._change(svcname, edit)
-        if done == 0:
-            log = self.loader.log(svcname)
-            for section in sections:
-                log.info(f"set {section}.disable = {value}")
-            if value == "False" and DEFAULT not in sections and self._all_disabled(svcname):
-                log.warning(f"{DEFAULT}.disable still disables every resource: enable without --rid lifts it")
-        return done
+        file_change.change_file(self.loader, svcname, edit, self.dry_run)
+        log = self.loader.log(svcname)
+        for section in sections:
+            log.info(f"set {section}.disable = {value}")
+        if value == "False" and DEFAULT not in sections and self._all_disabled(svcname):
+            log.warning(f"{DEFAULT}.disable still disables every resource: enable without --rid lifts it")
 
     def _all_disabled(self, svcname: str) -> bool:
         try:
@@ -172,25 +169,23 @@ class _Configure:
         except (ValueError, ConfigurationErrors):
             return False  # the file was valid a moment ago; the new error is reported elsewhere
 
-    def delete(self, svcname: str) -> int:
+    def delete(self, svcname: str) -> None:
         if not self.line.has("rid"):
             self.loader.file(svcname)
-            return say(NOTHING_TO_DELETE, ExitCode.DONE)
-        sections, absent = self._sections(svcname)
-        if absent:
-            return say(absent)
-        done = self._change(svcname, lambda text: file_text.delete_sections(text, sections))
-        if done == 0 and self.dry_run:
+            sys.stderr.write(f"{NOTHING_TO_DELETE}\n")
+            return
+        sections = self._sections(svcname)
+        file_change.change_file(
+            self.loader, svcname, lambda text: file_text.delete_sections(text, sections), self.dry_run
+        )
+        if self.dry_run:
             for section in sections:
                 self.loader.log(svcname).info(f"delete {section}")
-        return done
 
-    def create(self, svcname: str) -> int:
+    def create(self, svcname: str) -> None:
         """Make the file of a new service, and the link that makes its name a command."""
         has_keywords = self.line.has("param") or self.line.has("kw")
-        pairs, refusal = self._pairs() if has_keywords else ([], "")
-        if refusal:
-            return say(refusal)
+        pairs = self._pairs() if has_keywords else []
         text, suffix = self._model()
         try:
             for section, key, value in pairs:
@@ -199,12 +194,11 @@ class _Configure:
                 new = self._as_written(reading, section, key, value)
                 text = file_text.set_value(text, section, key, new, may_add_section=True)
             path = file_change.create_file(self.loader, svcname, text, suffix, self.dry_run)
-        except (ConfigurationErrors, *_PLAIN) as error:
-            return say(str(error))
+        except ConfigurationErrors as error:
+            raise _RefusedError(str(error)) from None
         if not self.dry_run:
             link_command(self.loader.root, svcname)
         sys.stdout.write(f"{path}\n")
-        return int(ExitCode.DONE)
 
     def _model(self) -> Tuple[str, str]:
         """Return the new file's text before --param applies, and its suffix."""
@@ -220,48 +214,39 @@ class _Configure:
         environment = self.loader.node_configuration.environment
         return TEMPLATE.format(service_type=environment, nodes=" ".join(nodes)), SUFFIXES[0]
 
-    def _change(self, svcname: str, edit: Callable[[str], str]) -> int:
-        try:
-            file_change.change_file(self.loader, svcname, edit, self.dry_run)
-        except _PLAIN as error:
-            return say(str(error))
-        return int(ExitCode.DONE)
-
-    def _pairs(self) -> Tuple[List[Tuple[str, str, str]], str]:
-        """Return (section, key, value) for each --param and --kw, and an error text, "" for none."""
-        places, refusal = self._places()
+    def _pairs(self) -> List[Tuple[str, str, str]]:
+        """Return (section, key, value) for each --param and --kw."""
+        places = self._places()
         values = list(self.line.values("value"))
-        if not refusal and len(values) != len(self.line.values("param")):
-            refusal = "no value. set --value, once for each --param"
+        if len(values) != len(self.line.values("param")):
+            raise _RefusedError("no value. set --value, once for each --param")
         for pair in self.line.values("kw"):
             keyword, sign, value = pair.partition("=")
-            if not sign and not refusal:
-                refusal = f"--kw {keyword}: no value. write SECTION.KEYWORD=TEXT"
+            if not sign:
+                raise _RefusedError(f"--kw {keyword}: no value. write SECTION.KEYWORD=TEXT")
             values.append(value)
-        return [(section, key, value) for (section, key), value in zip(places, values)], refusal
+        return [(section, key, value) for (section, key), value in zip(places, values)]
 
-    def _places(self) -> Tuple[List[Tuple[str, str]], str]:
-        parameters = (
-            *self.line.values("param"),
-            *(pair.partition("=")[0] for pair in self.line.values("kw")),
-        )
-        places = [file_change.split_parameter(parameter) for parameter in parameters]
+    def _places(self) -> List[Tuple[str, str]]:
+        of_pairs = [pair.partition("=")[0] for pair in self.line.values("kw")]
+        places = [file_change.split_parameter(each) for each in (*self.line.values("param"), *of_pairs)]
         if not places:
-            return [], NO_PARAMETER
+            raise _RefusedError(NO_PARAMETER)
         if not all(section and key for section, key in places):
-            return [], MALFORMED
-        return places, ""
+            raise _RefusedError(MALFORMED)
+        return places
 
-    def _sections(self, svcname: str) -> Tuple[List[str], str]:
-        """Return the sections that --rid names, and an error for an unknown name."""
+    def _sections(self, svcname: str) -> List[str]:
+        """Return the sections that --rid names; an unknown name is refused."""
         rids = self.line.items("rid")
         if self.line.has("rid") and not rids:
             raise UsageError("--rid option requires an argument")
         there = [section for section in self.loader.file(svcname).sections if section != DEFAULT]
         named = {rid: [section for section in there if _names(rid, section)] for rid in rids}
         absent = [rid for rid, sections in named.items() if not sections]
-        found = [section for section in there if any(section in sections for sections in named.values())]
-        return found, f"no section and no family {', '.join(absent)} in this file" if absent else ""
+        if absent:
+            raise _RefusedError(f"no section and no family {', '.join(absent)} in this file")
+        return [section for section in there if any(section in sections for sections in named.values())]
 
 
 def link_command(place: Root, svcname: str) -> None:
@@ -274,20 +259,7 @@ def link_command(place: Root, svcname: str) -> None:
         link.symlink_to(program)
 
 
-class _NoSectionToSetError(file_text.MissingSectionError):
-    """The section of a keyword to be set does not exist in the file."""
-
-    def __init__(self, text: str) -> None:
-        HbError.__init__(self, f"{text} (--force adds it)")
-
-
 def _names(rid: str, section: str) -> bool:
     """Tell whether an item of --rid names this section or its family."""
     name = section_name(rid)
     return name == section or (not misnamed(section) and name == section.partition("#")[0])
-
-
-def say(text: str, code: ExitCode = ExitCode.FAILED) -> int:
-    """Write one line, or several, to stderr; returns the exit code."""
-    sys.stderr.write(f"{text}\n")
-    return int(code)

@@ -35,14 +35,10 @@ class DockerResource(Protocol):
 
 
 def handlers(
-    loader: Loader,
-    line: CommandLine,
-    become: Callable[[str, List[str]], object] = os.execvp,
-    run: Optional[Callable[[Sequence[str]], int]] = None,
+    loader: Loader, line: CommandLine, become: Callable[[str, List[str]], object] = os.execvp
 ) -> Mapping[str, Callable[[str], int]]:
     """Return the function for each action, by the action's name."""
-    # `become`: replaces this process by a program; never returns but for a test's. `run`: runs a program
-    # with our terminal and returns its exit code, where more services follow.
+    # `become`: replaces this process by a program; never returns but for a test's.
     several = len(line.items("service")) > 1
 
     def docker(svcname: str) -> int:
@@ -65,7 +61,7 @@ def handlers(
                     log.warning(str(error))
         argv = resource.client_command(line.passed)
         if several:
-            return (run or _run)(argv)
+            return _run(argv)
         return _become(argv, become)
 
     return {ACTION: docker}
@@ -90,6 +86,7 @@ def _become(argv: Sequence[str], become: Callable[[str, List[str]], object]) -> 
 
 
 def _run(argv: Sequence[str]) -> int:
+    """Run a program with our terminal and return its exit code, where more services follow."""
     import signal
     import subprocess
 

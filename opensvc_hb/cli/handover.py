@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from dataclasses import dataclass
 from typing import Any, Mapping, Optional
 
 from opensvc_hb.agent import daemon_link, frozen, safety_net
@@ -28,20 +29,17 @@ NO_DESTINATION = "a destination node must be provided for the switch action"
 NO_HEARTBEAT = "no heartbeat drives this service: use stop, then freeze"
 
 
+@dataclass(eq=False)
 class Handover:
     """The two actions, on one service after another."""
 
-    def __init__(
-        self,
-        loader: Loader,  # of this node
-        options: Options,  # as on the command line
-        destination: Optional[str],  # the node of --to, None without it
-        progress: Optional[Progress] = None,  # shows what is worked on
-    ) -> None:
-        self.loader = loader
-        self.options = options
-        self.destination = None if destination is None else destination.lower()
-        self.progress = progress
+    loader: Loader  # of this node
+    options: Options  # as on the command line
+    destination: Optional[str]  # the node of --to, None without it
+    progress: Optional[Progress] = None  # shows what is worked on
+
+    def __post_init__(self) -> None:
+        self.destination = self.destination and self.destination.lower()
 
     def switch(self, svcname: str) -> int:
         """Move a service to another node; returns an exit code."""

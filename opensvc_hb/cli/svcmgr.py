@@ -149,8 +149,8 @@ class _Command:
             "json_status": self._json_status,
             "print_config": self._print_config,
             "validate_config": self._validate,
-            "freeze": self._freeze,
-            "thaw": self._thaw,
+            "freeze": self._freeze_or_thaw,
+            "thaw": self._freeze_or_thaw,
             "frozen": self._frozen,
             **sync_commands.handlers(loader, line, cluster, self.progress),
             "switch": lambda svcname: self._handover().switch(svcname),
@@ -196,14 +196,13 @@ class _Command:
     def _act(self, svcname: str) -> int:
         from opensvc_hb.agent.actions import run_action
         from opensvc_hb.agent.script_services import ForeignService, foreign_line
-        from opensvc_hb.agent.sequences import Options
 
         line = foreign_line(self.loader.root, svcname)
         may_begin = self._guard_against_second(svcname)
         if not may_begin():
             return int(ExitCode.FAILED)
         if line is not None:
-            wait_s = seconds_of(self.line.options.get("waitlock"), Options.wait_lock_s)
+            wait_s = self._options().wait_lock_s
             foreign = ForeignService(self.loader.root, line, self.loader.log(svcname))
             done = foreign.act(self.line.action, self.cluster, wait_s, self.line.has("dry-run"), may_begin)
             return min(done, int(ExitCode.FAILED))
@@ -336,27 +335,17 @@ class _Command:
                 sys.stdout.write(f"{svcname}: valid\n")
         return int(ExitCode.FAILED if errors else ExitCode.DONE)
 
-    def _freeze(self, svcname: str) -> int:
+    def _freeze_or_thaw(self, svcname: str) -> int:
         from opensvc_hb.agent import frozen
 
         service_file(self.loader.root, svcname)
-        if not self._says_only("freeze", svcname):
+        if self.line.has("dry-run"):
+            self.loader.log(svcname).info(self.line.action)
+        elif self.line.action == "freeze":
             frozen.freeze(self.loader.root, svcname)
-        return int(ExitCode.DONE)
-
-    def _thaw(self, svcname: str) -> int:
-        from opensvc_hb.agent import frozen
-
-        service_file(self.loader.root, svcname)
-        if not self._says_only("thaw", svcname):
+        else:
             frozen.thaw(self.loader.root, svcname)
         return int(ExitCode.DONE)
-
-    def _says_only(self, action: str, svcname: str) -> bool:
-        """With --dry-run, log the action and return True; otherwise return False."""
-        if self.line.has("dry-run"):
-            self.loader.log(svcname).info(action)
-        return self.line.has("dry-run")
 
     def _frozen(self, svcname: str) -> int:
         from opensvc_hb.agent import frozen

@@ -6,6 +6,7 @@ Data and a small parser, because the agents' syntax fits no standard parser: `pr
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from types import MappingProxyType
 from typing import Callable, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
@@ -249,13 +250,10 @@ def seconds_of(text: Optional[str], default: float) -> float:
     # Raises UsageError: it is no number of seconds.
     if text is None:
         return default
-    try:
-        value = float(text)
-    except ValueError:
-        raise UsageError(f"invalid number of seconds: '{text}'") from None
-    if not 0 <= value < 1e6:
-        raise UsageError(f"invalid number of seconds: '{text}'")
-    return value
+    with contextlib.suppress(ValueError):
+        if 0 <= float(text) < 1e6:
+            return float(text)
+    raise UsageError(f"invalid number of seconds: '{text}'")
 
 
 def options_text(shapes: Sequence[OptionShape] = OPTIONS) -> str:

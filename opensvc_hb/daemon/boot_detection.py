@@ -22,6 +22,7 @@ from typing import Callable, Optional, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.linux.locks import lock_now, take_alone
 
@@ -136,11 +137,7 @@ def remember_boot(path: Path, identity: str) -> None:
 
 def was_booted(path: Path, identity: str) -> bool:
     """Tell whether the node has booted since `remember_boot`; True if the record is unreadable."""
-    try:
-        noted = path.read_text(errors="replace")
-    except OSError:
-        return True
-    return noted.strip() != identity
+    return text_of(path).strip() != identity
 
 
 def shutdown_in_progress(run: Optional[Callable[[Sequence[str], float], str]] = None) -> bool:

@@ -132,8 +132,5 @@ def _move(old: Path, new: Path) -> None:
 def _copy(old: str, new: str) -> None:
     """Copy a file, and sync the copy to disk."""
     shutil.copy2(old, new)
-    descriptor = os.open(new, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    with Path(new).open("rb") as file:
+        os.fsync(file)

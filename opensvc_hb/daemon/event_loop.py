@@ -8,6 +8,7 @@ Runs in: main thread of the daemon.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Callable, List, Optional
 
 from opensvc_hb.core import events as ev
@@ -27,95 +28,88 @@ from opensvc_hb.guardian.client import Guardian, Learned, Reached
 MANY, LOT_S = 4, 0.03
 
 
+@dataclass(eq=False)
 class Monitor:
     """The decision loop."""
 
-    def __init__(
-        self,
-        state: NodeState,
-        inbox: Inbox,
-        performer: Performer,
-        clock: Callable[[], float],
-        publish: Callable[[NodeState], None],  # told the new state after every turn; must not wait
-        feed: Callable[[], None],  # called after every turn: this loop lives (systemd's watchdog)
-        guardian: Optional[Guardian] = None,  # gets what the inbox brings for it
-    ) -> None:
-        self._state = state
-        self._inbox = inbox
-        self._performer = performer
-        self._clock = clock
-        self._publish = publish
-        self._feed = feed
-        self._guardian = guardian
+    state: NodeState
+    inbox: Inbox
+    performer: Performer
+    clock: Callable[[], float]
+    publish: Callable[[NodeState], None]  # told the new state after every turn; must not wait
+    feed: Callable[[], None]  # called after every turn: this loop lives (systemd's watchdog)
+    guardian: Optional[Guardian] = None  # gets what the inbox brings for it
+
+    def __post_init__(self) -> None:
         self._leave = StartPermit()
 
     def run(self) -> str:
         """Run until the core says that the daemon may end; return its reason."""
         answers: List[ev.Event] = []
-        while self._performer.exit_reason is None:
-            pause_s = self._performer.timer_at - self._clock()
-            if self._performer.is_busy:
-                items = self._inbox.take(min(pause_s, self._performer.rests_s))
-                if not items and self._clock() < self._performer.timer_at:
-                    self._performer.go_on()
+        while self.performer.exit_reason is None:
+            pause_s = self.performer.timer_at - self.clock()
+            if self.performer.is_busy:
+                items = self.inbox.take(min(pause_s, self.performer.rests_s))
+                if not items and self.clock() < self.performer.timer_at:
+                    self.performer.go_on()
                     continue
             else:
-                items = self._inbox.take(pause_s)
+                items = self.inbox.take(pause_s)
             items = self._with_other_ends(items)
             events = [*answers, *(event for event in map(self._unwrap, items) if event is not None)]
-            answers = events if items and are_waited_for(self._state, events) else []
+            answers = events if items and are_waited_for(self.state, events) else []
             if not answers:
                 self._turn(events or [ev.Ticked()])
-        return self._performer.exit_reason
+        return self.performer.exit_reason
 
     def _with_other_ends(self, items: List[Item]) -> List[Item]:
         """While many actions run, wait briefly for more finished starts, and return them as one batch."""
-        if not items or self._performer.acts_on <= MANY or not all(map(_is_end_of_start, items)):
+        if not items or self.performer.acts_on <= MANY or not all(map(_is_end_of_start, items)):
             return items
-        pause_s = min(LOT_S, self._performer.timer_at - self._clock())
-        return [*items, *self._inbox.gather(pause_s, _is_end_of_start)]
+        pause_s = min(LOT_S, self.performer.timer_at - self.clock())
+        return [*items, *self.inbox.gather(pause_s, _is_end_of_start)]
 
     def _turn(self, events: List[ev.Event]) -> None:
-        first_id = self._state.next_id
-        self._state, effects = steps(self._state, events, self._clock())
-        self._leave = renewed(self._leave, self._state, first_id)
-        self._performer.follow(self._leave)  # of earlier turns: first
-        self._performer.perform(effects)
+        first_id = self.state.next_id
+        self.state, effects = steps(self.state, events, self.clock())
+        self._leave = renewed(self._leave, self.state, first_id)
+        self.performer.follow(self._leave)  # of earlier turns: first
+        self.performer.perform(effects)
         if any(isinstance(effect, AskLinks) for effect in effects):
             return  # the answers are there, or a limit ends the wait: the next turn shows both
-        self._publish(self._state)
-        self._feed()
+        self.publish(self.state)
+        self.feed()
 
     def _unwrap(self, item: Item) -> Optional[ev.Event]:
         if isinstance(item, Asked):
             event = item.event
             assert isinstance(event, (ev.CommandGiven, ev.PeerConfirmedDead, ev.DaemonStopping)), event
             if event.command_id is not None:
-                self._performer.expect_reply(event.command_id, item.reply)
+                self.performer.expect_reply(event.command_id, item.reply)
             return event
         if isinstance(item, Reconfigured):
             if item.links is not None:
-                self._performer.links = item.links
-            self._performer.make_room(len(item.event.config.services))
+                self.performer.links = item.links
+            self.performer.make_room(len(item.event.config.services))
             return item.event
         if isinstance(item, StoreDue):
-            self._performer.store_again(stored(self._state))
+            self.performer.store_again(stored(self.state))
             return None
         if isinstance(item, JournalDue):
-            self._performer.when_noted(item.written)
+            self.performer.when_noted(item.written)
             return None
         if isinstance(item, Reached):
-            if self._guardian is not None:
-                self._guardian.reached(item.connection)
+            if self.guardian is not None:
+                self.guardian.reached(item.connection)
             return item.event
         if isinstance(item, Learned):
-            if self._guardian is not None:
-                self._guardian.learn(item.know)
+            if self.guardian is not None:
+                self.guardian.learn(item.know)
             return None
         if isinstance(item, ev.ActionFinished):
-            self._performer.action_ended(item.action_id)
+            self.performer.action_ended(item.action_id)
         elif isinstance(item, ev.StartAwaits):
-            self._performer.action_rests(item.action_id)
+            self.performer.action_rests(item.action_id)
         return item
 
 

@@ -86,18 +86,13 @@ def _guards(config: Config) -> Tuple[Guarded, ...]:
         by.append("switching the silent node off first")
     if config.policies.takeover is TakeoverPolicy.ASK:
         by.append("a person who decides (takeover = ask)")
+    once = f"runs on one node at most, by {' and '.join(by)}" if by else ""
     found = []
     if both:
-        what = (
-            f"runs on one node at most, by {' and '.join(by)}"
-            if by
-            else "NOTHING keeps it from running twice"
-        )
-        found.append(Guarded(tuple(both), what))
+        found.append(Guarded(tuple(both), once or "NOTHING keeps it from running twice"))
     if reserved:
-        once = f"runs on one node at most, by {' and '.join(by)}; " if by else ""
         what = "its disks take writes of one node alone (reservation), and the other node ends it at once"
-        found.append(Guarded(tuple(reserved), f"{once}{what}"))
+        found.append(Guarded(tuple(reserved), f"{once}; {what}" if once else what))
     if alone:
         found.append(Guarded(tuple(alone), "on one node alone, so nobody takes it over"))
     return tuple(found)

@@ -17,11 +17,10 @@ from __future__ import annotations
 import logging
 import sys
 import threading
+from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 from typing import Callable, Dict, Iterable, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 
-import opensvc_hb
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import PowerTold
@@ -32,6 +31,7 @@ from opensvc_hb.fencing.power import PowerState, fitted
 from opensvc_hb.fencing.run_agent import CALLED_OFF, Leash, end, run
 from opensvc_hb.fencing.tried import Tried, is_heard_still
 from opensvc_hb.fencing.worker import answer, request
+from opensvc_hb.linux.child import HOME
 from opensvc_hb.linux.processes import boottime
 
 log = logging.getLogger("fence")
@@ -50,7 +50,7 @@ def perform(
     """Run a fencing operation on a node's devices in a worker process, and wait for the result."""
     limit_s = sum(device.within_s for device in devices) + SLACK_S
     # -m finds this very package, wherever it is installed.
-    place = {"PYTHONPATH": str(Path(opensvc_hb.__file__).parent.parent)}
+    place = {"PYTHONPATH": HOME}
     ended = run(argv, request(do, devices), limit_s, place, leash)
     if ended.status == 0:
         return answer(ended.output)
@@ -91,28 +91,21 @@ class _Gone(NamedTuple):
     life: int
 
 
+@dataclass(eq=False)
 class Fences:
     """All devices of a node's hb.conf."""
 
-    def __init__(
-        self,
-        devices: Sequence[Device],  # those of other nodes
-        tell: Callable[[PowerTold], None],  # puts an event into the monitor's queue
-        # see there; a test has another
-        perform: Callable[[str, Sequence[Device], Optional[Leash]], PowerState] = perform,
-        period_s: float = LOOK_PERIOD_S,  # see `LOOK_PERIOD_S`
-        # returns when a node was heard last, seconds since boot; None for never
-        heard_at: Callable[[str], Optional[float]] = lambda _node: None,
-        life_of: Callable[[str], int] = lambda _node: 0,  # returns its incarnation
-        tried: Optional[Tried] = None,  # what devices were seen to do
-    ) -> None:
-        self._devices = tuple(devices)
-        self._tell = tell
-        self._perform = perform
-        self._period_s = period_s
-        self._heard_at = heard_at
-        self._life_of = life_of
-        self._tried = tried or Tried()
+    devices: Sequence[Device]  # those of other nodes
+    tell: Callable[[PowerTold], None]  # puts an event into the monitor's queue
+    # see there; a test has another
+    perform: Callable[[str, Sequence[Device], Optional[Leash]], PowerState] = perform
+    period_s: float = LOOK_PERIOD_S  # see `LOOK_PERIOD_S`
+    # returns when a node was heard last, seconds since boot; None for never
+    heard_at: Callable[[str], Optional[float]] = lambda _node: None
+    life_of: Callable[[str], int] = lambda _node: 0  # returns its incarnation
+    tried: Tried = field(default_factory=Tried)  # what devices were seen to do
+
+    def __post_init__(self) -> None:
         self._looks: Mapping[str, FenceLook] = {}
         self._gone: Dict[str, _Gone] = {}
         # By node that was called off, and lives, what its devices said.
@@ -129,8 +122,8 @@ class Fences:
 
     def use(self, devices: Sequence[Device]) -> None:
         with self._changed:
-            if tuple(devices) != self._devices:
-                self._devices = tuple(devices)
+            if tuple(devices) != tuple(self.devices):
+                self.devices = tuple(devices)
                 self._is_due = True
                 self._changed.notify()
 
@@ -146,9 +139,9 @@ class Fences:
         looks = dict(self._looks)
         for node, look in looks.items():
             devices = self._of(node)
-            lies = self._tried.lies(devices)
+            lies = self.tried.lies(devices)
             if lies:
-                liars = {device.level for device in devices if self._tried.lie(device)}
+                liars = {device.level for device in devices if self.tried.lie(device)}
                 is_able = look.is_able and any(device.level not in liars for device in devices)
                 looks[node] = look._replace(text=lies, is_well=False, is_able=is_able)
         return looks
@@ -156,7 +149,7 @@ class Fences:
     def follow(self, state: NodeState) -> None:
         """Detect nodes whose heartbeats arrive although a device reported them as off. Never blocks."""
         for node, gone in list(self._gone.items()):
-            heard_at, peer = self._heard_at(node), state.peers.get(node)
+            heard_at, peer = self.heard_at(node), state.peers.get(node)
             if peer is None or heard_at is None or heard_at < gone.at + LATE_S:
                 continue
             del self._gone[node]
@@ -182,7 +175,7 @@ class Fences:
         try:
             power = self._asked("look" if effect.only_look else "off", effect.node, leash)
             if power.is_off:
-                self._gone[effect.node] = _Gone(power, boottime(), self._life_of(effect.node))
+                self._gone[effect.node] = _Gone(power, boottime(), self.life_of(effect.node))
                 look = FenceLook(power.detail, boottime(), is_well=True, is_able=True)
                 self._looks = {**self._looks, effect.node: look}
         except Exception as error:  # the top of the thread: an answer must follow
@@ -193,14 +186,14 @@ class Fences:
             told = PowerTold(
                 effect.token, effect.node, power.is_off, power.detail, power.is_on, power.taken_by
             )
-            self._tell(told)
+            self.tell(told)
 
     def _asked(self, do: str, node: str, leash: Optional[Leash] = None) -> PowerState:
         devices = self._of(node)
         if not devices:
             return PowerState(False, "hb.conf names no device for it any more", is_known=False)
-        devices = devices if do == "check" else fitted(self._tried.trusted(devices), self._needs_s)
-        power = self._perform(do, devices, leash)
+        devices = devices if do == "check" else fitted(self.tried.trusted(devices), self._needs_s)
+        power = self.perform(do, devices, leash)
         self._needs_s = {**self._needs_s, **power.needs_s}
         log.info("%s: %s: %s", node, do, power.detail)
         return power
@@ -208,30 +201,30 @@ class Fences:
     def _look_at_all(self) -> None:
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._is_due or self._is_closed, self._period_s)
+                self._changed.wait_for(lambda: self._is_due or self._is_closed, self.period_s)
                 if self._is_closed:
                     return
                 self._is_due = False
                 returned, self._returned = self._returned, {}
-                nodes: Tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self._devices))
+                nodes: Tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self.devices))
             for node, power in returned.items():
-                self._tried.failed(self._of(node), power)
+                self.tried.failed(self._of(node), power)
             looks: Dict[str, FenceLook] = {}
             for node in nodes:
                 try:
                     power = self._asked("check", node)
-                    self._tried.heed(self._of(node), power, partial(self._is_heard, node))
+                    self.tried.heed(self._of(node), power, partial(self._is_heard, node))
                 except Exception as error:  # the top of the thread: the other nodes are still checked
                     power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
                 looks[node] = FenceLook(power.detail, boottime(), power.is_known, power.is_able)
             self._looks = looks
 
     def _of(self, node: str) -> Sequence[Device]:
-        return [device for device in self._devices if device.node == node]
+        return [device for device in self.devices if device.node == node]
 
     def _is_heard(self, node: str) -> bool:
         def wait(for_s: float) -> None:
             with self._changed:
                 self._changed.wait_for(lambda: self._is_closed, for_s)
 
-        return is_heard_still(partial(self._heard_at, node), wait)
+        return is_heard_still(partial(self.heard_at, node), wait)

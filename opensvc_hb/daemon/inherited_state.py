@@ -11,10 +11,8 @@ import logging
 import os
 import sys
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Mapping, Optional, Tuple, Union
 
-import opensvc_hb
 from opensvc_hb.core.events import DaemonStarted, GuardianActed, Stored
 from opensvc_hb.daemon import boot_detection
 from opensvc_hb.daemon.configuration.composing import Loaded
@@ -26,6 +24,7 @@ from opensvc_hb.files import WriteError
 from opensvc_hb.guardian.client import Guardian
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianKeeper
 from opensvc_hb.guardian.wire import SERVICE_PLACE, Know
+from opensvc_hb.linux.child import HOME
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.scope import move_to_scope, under_systemd
 from opensvc_hb.ownership import AT_ONCE_MARK
@@ -96,7 +95,7 @@ def knowledge(loaded: Loaded) -> Know:
         number=0,
         stop=(sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", SERVICE_PLACE, "--cluster", "stop"),
         # -m looks into the working directory first, so that this very package is found.
-        directory=str(Path(opensvc_hb.__file__).parent.parent),
+        directory=HOME,
         environment={**environment_for_actions(os.environ), AT_ONCE_MARK: "1"},
         reset=settings.reset.value,
         watchdog=settings.watchdog,

@@ -120,27 +120,20 @@ def _rotated(path: Path, number: int) -> Path:
     return path.with_name(f"{path.name}.{number}")
 
 
+@dataclass(eq=False)
 class JournalWriter:
     """Appends entries to the journal of one node, and rotates it. One thread writes."""
 
-    def __init__(
-        self,
-        path: Path,  # the newest file; older ones are `PATH.1` (newest) and so on
-        node: str,
-        rotate_bytes: int = ROTATE_BYTES,  # no file grows larger than this, unless by a single longer line
-        rotated_files: int = ROTATED_FILES,
-        clock: Callable[[], float] = boottime,
-        wall_clock: Callable[[], str] = wall_text,
-        readers: Tuple[int, ...] = (),  # the groups whose members may read it, by number
-    ) -> None:
-        assert rotated_files >= 1, "a full file must have a name to go to"
-        self._path = path
-        self._node = node
-        self._rotate_bytes = rotate_bytes
-        self._rotated_files = rotated_files
-        self._clock = clock
-        self._wall_clock = wall_clock
-        self._readers = readers
+    path: Path  # the newest file; older ones are `PATH.1` (newest) and so on
+    node: str
+    rotate_bytes: int = ROTATE_BYTES  # no file grows larger than this, unless by a single longer line
+    rotated_files: int = ROTATED_FILES
+    clock: Callable[[], float] = boottime
+    wall_clock: Callable[[], str] = wall_text
+    readers: Tuple[int, ...] = ()  # the groups whose members may read it, by number
+
+    def __post_init__(self) -> None:
+        assert self.rotated_files >= 1, "a full file must have a name to go to"
         self._is_shared = False
         self._unwritten: Deque[bytes] = deque()
         self._lost = 0
@@ -148,11 +141,7 @@ class JournalWriter:
 
     def stamp(self, entry: Journal) -> JournalRecord:
         """Return the entry as a record with the current time. Runs in: any thread."""
-        return JournalRecord(round(self._clock(), 6), self._wall_clock(), self._node, **vars(entry))
-
-    def age_s(self, record: JournalRecord) -> float:
-        """Return how long ago a record was stamped."""
-        return self._clock() - record.at_s
+        return JournalRecord(round(self.clock(), 6), self.wall_clock(), self.node, **vars(entry))
 
     def write(self, entry: Journal) -> None:
         """Stamp and append one entry; never fails."""
@@ -168,11 +157,11 @@ class JournalWriter:
             self._append_unwritten()
         except OSError as error:
             if not self._failing:
-                log.error("event journal %s: %s; entries wait in memory", self._path, error.strerror)
+                log.error("event journal %s: %s; entries wait in memory", self.path, error.strerror)
             self._failing = True
         else:
             if self._failing:
-                log.warning("event journal %s: written again, %d entries lost", self._path, self._lost)
+                log.warning("event journal %s: written again, %d entries lost", self.path, self._lost)
             self._failing = False
         while len(self._unwritten) > UNWRITTEN_MAX:
             self._unwritten.popleft()
@@ -181,7 +170,7 @@ class JournalWriter:
     def sign(self) -> None:
         """Append a "node is alive" record, or overwrite the last line if it is one. Never fails."""
         line = encode_record(self.stamp(_SIGN))[:-1].ljust(_SIGN_BYTES - 1) + b"\n"
-        with contextlib.suppress(OSError), self._path.open("r+b") as file:
+        with contextlib.suppress(OSError), self.path.open("r+b") as file:
             place = max(0, file.seek(0, os.SEEK_END) - _SIGN_BYTES)
             last = decode_record(os.pread(file.fileno(), _SIGN_BYTES, place))
             if last is not None and last.kind == ALIVE:
@@ -197,15 +186,14 @@ class JournalWriter:
 
     def _append_unwritten(self) -> None:
         """Write the queued records, oldest first; raises OSError if any remain."""
-        while self._unwritten:
-            if self._fill_file():
-                self._rotate()
+        while self._unwritten and self._fill_file():
+            self._rotate()
 
     def _fill_file(self) -> bool:
         """Write queued records to the newest file as long as they fit; tell whether the file is full."""
-        self._path.parent.mkdir(parents=True, exist_ok=True)
+        self.path.parent.mkdir(parents=True, exist_ok=True)
         # Opened again each time, in case somebody has moved or removed the file.
-        descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
+        descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
         try:
             size = os.fstat(descriptor).st_size
             if size == 0 or not self._is_shared:
@@ -215,7 +203,7 @@ class JournalWriter:
                 size += os.write(descriptor, b"\n")
             while self._unwritten:
                 line = self._unwritten[0]
-                if size > 0 and size + len(line) > self._rotate_bytes:
+                if size > 0 and size + len(line) > self.rotate_bytes:
                     return True
                 written = os.write(descriptor, line)
                 if written < len(line):
@@ -232,10 +220,10 @@ class JournalWriter:
 
     def _share(self) -> None:
         """Give only the configured groups read access to the journal, including its rotated files."""
-        older = [_rotated(self._path, number) for number in range(1, ROTATED_FILES_READ + 1)]
-        for path in (self._path, *(() if self._is_shared else older)):
+        older = [_rotated(self.path, number) for number in range(1, ROTATED_FILES_READ + 1)]
+        for path in (self.path, *(() if self._is_shared else older)):
             try:
-                share(path, self._readers, READ)
+                share(path, self.readers, READ)
             except FileNotFoundError:
                 continue
             except OSError as error:  # an entry is worth more than its readers
@@ -244,17 +232,17 @@ class JournalWriter:
 
     def open_to(self, readers: Tuple[int, ...]) -> None:
         """Change which groups may read the existing and future journal files."""
-        if readers != self._readers:
-            self._readers, self._is_shared = readers, False
+        if readers != self.readers:
+            self.readers, self._is_shared = readers, False
             self._share()
 
     def _rotate(self) -> None:
         """Rename each file to the next older name, the oldest first; the last one is deleted."""
         # In this order a reader that opens the newest name first meets every file at least once.
-        for number in range(self._rotated_files, 0, -1):
-            newer = self._path if number == 1 else _rotated(self._path, number - 1)
+        for number in range(self.rotated_files, 0, -1):
+            newer = self.path if number == 1 else _rotated(self.path, number - 1)
             with contextlib.suppress(FileNotFoundError):
-                newer.replace(_rotated(self._path, number))
+                newer.replace(_rotated(self.path, number))
 
 
 class JournalThread:
@@ -304,7 +292,7 @@ class JournalThread:
         """Return how many entries wait (for the thread, or for space), and how many were lost."""
         with self._changed:
             waiting = len(self._queue) + self._of_writer.unwritten
-            waited_s = self._writer.age_s(self._queue[0]) if self._queue else 0.0
+            waited_s = self._writer.clock() - self._queue[0].at_s if self._queue else 0.0
             if self._of_writer.unwritten:
                 waited_s = float("inf")
             return JournalStatistics(waiting, self._dropped + self._of_writer.lost, waited_s)
@@ -375,12 +363,6 @@ def _lines_of(file: BinaryIO) -> Iterator[bytes]:
         yield line
 
 
-def _records_of(file: BinaryIO, has: bytes) -> List[JournalRecord]:
-    is_asked = re.compile(has).search
-    found = (decode_record(line) for line in _lines_of(file) if is_asked(line))
-    return [record for record in found if record]
-
-
 def read_entries(
     path: Path,  # the newest file; none at all is an empty journal
     has: bytes = b"",  # only entries in whose lines this expression is found: to read all may take a second
@@ -388,10 +370,12 @@ def read_entries(
     """Return the entries of a journal, rotated files included, oldest first."""
     # Raises JournalUnreadable: a file is there but cannot be read.
     records: List[JournalRecord] = []
+    is_asked = re.compile(has).search
     try:
         with contextlib.ExitStack() as stack:
             for file in _opened(path, stack):
-                records[:0] = _records_of(file, has)
+                found = (decode_record(line) for line in _lines_of(file) if is_asked(line))
+                records[:0] = [record for record in found if record]
     except OSError as error:
         raise JournalUnreadable(path, error) from error
     return records

@@ -14,7 +14,6 @@ from typing import List, Optional
 
 from opensvc_hb.core.events import GuardianActed
 from opensvc_hb.core.guardian import NOTICE_SHARE, RESET_AHEAD, RESET_CALLED_OFF, RESET_COMES
-from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.daemon.journal import decode_record
 
 # Room for what a thousand services say in a second: of a whole file a boot would have to wait for.
@@ -30,9 +29,7 @@ def last_reset(journal: Path, guardian_log: Path, timeout_s: float) -> Optional[
 
 
 def _by_journal(journal: Path, timeout_s: float) -> Optional[str]:
-    records: List[JournalRecord] = [
-        record for record in map(decode_record, _newest(journal)) if record is not None
-    ]
+    records = [record for record in map(decode_record, _newest(journal)) if record is not None]
     notices = [record for record in records if record.text.startswith(RESET_COMES)]
     if not notices or records[-1].at_s - notices[-1].at_s > (1.0 - NOTICE_SHARE) * timeout_s:
         return None

@@ -153,17 +153,8 @@ def set_up_logging(
     target.setLevel(logging.INFO)
 
 
-def log_more(logger: Optional[logging.Logger] = None) -> None:
-    """Make the log one level more verbose, and log the change."""
-    _step(1, logger)
-
-
-def log_less(logger: Optional[logging.Logger] = None) -> None:
-    """Make the log one level less verbose, and log the change."""
-    _step(-1, logger)
-
-
-def _step(steps: int, logger: Optional[logging.Logger]) -> None:
+def change_level(steps: int, logger: Optional[logging.Logger] = None) -> None:
+    """Make the log so many levels more verbose, or less for a negative number, and log the change."""
     target = logging.getLogger() if logger is None else logger
     before = target.level
     index = LEVELS.index(before) if before in LEVELS else LEVELS.index(logging.INFO)

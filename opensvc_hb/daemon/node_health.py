@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+from dataclasses import dataclass
 from typing import Callable, Union
 
 from opensvc_hb.core.events import CardsSeen, NodeAils
@@ -30,23 +31,19 @@ def room_problem(root: Root) -> str:
     return complaint((root.var, root.log, root.outputs))
 
 
+@dataclass(eq=False)
 class NodeHealth:
     """The thread that checks this node's health."""
 
-    def __init__(
-        self,
-        room: Callable[[], str],  # returns why programs cannot write their files here, "" when they can
-        # returns why a start may fail here, given that; "" when nothing speaks against it
-        judge: Callable[[str], str],
-        tell: Callable[[Union[CardsSeen, NodeAils, StoreDue]], None],  # takes what the monitor is to know
-        # returns the hardware addresses of this node, which the other nodes are told; raises OSError
-        cards: Callable[[], bytes] = bytes,
-    ) -> None:
+    look_at_room: Callable[[], str]  # returns why programs cannot write their files here, "" when they can
+    # returns why a start may fail here, given that; "" when nothing speaks against it
+    judge: Callable[[str], str]
+    tell: Callable[[Union[CardsSeen, NodeAils, StoreDue]], None]  # takes what the monitor is to know
+    # returns the hardware addresses of this node, which the other nodes are told; raises OSError
+    look_at_cards: Callable[[], bytes] = bytes
+
+    def __post_init__(self) -> None:
         self.room = ""  # what the last look at the folders said
-        self._look_at_room = room
-        self._judge = judge
-        self._tell = tell
-        self._look_at_cards = cards
         self._cards = b""
         self._told = self._seen = ""
         self._closing = threading.Event()
@@ -60,24 +57,24 @@ class NodeHealth:
 
     def look(self) -> None:
         """Check the node once; a change is reported when the next check confirms it."""
-        self.room = self._look_at_room()
-        why, before = self._judge(self.room), self._seen
+        self.room = self.look_at_room()
+        why, before = self.judge(self.room), self._seen
         self._seen = why
         if bool(why) is bool(before) is not bool(self._told):
             self._told = why
-            self._tell(NodeAils(why))
+            self.tell(NodeAils(why))
         with contextlib.suppress(OSError):
-            cards = self._look_at_cards()
+            cards = self.look_at_cards()
             if cards != self._cards:
                 self._cards = cards
-                self._tell(CardsSeen(cards))
+                self.tell(CardsSeen(cards))
 
     def _run(self) -> None:
         looks = 0
         while not self._closing.wait(LOOK_S if looks else 0.0):  # a node may hang a moment later
             looks += 1
             if looks % STORE_EVERY == 0:
-                self._tell(StoreDue())
+                self.tell(StoreDue())
             try:
                 self.look()
             except Exception:  # the top of a thread: the next look may do better

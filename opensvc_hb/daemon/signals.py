@@ -37,8 +37,8 @@ def install_signals(inbox: Inbox, configuration: Configuration, outward: Outward
         signal.SIGTERM: stop,
         signal.SIGINT: stop,
         signal.SIGHUP: again,
-        signal.SIGUSR1: lambda *_: logging_setup.log_more(),
-        signal.SIGUSR2: lambda *_: logging_setup.log_less(),
+        signal.SIGUSR1: lambda *_: logging_setup.change_level(1),
+        signal.SIGUSR2: lambda *_: logging_setup.change_level(-1),
     }
     for number, handler in handlers.items():
         signal.signal(number, handler)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Dict, List, NamedTuple, Tuple
 
@@ -59,21 +60,20 @@ def read_silences(path: Path) -> List[Silence]:
     return found[-KEPT_HOURS:]
 
 
+def _add_in_thread(path: Path, worst: Silence) -> None:
+    threading.Thread(target=add_silence, args=(path, worst), name="silences", daemon=True).start()
+
+
+@dataclass(eq=False)
 class Silences:
     """Follows the beats of the other nodes."""
 
-    def __init__(
-        self,
-        path: Path,  # see `path_of`
-        # writes an hour that is over; must not wait
-        write: Callable[[Path, Silence], None] = lambda path, worst: threading.Thread(
-            target=add_silence, args=(path, worst), name="silences", daemon=True
-        ).start(),
-        wall_clock: Callable[[], float] = time.time,  # seconds since the epoch
-    ) -> None:
-        self._path = path
-        self._write = write
-        self._wall_clock = wall_clock
+    path: Path  # see `path_of`
+    # writes an hour that is over; must not wait
+    write: Callable[[Path, Silence], None] = _add_in_thread
+    wall_clock: Callable[[], float] = time.time  # seconds since the epoch
+
+    def __post_init__(self) -> None:
         # By node: the life that its newest beat was of, and when that came.
         self._heard: Dict[str, Tuple[int, float]] = {}
         self._proven_at = 0.0
@@ -81,10 +81,10 @@ class Silences:
 
     def follow(self, state: NodeState) -> None:
         """Update this hour's longest silence from a new state."""
-        hour = int(self._wall_clock() // HOUR_S)
+        hour = int(self.wall_clock() // HOUR_S)
         if hour != self._worst.hour:
             if self._worst.node:
-                self._write(self._path, self._worst)
+                self.write(self.path, self._worst)
             self._worst = Silence(hour, 0.0, "")
         for node, peer in state.peers.items():
             if peer.liveness is not Liveness.ALIVE:

@@ -12,17 +12,18 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import signal
 import threading
-from pathlib import Path
-from typing import Callable, Dict, List, Mapping, NamedTuple, Optional
+from typing import Callable, Dict, Iterator, List, Mapping, NamedTuple, Optional, Tuple
 
+from opensvc_hb.core.config import Service
+from opensvc_hb.core.instance import RunningAction
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.linux.ending import program_in
+from opensvc_hb.linux.ending import ended_within, program_in
+from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.lasting_mark import Marks
-from opensvc_hb.linux.processes import Process, Processes, list_processes, signal_process
+from opensvc_hb.linux.processes import Process, Processes, list_processes, signal_process, with_descendants
 from opensvc_hb.ownership import RESOURCE_MARK, ROOT_MARK, SERVICE_MARK
 from opensvc_hb.paths import Root
 
@@ -52,49 +53,38 @@ class Tool(NamedTuple):
         return f"{self.command} ({whose}process {self.process.pid})"
 
 
-def is_long(running_s: float, limit_s: float) -> bool:
-    """Tell whether an action takes unusually long."""
-    return running_s >= min(LONG_S, limit_s / 2)
+def long_actions(state: NodeState, now: float) -> Iterator[Tuple[str, Service, RunningAction, float]]:
+    """Yield each start or stop that takes unusually long: hb name, service, action, and its time limit."""
+    for name, instance in state.instances.items():
+        service, action = state.config.services.get(name), instance.action
+        if service is not None and action is not None and action.verb in _VERBS:
+            limit_s = service.start_limit_s if action.verb is ActionVerb.START else service.stop_limit_s
+            if now - action.since >= min(LONG_S, limit_s / 2):
+                yield name, service, action, limit_s
 
 
 def long_work(root: Root, state: Optional[NodeState], now: float) -> Mapping[str, str]:
     """Return, by hb name, which program each long action waits for, if that is known."""
-    if state is None:
-        return {}
-    asked = []
-    for name, instance in state.instances.items():
-        service, action = state.config.services.get(name), instance.action
-        if service is None or action is None or action.verb not in _VERBS:
-            continue
-        limit_s = service.start_limit_s if action.verb is ActionVerb.START else service.stop_limit_s
-        if is_long(now - action.since, limit_s):
-            asked.append((name, service.svcname, action.verb.value))
+    asked = [] if state is None else list(long_actions(state, now))
     found: Dict[str, str] = {}
 
     def look() -> None:
         if not _LOOKING.acquire(blocking=False):
             return  # the last look hangs still, and this one would, too
         try:
-            find()
+            processes = list_processes()
+            for name, service, action, _ in asked:
+                tool = tool_of(root, service.svcname, action.verb.value, processes)
+                if tool is not None:
+                    found[name] = tool.words
         finally:
             _LOOKING.release()
 
-    def find() -> None:
-        processes = list_processes()
-        for name, svcname, verb in asked:
-            tool = tool_of(root, svcname, verb, processes)
-            if tool is not None:
-                found[name] = tool.words
-
     if asked:
-        _briefly(look)
+        thread = threading.Thread(target=look, name="look at work", daemon=True)
+        thread.start()
+        thread.join(LOOK_S)
     return dict(found)
-
-
-def _briefly(look: Callable[[], None]) -> None:
-    thread = threading.Thread(target=look, name="look at work", daemon=True)
-    thread.start()
-    thread.join(LOOK_S)
 
 
 def tool_of(root: Root, svcname: str, verb: str, processes: Processes) -> Optional[Tool]:
@@ -122,13 +112,9 @@ def tool_of(root: Root, svcname: str, verb: str, processes: Processes) -> Option
 def _awaited_by(pid: int) -> List[int]:
     """Return the pids that a process waits for through pidfds."""
     # Source: proc(5), /proc/PID/fdinfo of a file descriptor of pidfd_open(2).
-    found: List[int] = []
-    with contextlib.suppress(OSError):
-        for info in Path(f"/proc/{pid}/fdinfo").iterdir():
-            with contextlib.suppress(OSError):
-                lines = info.read_text().splitlines()
-                found.extend(int(line[4:]) for line in lines if line.startswith("Pid:"))
-    return [number for number in found if number > 0]
+    folder = f"/proc/{pid}/fdinfo"
+    lines = (line for name in names_in(folder) for line in text_of(f"{folder}/{name}").splitlines())
+    return [int(line[4:]) for line in lines if line.startswith("Pid:")]
 
 
 def end_tool(root: Root, svcname: str, verb: str, otherwise: Callable[[], None]) -> None:
@@ -142,34 +128,15 @@ def end_tool(root: Root, svcname: str, verb: str, otherwise: Callable[[], None])
             otherwise()
             return
         log.warning("%s: an operator ends %s", svcname, tool.words)
-        tree = _with_descendants(tool.process, processes)
+        tree = [processes[pid] for pid in with_descendants([tool.process.pid], processes)]
         for process in tree:
             signal_process(process, signal.SIGTERM)
         with contextlib.suppress(OSError):
-            _wait_for_end(tool.process.pid, GRACE_S)
+            ended_within(tool.process.pid, GRACE_S)
         for process in tree:
             signal_process(process, signal.SIGKILL)
 
     threading.Thread(target=end, name="end a tool", daemon=True).start()
-
-
-def _wait_for_end(pid: int, limit_s: float) -> None:
-    import select
-
-    descriptor = os.pidfd_open(pid)
-    try:
-        select.select([descriptor], [], [], limit_s)
-    finally:
-        os.close(descriptor)
-
-
-def _with_descendants(process: Process, processes: Processes) -> List[Process]:
-    found = [process]
-    for one in found:
-        found.extend(
-            child for child in processes.values() if child.parent == one.pid and child.pid != one.pid
-        )
-    return found
 
 
 def _words(pid: int, file: str) -> List[str]:

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import logging
 import math
+from dataclasses import replace
 from typing import Mapping, Optional, Tuple, Union
 
-from opensvc_hb.core.config import ResetKind
 from opensvc_hb.core.forgetting import may_be_forgotten
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState
@@ -21,7 +21,6 @@ from opensvc_hb.core.target import TargetState
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.keeping import FORGET_S
 from opensvc_hb.links.keyring import opened_by
-from opensvc_hb.ownership import Holding
 
 log = logging.getLogger("daemon")
 
@@ -38,25 +37,17 @@ class Board:
     # before this one.
     def __init__(self, loaded: Loaded, incarnations: Mapping[str, int]) -> None:
         self.state: Optional[NodeState] = None  # what the monitor published last, None before it has
-        self.problems: tuple[str, ...] = ()  # one line for each thing that is wrong with the files
-        # the marks of the keys in use by their ids, the sealing one first
-        self.keys: Mapping[int, bytes] = {}
-        self.reset = ResetKind.NONE  # how hb.conf has this node reset
+        self.loaded = replace(loaded, problems=())  # the configuration in force
         self.realtime = ""  # what the system granted this process, and what not
-        # by svcname, what a service may hold on this node while it runs
-        self.held: Mapping[str, Tuple[Holding, ...]] = {}
         self._incarnations = incarnations
         self.show(loaded)
 
     def show(self, loaded: Loaded) -> None:
         """Publish a new configuration to other threads, and log its new errors."""
         for line in loaded.problems:
-            if line not in self.problems:
+            if line not in self.loaded.problems:
                 log.error("%s", line)
-        self.problems = loaded.problems
-        self.keys = loaded.files.keyring.marks
-        self.reset = loaded.files.settings.reset
-        self.held = loaded.held
+        self.loaded = loaded
 
     def incarnations(self) -> Mapping[str, int]:
         state = self.state

@@ -98,10 +98,8 @@ class StatusSchedule:
 
     def action_ended(self, svcname: str, now: float) -> None:
         """Record that an action has ended, and check its service next."""
-        if svcname in self._slots:
-            self._in_action.discard(svcname)
-            self._spoil(svcname)
-            self._hasten(svcname, now)
+        self._in_action.discard(svcname)
+        self.look_again(svcname, now)
 
     def _spoil(self, svcname: str) -> None:
         if svcname in self._running:
@@ -172,13 +170,10 @@ class StatusSchedule:
 
     def next_at(self) -> Optional[float]:
         """Return when the next check is due; None if no check can begin until an event occurs."""
-        if self._is_full():
+        if len(set(self._groups.values())) >= self._parallel:
             return None
         taken_up = self._taken_up()
         return min([due for name, due in self._due.items() if name not in taken_up], default=None)
-
-    def _is_full(self) -> bool:
-        return len(set(self._groups.values())) >= self._parallel
 
     def _taken_up(self) -> AbstractSet[str]:
         """Return the services that cannot be checked now."""

@@ -60,31 +60,27 @@ class _Document:
         return read_status(f"{self.says}\n{self.made}")
 
 
+@dataclass(eq=False)
 class Statuses:
     """The status documents of this node's services."""
 
     # `parallel`, `limit_s`: evaluations at once, and the time limit of each.
-    def __init__(
-        self,
-        ask: AskStatus,  # asks for some documents (`Runner.status`); must not block
-        on_report: OnReport,  # told what each evaluation says, on the statuses thread
-        # gets one line when a service begins to be, or is no longer, impossible to evaluate
-        log: logging.Logger,
-        interval_s: float = DEFAULT_INTERVAL_S,  # `status_interval`
-        parallel: int = PARALLEL,
-        limit_s: float = STATUS_LIMIT_S,
-        clock: Callable[[], float] = boottime,  # seconds, advancing also in suspend
-        watch_interval_s: float = MONITOR_INTERVAL_S,  # `monitor_interval`
-        on_holdings: Callable[[str, List[str]], None] = lambda _svcname, _found: None,
-    ) -> None:
+    ask: AskStatus  # asks for some documents (`Runner.status`); must not block
+    on_report: OnReport  # told what each evaluation says, on the statuses thread
+    # gets one line when a service begins to be, or is no longer, impossible to evaluate
+    log: logging.Logger
+    interval_s: float = DEFAULT_INTERVAL_S  # `status_interval`
+    parallel: int = PARALLEL
+    limit_s: float = STATUS_LIMIT_S
+    clock: Callable[[], float] = boottime  # seconds, advancing also in suspend
+    watch_interval_s: float = MONITOR_INTERVAL_S  # `monitor_interval`
+    on_holdings: Callable[[str, List[str]], None] = lambda _svcname, _found: None
+
+    def __post_init__(self) -> None:
         self.blind = ""  # why not one of the services can be evaluated, as the first of them has it
-        self._ask = ask
-        self._on_report = on_report
-        self._on_holdings = on_holdings
-        self._log = log
-        self._schedule = StatusSchedule(interval_s, parallel, watch_interval_s=watch_interval_s)
-        self._limit_s = limit_s
-        self._clock = clock
+        self._schedule = StatusSchedule(
+            self.interval_s, self.parallel, watch_interval_s=self.watch_interval_s
+        )
         self._names: Mapping[str, str] = {}
         self._failing: Dict[str, str] = {}  # why a service could not be evaluated, by svcname
         self._documents: Dict[str, _Document] = {}
@@ -109,24 +105,19 @@ class Statuses:
     def watch(self, svcnames: Iterable[str]) -> None:
         """Check exactly these services at the resource monitoring interval from now on."""
         watched = tuple(svcnames)
-        self._deeds.put(lambda: self._schedule.set_watched(watched, self._clock()))
+        self._deeds.put(lambda: self._schedule.set_watched(watched, self.clock()))
 
     def look_again(self, svcname: str) -> None:
-        self._deeds.put(lambda: self._schedule.look_again(svcname, self._clock()))
+        self._deeds.put(lambda: self._schedule.look_again(svcname, self.clock()))
 
     def action_ended(self, svcname: str) -> None:
         """Record that an action has ended, and check its service next."""
-        self._deeds.put(lambda: self._schedule.action_ended(svcname, self._clock()))
+        self._deeds.put(lambda: self._schedule.action_ended(svcname, self.clock()))
 
-    def fresh(self, svcnames: Optional[Iterable[str]] = None) -> Mapping[str, FreshStatus]:
+    def fresh(self) -> Mapping[str, FreshStatus]:
         """Return the latest status documents by svcname; services without a document are omitted."""
-        documents = self._snapshot
-        now = self._clock()
-        wanted = list(documents) if svcnames is None else [name for name in svcnames if name in documents]
-        return {
-            name: FreshStatus(documents[name].unpacked(), max(0.0, now - documents[name].began_at))
-            for name in wanted
-        }
+        documents, now = self._snapshot.items(), self.clock()
+        return {name: FreshStatus(it.unpacked(), max(0.0, now - it.began_at)) for name, it in documents}
 
     def alarms(self) -> Mapping[str, Tuple[str, ...]]:
         """Return the problems that the resources of each service report, by hb name."""
@@ -145,16 +136,16 @@ class Statuses:
                 if not self._turn():
                     return
             except Exception:  # the top of the thread
-                self._log.exception("the statuses thread failed on one event; it goes on with the next")
+                self.log.exception("the statuses thread failed on one event; it goes on with the next")
 
     def _turn(self) -> bool:
         """Start the due checks, then wait for results and process them; return False to stop."""
         at = self._schedule.next_at()
-        while at is not None and at <= self._clock():
-            self._ask(self._schedule.take_due(self._clock()), self._answered, self._limit_s)
+        while at is not None and at <= self.clock():
+            self.ask(self._schedule.take_due(self.clock()), self._answered, self.limit_s)
             at = self._schedule.next_at()
         with contextlib.suppress(queue.Empty):
-            deed = self._deeds.get(timeout=None if at is None else max(0.0, at - self._clock()))
+            deed = self._deeds.get(timeout=None if at is None else max(0.0, at - self.clock()))
             while deed is not None:
                 deed()
                 deed = self._deeds.get_nowait()
@@ -164,7 +155,7 @@ class Statuses:
 
     def _use(self, names: Mapping[str, str]) -> None:
         self._names = names
-        self._schedule.set_services(names, self._clock())
+        self._schedule.set_services(names, self.clock())
         self._documents = {n: known for n, known in self._documents.items() if n in names}
         self._failing = {n: reason for n, reason in self._failing.items() if n in names}
         self._see_whether_blind()
@@ -175,13 +166,13 @@ class Statuses:
 
     def _take(self, answer: StatusAnswer) -> None:
         again = isinstance(answer, NotEvaluated) and answer.among_others
-        began = self._schedule.ended(answer.svcname, self._clock(), again)
+        began = self._schedule.ended(answer.svcname, self.clock(), again)
         if began is None:
             return
         name = self._names[answer.svcname]
         if isinstance(answer, NotEvaluated):
             if answer.svcname not in self._failing:
-                self._log.warning("%s could not be evaluated: %s", answer.svcname, answer.reason)
+                self.log.warning("%s could not be evaluated: %s", answer.svcname, answer.reason)
             self._failing[answer.svcname] = answer.reason
             self._see_whether_blind()
             self._to_tell.append(ResourcesReported(name, Avail.UNKNOWN))
@@ -189,7 +180,7 @@ class Statuses:
         if answer.svcname in self._failing:
             del self._failing[answer.svcname]
             self._see_whether_blind()
-            self._log.info("%s is evaluated again", answer.svcname)
+            self.log.info("%s is evaluated again", answer.svcname)
         before, (says, _, made) = self._documents.get(answer.svcname), answer.text.partition("\n")
         if before is not None and (before.says, before.report.service) == (says, name):  # mostly, for months
             says, report, alarms, holds = before.says, before.report, before.alarms, before.holds
@@ -199,7 +190,7 @@ class Statuses:
             alarms += standby_alarms(answer.svcname, document)
         self._documents[answer.svcname] = _Document(says, made, began - answer.age_s, report, alarms, holds)
         if holds is not None:
-            self._on_holdings(answer.svcname, holds)
+            self.on_holdings(answer.svcname, holds)
         self._to_publish = True
         self._to_tell.append(report)
 
@@ -213,4 +204,4 @@ class Statuses:
             self._snapshot = MappingProxyType(dict(self._documents))
         told, self._to_tell = self._to_tell, []
         for report in told:
-            self._on_report(report)
+            self.on_report(report)

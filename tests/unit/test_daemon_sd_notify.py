@@ -8,7 +8,7 @@ import time
 import pytest
 from waiting import LIMIT_S
 
-from opensvc_hb.daemon.logging_setup import LEVELS, is_journald, log_less, log_more, set_up_logging
+from opensvc_hb.daemon.logging_setup import LEVELS, change_level, is_journald, set_up_logging
 from opensvc_hb.daemon.sd_notify import Notifier
 
 
@@ -174,12 +174,12 @@ def test_signals_step_the_level_up_and_down(pipe, logger):
     """Each step moves the level by one, stops at the ends, and is logged at the new level."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)
-    log_more(logger)
+    change_level(1, logger)
     assert logger.level == logging.DEBUG
     assert b"log level changed from INFO to DEBUG" in reading.read(4096)
-    log_more(logger)
+    change_level(1, logger)
     assert logger.level == logging.DEBUG
     for _ in LEVELS:
-        log_less(logger)
+        change_level(-1, logger)
     assert logger.level == logging.ERROR
     assert reading.read(65536).splitlines()[-1].endswith(b"log level changed from ERROR to ERROR")

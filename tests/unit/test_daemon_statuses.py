@@ -278,9 +278,9 @@ def test_an_evaluated_service_is_reported_and_served_with_its_age(bench):
     callback(evaluated("svc1", DOWN))
     assert bench.next_report() == ("hb-svc1", Avail.DOWN)
     bench.now_s += 3.0
-    fresh = bench.statuses.fresh(["svc1", "svc2"])
+    fresh = bench.statuses.fresh()
     assert {name: (status.document, status.age_s) for name, status in fresh.items()} == {"svc1": (DOWN, 7.0)}
-    assert bench.statuses.fresh(["svc2"]) == {}
+    assert "svc2" not in fresh
 
 
 def test_what_a_resource_wants_looked_at_is_an_alarm(bench):

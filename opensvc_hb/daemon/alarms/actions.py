@@ -4,24 +4,17 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.states import ActionVerb
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
-from opensvc_hb.daemon.slow_actions import is_long
+from opensvc_hb.daemon.slow_actions import long_actions
 
 
 def long_ones(sight: AlarmInput) -> Iterator[Alarm]:
     """Report each start or stop that takes unusually long."""
     # One that has ended well, and waits for a resource to be ready, is none.
-    for name, instance in sight.state.instances.items():
-        action = instance.action
-        if action is None or action.verb not in (ActionVerb.START, ActionVerb.STOP) or action.awaits:
+    for name, _, action, limit_s in long_actions(sight.state, sight.now):
+        if action.awaits:
             continue
-        service = sight.state.config.services[name]
-        starts = action.verb is ActionVerb.START
-        limit_s = service.start_limit_s if starts else service.stop_limit_s
         running_s = sight.now - action.since
-        if not is_long(running_s, limit_s):
-            continue
         verb, waits_for = action.verb.value, sight.notices.work.get(name)
         tool = f", and waits for {waits_for}" if waits_for else ""
         what = f"its {verb} has run for {running_s:.0f} s{tool}"

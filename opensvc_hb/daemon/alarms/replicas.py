@@ -6,9 +6,9 @@ beginning with those that save the data of the discarded replica; none is ever r
 
 from __future__ import annotations
 
-from typing import Iterator, List
+from typing import Iterator, List, Tuple
 
-from opensvc_hb.core.instance import Replica
+from opensvc_hb.core.instance import Instance, Replica
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.replica import Proof, holders, proof
 from opensvc_hb.core.states import RUNNING
@@ -32,12 +32,7 @@ If nobody forced anything, they were only disconnected: "drbdadm adjust {res}" o
 def replicas(sight: AlarmInput) -> Iterator[Alarm]:
     """Report replicated disks that need an operator, or cannot be used here."""
     state = sight.state
-    for name in state.config.replicated:
-        instance = state.instances.get(name)
-        replica = None if instance is None else instance.replica
-        if instance is None or replica is None:
-            continue
-        there = " and ".join(peer.node for peer in holders(state, instance)) or "the other node"
+    for name, instance, replica, there in _replicated(state):
         if replica.told.is_split:
             yield Alarm(_SPLIT.format(here=state.config.node, there=there), name)
         elif instance.state not in RUNNING:
@@ -51,14 +46,10 @@ def replicas(sight: AlarmInput) -> Iterator[Alarm]:
 def ways_out(state: NodeState) -> List[str]:
     """Return the recovery commands for each replicated disk with a split brain."""
     found = []
-    for name in state.config.replicated:
-        instance = state.instances.get(name)
-        if instance is None or instance.replica is None or not instance.replica.told.is_split:
+    here = state.config.node
+    for name, instance, replica, there in _replicated(state):
+        if not replica.told.is_split:
             continue
-        here, there = (
-            state.config.node,
-            " and ".join(peer.node for peer in holders(state, instance)) or "the other node",
-        )
         runs_there = any(
             name in peer.table and peer.table[name].state in RUNNING for peer in holders(state, instance)
         )
@@ -68,6 +59,15 @@ def ways_out(state: NodeState) -> List[str]:
         for res in state.config.services[name].replicates:
             found.append(_WAY_OUT.format(name=name, kept=kept, lost=lost, res=res, why=why))
     return found
+
+
+def _replicated(state: NodeState) -> Iterator[Tuple[str, Instance, Replica, str]]:
+    """Yield each service with a known replica: its name, instance, replica, and the other replica's node."""
+    for name in state.config.replicated:
+        instance = state.instances.get(name)
+        if instance is not None and instance.replica is not None:
+            there = " and ".join(peer.node for peer in holders(state, instance)) or "the other node"
+            yield name, instance, instance.replica, there
 
 
 def _waits(sight: AlarmInput, name: str, replica: Replica) -> bool:

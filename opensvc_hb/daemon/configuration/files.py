@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, List, Optional, Tuple
+from typing import Callable, List, Optional, Tuple, TypeVar
 
 from opensvc_hb.core.config import LeasePolicy, Link, Protocol
 from opensvc_hb.daemon.configuration.settings import Settings, read_settings
@@ -21,6 +21,8 @@ from opensvc_hb.links.machine import check_machine
 from opensvc_hb.links.openha_limits import check_links
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import NO_SERVICES, ServiceLine, Services, read_right_services, services_path
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ def read_cluster_files(
     # nor may a group. Raises ConfigurationErrors: every error found, in the order of the files.
     errors: List[ConfigurationError] = []
 
-    def attempt(read: Callable[[], object]) -> object:
+    def attempt(read: Callable[[], T]) -> Optional[T]:
         try:
             return read()
         except ConfigurationErrors as several:
@@ -60,41 +62,32 @@ def read_cluster_files(
             errors.append(one)
         return None
 
+    monitor = root.hb / "monitor"
     nodes = attempt(lambda: read_nodes(root.hb / "nodes"))
-    links = attempt(lambda: read_monitor(root.hb / "monitor", nodes)) if isinstance(nodes, tuple) else None
+    links = attempt(lambda: read_monitor(monitor, nodes)) if nodes is not None else None
     keyring = attempt(lambda: keys.read(root.hb / "key"))
     settings = attempt(lambda: read_settings(root.hb, root.top != Path("/"), may_be_late is not None))
-    protocol = settings.protocol if isinstance(settings, Settings) else Protocol.NATIVE
-    notes: Tuple[str, ...] = (
-        (*settings.contradictions, *settings.advice) if isinstance(settings, Settings) else ()
-    )
-    if isinstance(links, tuple):
-        impossible, odd = check_links(links, protocol, str(root.hb / "monitor"))
+    protocol = settings.protocol if settings is not None else Protocol.NATIVE
+    notes = (*settings.contradictions, *settings.advice) if settings is not None else ()
+    if links is not None:
+        impossible, odd = check_links(links, protocol, str(monitor))
         notes = (*notes, *odd)
         errors.extend(impossible)
-    if isinstance(nodes, tuple) and node not in nodes:
+    if nodes is not None and node not in nodes:
         what = f"this node, {node}, is not listed (have {', '.join(nodes)})"
         errors.append(ConfigurationError(str(root.hb / "nodes"), 0, "", what))
-    elif isinstance(links, tuple) and with_machine:
-        found, here = check_machine(
-            links,
-            node,
-            str(root.hb / "monitor"),
-            protocol=protocol,
-            may_be_late=may_be_late or (lambda _link: False),
-        )
+    elif links is not None and with_machine:
+        is_late = may_be_late or (lambda _link: False)
+        found, here = check_machine(links, node, str(monitor), protocol=protocol, may_be_late=is_late)
         errors.extend(found)
         notes = (*notes, *here)
-    if isinstance(nodes, tuple) and isinstance(links, tuple) and isinstance(settings, Settings):
-        errors.extend(_without_lease(str(root.hb / "monitor"), nodes, links, settings.policies.lease))
-        errors.extend(_lease_in_vain(str(root.hb / "hb.conf"), settings))
-        errors.extend(unknown_nodes(settings.fences, nodes))
-    if errors:
+    if nodes is None or links is None or settings is None:
         raise ConfigurationErrors(errors)
-    assert isinstance(nodes, tuple)
-    assert isinstance(links, tuple)
-    assert isinstance(keyring, keys.Keyring)
-    assert isinstance(settings, Settings)
+    errors.extend(_without_lease(str(monitor), nodes, links, settings.policies.lease))
+    errors.extend(_lease_in_vain(str(root.hb / "hb.conf"), settings))
+    errors.extend(unknown_nodes(settings.fences, nodes))
+    if errors or keyring is None:
+        raise ConfigurationErrors(errors)
     return ClusterFiles(nodes, links, keyring, settings, notes, read_right_services(services_path(root)))
 
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 import logging
 import queue
 import threading
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from operator import attrgetter
 from pathlib import Path
 from typing import Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
 
@@ -41,6 +42,8 @@ DECLARE_WAIT_S = 60.0
 # After the agent did not say which services there are, it is asked again so much later.
 DECLARE_RETRY_S = 10.0
 LINKS_CLOSE_S = 2.0
+# If one of these changes, the links are made again.
+_OF_LINKS = attrgetter("links", "keyring", "settings.protocol", "settings.etcd")
 
 
 def declare_now(runner: Runner, at_once: bool = False) -> DeclareAnswer:
@@ -92,38 +95,26 @@ class _Request(NamedTuple):
     only_services: bool = False  # the cluster's files stay as they are in force: nobody has asked for them
 
 
+@dataclass(eq=False)
 class Configuration:
     """Reads the configuration again when asked (`reload`), and hands it to the monitor."""
 
-    def __init__(
-        self,
-        root: Root,
-        loaded: Loaded,
-        links: Links,
-        runner: Runner,
-        inbox: Inbox,
-        make_links: Callable[[Config, ClusterFiles], Links],
-        start_links: Callable[[Links], None],
-        changed: Callable[[Loaded], None],  # told what is in force now, on the configuration thread
-        clock: Callable[[], float],  # tells the time, in seconds
-        forget_s: Callable[[str], float],  # of a service, by its name in the heartbeat, as `keep` has it
-        has_run: Callable[[str], bool],  # tells of one whether it has run, here or elsewhere
-        # names the nodes that are heard, and say that they have not the key with a mark
-        who_lacks: Callable[[bytes], Sequence[str]],
-    ) -> None:
-        self._root = root
-        self._loaded = loaded
-        self._at_start = loaded.files.settings
-        self._links = links
-        self._runner = runner
-        self._inbox = inbox
-        self._make_links = make_links
-        self._start_links = start_links
-        self._changed = changed
-        self._clock = clock
-        self._forget_s = forget_s
-        self._has_run = has_run
-        self._who_lacks = who_lacks
+    root: Root
+    loaded: Loaded
+    links: Links
+    runner: Runner
+    inbox: Inbox
+    make_links: Callable[[Config, ClusterFiles], Links]
+    start_links: Callable[[Links], None]
+    changed: Callable[[Loaded], None]  # told what is in force now, on the configuration thread
+    clock: Callable[[], float]  # tells the time, in seconds
+    forget_s: Callable[[str], float]  # of a service, by its name in the heartbeat, as `keep` has it
+    has_run: Callable[[str], bool]  # tells of one whether it has run, here or elsewhere
+    # names the nodes that are heard, and say that they have not the key with a mark
+    who_lacks: Callable[[bytes], Sequence[str]]
+
+    def __post_init__(self) -> None:
+        self._at_start = self.loaded.files.settings
         self._has_read_again = False
         self._compared: Dict[str, Tuple[List[str], List[str]]] = {}  # of the statuses thread
         self._requests: TimedQueue[Optional[_Request]] = TimedQueue()
@@ -145,7 +136,7 @@ class Configuration:
 
     def compare_holdings(self, svcname: str, found: List[str]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
-        pair = (found, compared(self._loaded.held.get(svcname, ())))
+        pair = (found, compared(self.loaded.held.get(svcname, ())))
         # If one reload has not removed a difference, a second one would not.
         if pair[0] != pair[1] and self._compared.get(svcname) != pair and self._requests.empty():
             self._compared[svcname] = pair
@@ -155,7 +146,7 @@ class Configuration:
 
     def is_behind(self) -> bool:
         """Tell whether a service's file has changed since it was last read."""
-        return look_of(self._root) != self._loaded.seen
+        return look_of(self.root) != self.loaded.seen
 
     def catch_up(self) -> None:
         """Reload if the services' files changed while they were not being watched."""
@@ -167,7 +158,7 @@ class Configuration:
         self._requests.put(None)
         if self._thread.is_alive():
             self._thread.join(5.0)
-        self._links.close(LINKS_CLOSE_S)
+        self.links.close(LINKS_CLOSE_S)
 
     def _run(self) -> None:
         while True:
@@ -180,45 +171,43 @@ class Configuration:
                 return
             try:
                 self._reload(request.is_final, request.forget, request.only_services)
-                request.done(self._loaded)
+                request.done(self.loaded)
             except Exception:
                 log.exception("the configuration could not be read again; the last one stays in force")
-                request.done(replace(self._loaded, problems=("failed, see the daemon's log",), refused=True))
+                request.done(replace(self.loaded, problems=("failed, see the daemon's log",), refused=True))
 
     def _next_look_s(self) -> Optional[float]:
         """Return the seconds until the next automatic reload; None for never."""
-        if not self._loaded.answered or self._loaded.files.settings.late:
+        if not self.loaded.answered or self.loaded.files.settings.late:
             return DECLARE_RETRY_S
-        is_settled = self._loaded.is_whole or (self._has_read_again and not self._loaded.gone)
+        is_settled = self.loaded.is_whole or (self._has_read_again and not self.loaded.gone)
         return None if is_settled else FORGET_S
 
     def _reload(self, is_final: bool, forget: Tuple[str, ...], only_services: bool) -> None:
-        gone = {**self._loaded.gone, **dict.fromkeys(forget, float("-inf"))}
-        before = replace(self._loaded, gone=gone)
+        gone = {**self.loaded.gone, **dict.fromkeys(forget, float("-inf"))}
+        before = replace(self.loaded, gone=gone)
         self._has_read_again = True
         try:
             # A line that is new is as its author wants it only if its parts are there.
             known = {link.id for link in before.files.links}
             files = before.files
             if not only_services:
-                files = read_cluster_files(
-                    self._root, before.config.node, may_be_late=lambda k: k.id in known
-                )
+                files = read_cluster_files(self.root, before.config.node, may_be_late=lambda k: k.id in known)
             if not is_final:
                 self._judge_fences(files.settings.fences, before.files.settings.fences)
         except HbError as error:
             self._refuse(error)
             return
-        seen = look_of(self._root)
-        keep_ran(self._root, before.config, self._has_run)  # who declares the services asks it
-        answer = declare_now(self._runner)
-        node, now = before.config.node, self._clock()
-        loaded = combine(self._root, node, files, answer, before, now, self._forget_s, is_final)
-        broken = too_much(self._root, files, loaded.config)
+        seen = look_of(self.root)
+        keep_ran(self.root, before.config, self.has_run)  # who declares the services asks it
+        answer = declare_now(self.runner)
+        node, now = before.config.node, self.clock()
+        loaded = combine(self.root, node, files, answer, before, now, self.forget_s, is_final)
+        broken = too_much(self.root, files, loaded.config)
         if broken:
             self._refuse(ConfigurationErrors(broken))
             return
-        without_key = self._who_lacks(files.keyring.sealing.mark)
+        without_key = self.who_lacks(files.keyring.sealing.mark)
         lost = losses(before.config, loaded.config, before.files.keyring, files.keyring, without_key)
         if lost and not is_final:
             self._refuse(LostProtectionError(lost), lost)
@@ -227,22 +216,22 @@ class Configuration:
         if only_services and before.refused:
             loaded = replace(loaded, problems=before.problems, refused=True, lost=before.lost)
         links: Optional[Links] = None
-        if _needs_new_links(files, before.files):
+        if _OF_LINKS(files) != _OF_LINKS(before.files):
             # No beat leaves until the new links are there, however long a hung disk holds its thread.
             shortest_s = min((link.timeout_s for link in before.files.links), default=LINKS_CLOSE_S)
-            self._links.give_up({link.id for link in before.files.links} - {link.id for link in files.links})
-            self._links.close(min(LINKS_CLOSE_S, shortest_s / 5))
-            self._links = links = self._make_links(loaded.config, files)
-        self._links.order_services(loaded.config.services)
-        self._loaded = loaded
-        self._changed(loaded)
-        keep_ran(self._root, loaded.config, self._has_run)
+            self.links.give_up({link.id for link in before.files.links} - {link.id for link in files.links})
+            self.links.close(min(LINKS_CLOSE_S, shortest_s / 5))
+            self.links = links = self.make_links(loaded.config, files)
+        self.links.order_services(loaded.config.services)
+        self.loaded = loaded
+        self.changed(loaded)
+        keep_ran(self.root, loaded.config, self.has_run)
         is_new = (loaded.config, loaded.is_whole) != (before.config, before.is_whole)
         if links is not None or is_new or is_final:
             event = ConfigurationChanged(loaded.config, loaded.is_whole, is_final, links is not None)
-            self._inbox.put(Reconfigured(event, links))
+            self.inbox.put(Reconfigured(event, links))
         if links is not None:
-            self._start_links(links)  # behind their configuration: what they tell is not known before
+            self.start_links(links)  # behind their configuration: what they tell is not known before
 
     def _judge_fences(self, fences: Sequence[Device], before: Sequence[Device]) -> None:
         """Let the fence agents check each section of hb.conf that is new or changed."""
@@ -254,19 +243,7 @@ class Configuration:
 
     def _refuse(self, error: HbError, lost: Tuple[str, ...] = ()) -> None:
         log.error("nothing was changed: %s", error)
-        problems = (*_own_problems(self._loaded), *one_for_each_file(error.each_line()))
-        self._loaded = replace(self._loaded, problems=problems, refused=True, lost=lost)
-        self._changed(self._loaded)
-
-
-def _needs_new_links(files: ClusterFiles, before: ClusterFiles) -> bool:
-    return (files.links, files.keyring, files.settings.protocol, files.settings.etcd) != (
-        before.links,
-        before.keyring,
-        before.settings.protocol,
-        before.settings.etcd,
-    )
-
-
-def _own_problems(loaded: Loaded) -> Tuple[str, ...]:
-    return tuple(line for line in loaded.problems if "etc/opensvc/hb/" not in line)
+        of_services = (line for line in self.loaded.problems if "etc/opensvc/hb/" not in line)
+        problems = (*of_services, *one_for_each_file(error.each_line()))
+        self.loaded = replace(self.loaded, problems=problems, refused=True, lost=lost)
+        self.changed(self.loaded)

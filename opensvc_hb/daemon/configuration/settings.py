@@ -7,8 +7,9 @@ keyword is an error. Without any file the defaults apply.
 from __future__ import annotations
 
 import inspect
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import Enum
+from functools import partial
 from pathlib import Path
 from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple, Type, TypeVar
 
@@ -300,33 +301,25 @@ def read_settings(directory: Path, under_root: bool = False, takes_late: bool = 
     # `takes_late`: a group or a certificate that is unavailable now is no error, but `late`. Raises
     # ConfigurationErrors: every error of all files, with file, line and keyword.
     values: Dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
-    values[etcd_access.SECTION] = NO_ACCESS
+    values.update(etcd=NO_ACCESS, fences=())
     errors: List[ConfigurationError] = []
-    fences: List[Device] = []
     late: List[ConfigurationError] = []
     contradictions: List[str] = []
-    files = [directory / "hb.conf", *sorted((directory / "conf.d").glob("*.conf"))]
-    for path in files:
+    for path in (directory / "hb.conf", *sorted((directory / "conf.d").glob("*.conf"))):
         if path.exists():
-            contradictions.extend(
-                _read_file(path, values, fences, under_root, errors, late if takes_late else errors)
-            )
+            contradictions += _read_file(path, values, under_root, errors, late if takes_late else errors)
     if errors:
         raise ConfigurationErrors(errors)
-    devices = of_one_node_each(fences)
-    return replace(
-        _settings(values),
-        fences=devices,
-        etcd=values[etcd_access.SECTION],
-        contradictions=(*contradictions, *(device.refusal for device in devices if device.wrong)),
-        late=tuple(map(str, late)),
-    )
+    devices = of_one_node_each(values["fences"])
+    contradictions += (device.refusal for device in devices if device.wrong)
+    values["resets_at_once"] = _resets_at_once(values["reset"], values["watchdog"])
+    values.update(fences=devices, contradictions=tuple(contradictions), late=tuple(map(str, late)))
+    return _filled(Settings, {**values, "policies": _filled(Policies, values)})
 
 
 def _read_file(
     path: Path,
     values: Dict[str, Any],
-    fences: List[Device],
     under_root: bool,
     errors: List[ConfigurationError],
     late: List[ConfigurationError],
@@ -342,7 +335,7 @@ def _read_file(
         if is_device(section):
             device, wrong = read_device(configuration, section)
             errors.extend(wrong)
-            fences.extend([] if device is None else [device])
+            values["fences"] += () if device is None else (device,)
             continue
         if section == etcd_access.SECTION:
             values[section], wrong, unusable = read_access(configuration)
@@ -350,16 +343,14 @@ def _read_file(
             late.extend(unusable)
             continue
         for entry in configuration.entries(section):
-            where = f"{section}.{entry.key}"
+            error_here = partial(ConfigurationError, str(path), entry.line, f"{section}.{entry.key}")
             option = known.get(entry.key)
             if section != SECTION:
                 what = f"unknown section [{section}]; only [{SECTION}], [etcd] and [fence#N] are read here"
-                errors.append(
-                    ConfigurationError(str(path), entry.line, where, both_would_win(section) or what)
-                )
+                errors.append(error_here(both_would_win(section) or what))
             elif option is None:
                 what = both_would_win(entry.key) or f"unknown keyword (have {', '.join(sorted(known))})"
-                errors.append(ConfigurationError(str(path), entry.line, where, what))
+                errors.append(error_here(what))
             else:
                 try:
                     _check_program(option.name, entry.value)
@@ -367,10 +358,9 @@ def _read_file(
                     _check_reset(option.name, value, under_root)
                 except _StrangerError as error:
                     values[option.name] = one_word(entry.value)
-                    late.append(ConfigurationError(str(path), entry.line, where, str(error)))
+                    late.append(error_here(str(error)))
                 except ValueError as error:
-                    what = f"{error}{stranger(entry.value)}"
-                    errors.append(ConfigurationError(str(path), entry.line, where, what))
+                    errors.append(error_here(f"{error}{stranger(entry.value)}"))
                 else:
                     values[option.name] = value
     return tuple(str(notice) for notice in configuration.contradictions)
@@ -408,13 +398,8 @@ def _resets_at_once(kind: ResetKind, watchdog: str) -> bool:
     return kind is ResetKind.PROCESS1 or (kind is ResetKind.AUTO and bool(watchdog))
 
 
-def _settings(values: Mapping[str, Any]) -> Settings:
-    at_once = _resets_at_once(values["reset"], values["watchdog"])
-    return _filled(Settings, values, policies=_filled(Policies, values, resets_at_once=at_once))
-
-
-def _filled(kind: Callable[..., Record], values: Mapping[str, Any], **others: object) -> Record:
+def _filled(kind: Callable[..., Record], values: Mapping[str, Any]) -> Record:
     """Build a record from the keywords that match its fields; a field's suffix `_s` is ignored."""
     names = inspect.signature(kind).parameters
     known = {name: values[name.removesuffix("_s")] for name in names if name.removesuffix("_s") in values}
-    return kind(**{**known, **others})
+    return kind(**known)

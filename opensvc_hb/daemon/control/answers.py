@@ -81,7 +81,6 @@ class _Refused(Exception):
     def __init__(self, code: ExitCode, why: str) -> None:
         super().__init__(why)
         self.code = code
-        self.why = why
 
 
 class Answers:
@@ -101,7 +100,7 @@ class Answers:
         try:
             self._answer(request, peer, lambda answer: reply(self._sources.worded(answer)))
         except _Refused as refused:
-            reply(refusal(refused.code, refused.why))
+            reply(refusal(refused.code, str(refused)))
 
     def _answer(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         if not self._rights.may_look(peer):
@@ -275,7 +274,6 @@ class Answers:
         reply({"ok": True})
 
     def _confirm_dead(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
-        collector = _Collector(1, reply)
         event = ev.PeerConfirmedDead(
             next(self._numbers),
             printable(str(request.get("node", "")).lower()),
@@ -283,12 +281,13 @@ class Answers:
             printable(str(request.get("reason") or "")),
             force=request.get("force") is True,
         )
-        self._inbox.put(Asked(event, collector.add))
+        self._inbox.put(Asked(event, _Collector(1, reply).add))
 
     def _leave(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
-        collector = _Collector(1, reply)
         self._note("leave", peer)
-        self._inbox.put(Asked(ev.DaemonStopping(ev.StopKind.LEAVE, next(self._numbers)), collector.add))
+        self._inbox.put(
+            Asked(ev.DaemonStopping(ev.StopKind.LEAVE, next(self._numbers)), _Collector(1, reply).add)
+        )
 
     def _reload(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         force = request.get("force") is True
@@ -314,33 +313,21 @@ class _Collector:
     def __init__(self, wanted: int, reply: ReplyTo) -> None:
         self._wanted = wanted
         self._reply = reply
-        self._got: List[Tuple[ExitCode, str]] = []
+        self._got: List[Reply] = []
 
     def add(self, answer: Reply) -> None:
         """Record one service's reply; the last one sends the answer."""
-        self._got.append((answer.code, answer.text))
+        self._got.append(answer)
         if len(self._got) == self._wanted:
             self.close()
 
     def close(self) -> None:
         """Send the combined answer: done, partly done, or the highest error code if all failed."""
-        texts = [text for _, text in self._got]
-        codes = {code for code, _ in self._got}
+        text = "\n".join(answer.text for answer in self._got)
+        codes = {answer.code for answer in self._got}
         failed = codes - {ExitCode.DONE}
-        if not failed:
-            code = ExitCode.DONE
-        elif ExitCode.DONE in codes:
-            code = ExitCode.PARTLY
-        else:
-            code = max(failed)
-        self._reply(
-            {
-                "ok": not failed,
-                "code": int(code),
-                "text": "\n".join(texts),
-                "error": "\n".join(texts) if failed else "",
-            }
-        )
+        code = ExitCode.PARTLY if failed and failed != codes else max(failed, default=ExitCode.DONE)
+        self._reply({"ok": not failed, "code": int(code), "text": text, "error": text if failed else ""})
 
 
 def _read_again(loaded: Loaded) -> Mapping[str, object]:

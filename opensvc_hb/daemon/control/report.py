@@ -31,10 +31,12 @@ from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import copy_words, newer_copies
 from opensvc_hb.daemon.instance_warnings import warnings_of
 from opensvc_hb.links.base import LinkCounters
+from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.keyring import opened_by
 from opensvc_hb.linux.addresses import CARD_BYTES
 
 SCHEMA = "opensvc.hb.status/1"
+_KNOWN = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # a peer whose states count
 
 
 def status_document(
@@ -130,7 +132,8 @@ def link_document(
     # Its `pid` is the sender's process: ours, `pid`, on a link of ours; of others where they say it, as the
     # C program does.
     own = link.node == state.config.node
-    document: Dict[str, Any] = {
+    counted = counters or LinkCounters(link.id, LinkRole.SENDER if own else LinkRole.LISTENER)
+    return {
         "id": link.id,
         "type": link.type.value,
         "role": "sender" if own else "listener",
@@ -141,21 +144,16 @@ def link_document(
         "timeout_s": link.timeout_s,
         "line": link.line,
         "pid": (pid if own else _sender_pid(state, link)) or None,
+        **(_sender(state, link, counted.last_at, now) if own else _listener(state, link, now)),
+        "sent": counted.sent,
+        "received": counted.received,
+        "rejected": {reason.value: count for reason, count in counted.rejected.items()},
+        "errors": counted.errors,
+        "last_error": counted.last_error,
+        "note": counted.note,
+        "key_id": counted.key_id or None,
+        "speaks_openha": speaks_openha(link, counted, now),
     }
-    document.update(_sender(state, link, counters, now) if own else _listener(state, link, now))
-    document.update(
-        {
-            "sent": counters.sent if counters else 0,
-            "received": counters.received if counters else 0,
-            "rejected": {r.value: n for r, n in counters.rejected.items()} if counters else {},
-            "errors": counters.errors if counters else 0,
-            "last_error": counters.last_error if counters else "",
-            "note": counters.note if counters else "",
-            "key_id": (counters.key_id if counters else 0) or None,
-            "speaks_openha": speaks_openha(link, counters, now),
-        }
-    )
-    return document
 
 
 def _sender_pid(state: NodeState, link: Link) -> int:
@@ -166,9 +164,8 @@ def _sender_pid(state: NodeState, link: Link) -> int:
     return mark[1] if mark is not None else 0
 
 
-def _sender(state: NodeState, link: Link, counters: Optional[LinkCounters], now: float) -> Dict[str, Any]:
+def _sender(state: NodeState, link: Link, at: Optional[float], now: float) -> Dict[str, Any]:
     """Return the status of one of our sending links, and the peers that do not hear it."""
-    at = counters.last_at if counters else None
     tag = link_tag(link.id)
     alive = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
     # The C program does not say what it hears.
@@ -277,13 +274,7 @@ def _own(state: NodeState, instance: Instance, now: float) -> Dict[str, Any]:
 def _theirs(peer: Optional[Peer], name: str) -> Dict[str, Any]:
     """Return a peer's instance; as in OpenHA, its state is UNKNOWN as soon as the peer is silent."""
     entry = peer.table.get(name) if peer is not None else None
-    known = peer is not None and peer.liveness in (
-        Liveness.ALIVE,
-        Liveness.ONE_WAY,
-        Liveness.RESTARTING,
-        Liveness.LEFT,
-    )
-    if entry is None or not known:
+    if peer is None or entry is None or peer.liveness not in _KNOWN:
         last = entry.state.name if entry is not None else None
         return {"state": State.UNKNOWN.name, "last_heard_state": last, "epoch": entry.epoch if entry else 0}
     return {

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable, List, Mapping, Optional
 
@@ -28,23 +29,19 @@ PERIOD_S = 15.0
 SETTLE_S = 2.0  # from a change to the look at what has come of it
 
 
+@dataclass(eq=False)
 class Observer:
     """Checks the status regularly, for notifications and metrics."""
 
-    def __init__(
-        self,
-        node: str,
-        # gives the document of `hbmgr status`, None before there is one
-        status: Callable[[], Optional[Mapping[str, Any]]],
-        teller: Teller,  # gets the alarms
-        directory: Optional[Path],  # where the file of metrics belongs, None for nowhere
-        settle_s: float = SETTLE_S,  # see `SETTLE_S`
-    ) -> None:
-        self._status = status
-        self._teller = teller
-        self._directory = directory
-        self._settle_s = settle_s
-        self._alarms = AlarmChanges(node)
+    node: str
+    # gives the document of `hbmgr status`, None before there is one
+    status: Callable[[], Optional[Mapping[str, Any]]]
+    teller: Teller  # gets the alarms
+    directory: Optional[Path]  # where the file of metrics belongs, None for nowhere
+    settle_s: float = SETTLE_S  # see `SETTLE_S`
+
+    def __post_init__(self) -> None:
+        self._alarms = AlarmChanges(self.node)
         self._changed = threading.Condition()
         self._left: List[Path] = []  # files to be taken away
         self._has_news = False
@@ -58,7 +55,7 @@ class Observer:
     def use(self, directory: Optional[Path]) -> None:
         """Write the metrics file to this directory from now on, and delete the previous file."""
         with self._changed:
-            before, self._directory = self._directory, directory
+            before, self.directory = self.directory, directory
             if before is not None and before != directory:
                 self._left.append(before / FILE_NAME)
             self._has_news = True
@@ -91,28 +88,28 @@ class Observer:
             log.exception("the observer thread ended: alarms are not told, and metrics grow old")
 
     def _is_wanted(self) -> bool:
-        return self._directory is not None or self._teller.command is not None
+        return self.directory is not None or self.teller.command is not None
 
     def _wait(self) -> bool:
         """Wait until the next check is due; return False if the thread is to stop."""
         with self._changed:
-            pause_s = self._settle_s if self._alarms.is_in_doubt else PERIOD_S
+            pause_s = self.settle_s if self._alarms.is_in_doubt else PERIOD_S
             if not self._is_wanted():  # `use` wakes it
                 self._changed.wait_for(lambda: self._stopping or self._left or self._is_wanted())
             self._changed.wait_for(lambda: self._has_news or self._stopping, pause_s)
             if self._has_news:
-                self._changed.wait_for(lambda: self._stopping, self._settle_s)
+                self._changed.wait_for(lambda: self._stopping, self.settle_s)
             self._has_news = False
             return not self._stopping
 
     def _look(self) -> None:
-        document = self._status()
+        document = self.status()
         if document is None or document["phase"] != "running":
             return
         alarms = [alarm for alarm in document["alarms"] if not alarm["text"].startswith(NOTIFY_FAILS)]
         for event in self._alarms.look(alarms, boottime(), wall_text()):
-            self._teller.tell(event)
-        directory = self._directory
+            self.teller.tell(event)
+        directory = self.directory
         if directory is None:
             self.problem = ""
             return

@@ -43,23 +43,18 @@ class Told:
     problem: str = ""  # why the last try failed, "" when it ended well
 
 
+@dataclass(eq=False)
 class Teller:
     """The queue of events that the command has not received yet."""
 
-    def __init__(
-        self,
-        command: Optional[Path],  # of the site, None for none: then nothing is kept
-        notify: Notify,
-        user: str = "",  # as whom the command runs, "" for root
-        queue_max: int = QUEUE_MAX,  # events that may wait
-        pauses_s: Sequence[float] = PAUSES_S,  # see `PAUSES_S`
-        limit_s: float = LIMIT_S,  # how long the command may take
-    ) -> None:
-        self._command = command
-        self._notify = notify
-        self._user = user
-        self._queue_max = queue_max
-        self._pauses_s, self._limit_s = pauses_s, limit_s
+    command: Optional[Path]  # of the site, None for none: then nothing is kept
+    notify: Notify
+    user: str = ""  # as whom the command runs, "" for root
+    queue_max: int = QUEUE_MAX  # events that may wait
+    pauses_s: Sequence[float] = PAUSES_S  # see `PAUSES_S`
+    limit_s: float = LIMIT_S  # how long the command may take
+
+    def __post_init__(self) -> None:
         self._lock = threading.Lock()
         self._queue: Deque[Event] = deque()
         self._ahead = 0
@@ -71,29 +66,24 @@ class Teller:
     def use(self, command: Optional[Path], user: str = "") -> None:
         """Send events to this command from now on, as this user."""
         with self._lock:
-            self._command, self._user = command, user
+            self.command, self.user = command, user
             if command is None:
                 self._queue.clear()
                 self._figures = Told()
 
-    @property
-    def command(self) -> Optional[Path]:
-        """Return the command that gets the events, None for none."""
-        return self._command
-
     def tell(self, event: Event) -> None:
         """Queue an event. Never waits, never fails."""
         with self._lock:
-            if self._command is None or self._stopping:
+            if self.command is None or self._stopping:
                 return
             self._queue.append(event)
             self._hand_over()
-            if len(self._queue) > self._queue_max:
+            if len(self._queue) > self.queue_max:
                 self._queue.popleft()
                 self._unsaid += 1
                 self._count(dropped=1)
                 if self._unsaid == 1:
-                    log.warning("events are dropped: %s does not keep up", self._command)
+                    log.warning("events are dropped: %s does not keep up", self.command)
 
     def figures(self) -> Told:
         """Return statistics of the notifications."""
@@ -117,24 +107,24 @@ class Teller:
             self._try(event, 1)
 
     def _try(self, event: Event, attempt: int, due_at: float = 0.0) -> None:
-        notice = Request("", "", 0, ActionVerb.NOTIFY, self._limit_s, due_at=due_at, user=self._user)
-        notice = replace(notice, command=str(self._command), event={**event, "attempt": attempt})
-        self._notify(notice, partial(self._ended, event, attempt))
+        notice = Request("", "", 0, ActionVerb.NOTIFY, self.limit_s, due_at=due_at, user=self.user)
+        notice = replace(notice, command=str(self.command), event={**event, "attempt": attempt})
+        self.notify(notice, partial(self._ended, event, attempt))
 
     def _ended(self, event: Event, attempt: int, finished: Finished) -> None:
         """Count the result of a delivery attempt, and retry a failed one. Runs in: the runner thread."""
         is_told = finished.outcome is ActionResult.DONE
         with self._lock:
-            is_over = is_told or attempt > len(self._pauses_s) or self._stopping or self._command is None
+            is_over = is_told or attempt > len(self.pauses_s) or self._stopping or self.command is None
             if is_over:
                 self._ahead -= 1
                 self._hand_over()
             else:
-                self._try(event, attempt + 1, boottime() + self._pauses_s[attempt - 1])
+                self._try(event, attempt + 1, boottime() + self.pauses_s[attempt - 1])
             self._count("" if is_told else finished.detail, told=is_told, failed=is_over and not is_told)
         if not is_told:
             what = "given up" if is_over else "tried again"
-            log.warning("%s: %s: %s (%s)", self._command, finished.detail, event["text"], what)
+            log.warning("%s: %s: %s (%s)", self.command, finished.detail, event["text"], what)
 
     def _count(self, problem: Optional[str] = None, **more: int) -> None:
         known = self._figures

@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, List, Sequence, Tuple
 
@@ -95,18 +96,15 @@ def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[
     return found
 
 
+@dataclass(eq=False)
 class Lookout:
     """Caches the last check for OpenHA, because the status is requested often, and logs new findings."""
 
-    def __init__(
-        self,
-        place: Root,  # the tree of this node
-        programs: Callable[[], Programs] = running_programs,  # tells OpenHA's daemons that run
-        clock: Callable[[], float] = time.monotonic,  # seconds, monotonic
-    ) -> None:
-        self._place = place
-        self._programs = programs
-        self._clock = clock
+    place: Root  # the tree of this node
+    programs: Callable[[], Programs] = running_programs  # tells OpenHA's daemons that run
+    clock: Callable[[], float] = time.monotonic  # seconds, monotonic
+
+    def __post_init__(self) -> None:
         self._lock = threading.Lock()
         self._looked_at = -LOOK_S
         self._found: Sequence[str] = ()
@@ -114,7 +112,7 @@ class Lookout:
     def look(self) -> Sequence[str]:
         """Return the result of `openha_beside`, cached for a moment."""
         with self._lock:
-            now = self._clock()
+            now = self.clock()
             if now - self._looked_at >= LOOK_S:
                 self._looked_at = now
                 before, self._found = self._found, self._look()
@@ -125,6 +123,6 @@ class Lookout:
 
     def _look(self) -> Sequence[str]:
         try:
-            return openha_beside(self._place, self._programs())
+            return openha_beside(self.place, self.programs())
         except OSError as error:
             return [f"whether OpenHA runs here is unknown: {error}"]

@@ -50,7 +50,7 @@ class StateFiles:
         self._state: Optional[NodeState] = None
         self._is_changed = False
         self._closing = False
-        self._problem = ""
+        self.problem = ""  # why a state file cannot be written; "" if all can be written
         self._written: Dict[Key, State] = {}
         self._services: Set[str] = set()
         self._repeat_at = 0.0
@@ -58,11 +58,6 @@ class StateFiles:
         # Held while files are written: once `use` has returned, nothing is written to the old tree.
         self._writing = threading.Lock()
         self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
-
-    @property
-    def problem(self) -> str:
-        """Why a state file cannot be written; "" if all can be written."""
-        return self._problem
 
     def start(self) -> None:
         self._thread.start()
@@ -85,7 +80,7 @@ class StateFiles:
             with self._something:
                 self._tree = tree
                 self._repeat_at = 0.0
-                self._problem = ""
+                self.problem = ""
                 self._is_changed = True
                 self._something.notify()
         finally:
@@ -106,7 +101,7 @@ class StateFiles:
                 pass
         except Exception:  # the top of a thread: scripts read old states, and nothing else happens
             log.exception("the state files are no longer kept up to date")
-            self._problem = "the thread failed, see the daemon's log"
+            self.problem = "the thread failed, see the daemon's log"
 
     def _turn(self) -> bool:
         """Wait until a write is due, and write; return True if the thread is to stop."""
@@ -144,9 +139,9 @@ class StateFiles:
                 except OSError as error:
                     problem = problem or f"{path}: {error.strerror or error}"
             self._forget_gone(tree, {service for service, _ in states})
-            if problem and problem != self._problem:
+            if problem and problem != self.problem:
                 log.error("state files cannot be written: %s", problem)
-            self._problem = problem
+            self.problem = problem
             if is_due or problem:
                 self._repeat_at = now + (RETRY_S if problem else REPEAT_S)
 

@@ -66,10 +66,7 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> D
         "epoch": instance.epoch,
         "highest_epoch": instance.highest_epoch,
     }
-    for name in ("frozen_by", "frozen_reason", "frozen_wall"):
-        text = getattr(instance, name)[:text_length]
-        if text:
-            fields[name] = text
+    fields.update(_texts_of(instance, ("frozen_by", "frozen_reason", "frozen_wall"), text_length))
     if instance.frozen_taken:  # that it is there decides, so something of it is always kept
         fields["frozen_taken"] = instance.frozen_taken[:text_length] or "taken"
     if instance.excused:
@@ -86,12 +83,12 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> D
 
 
 def _wish_as_json(wish: TargetOrder, text_length: Optional[int]) -> Dict[str, Any]:
-    fields: Dict[str, Any] = {"word": wish.word.value, "count": wish.count, "node": wish.node}
-    for name in ("who", "reason", "wall"):
-        text = getattr(wish, name)[:text_length]
-        if text:
-            fields[name] = text
-    return fields
+    texts = _texts_of(wish, ("who", "reason", "wall"), text_length)
+    return {"word": wish.word.value, "count": wish.count, "node": wish.node, **texts}
+
+
+def _texts_of(record: object, names: Iterable[str], text_length: Optional[int]) -> Dict[str, str]:
+    return {name: text for name in names if (text := getattr(record, name)[:text_length])}
 
 
 def _wish_from(fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:

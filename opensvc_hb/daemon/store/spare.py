@@ -12,7 +12,6 @@ Runs in: main thread until the daemon is ready, then the store thread.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import os
 import time
@@ -24,6 +23,7 @@ from opensvc_hb.core.write_barrier import is_covered
 from opensvc_hb.daemon.store.format import Copy, copies_of, copy_bytes_for, decode_copy, encode_copy
 from opensvc_hb.daemon.store.store_file import Store, StoreError
 from opensvc_hb.files import WriteError, replace_file
+from opensvc_hb.linux.kernel_files import bytes_of
 
 log = logging.getLogger("store")
 
@@ -33,10 +33,7 @@ RETRY_S = 10.0  # a disk that failed is tried again so much later: each attempt 
 
 def look(path: Path, spare: Path) -> Stored:
     """Return the newest record in a store or its spare, or an empty record; changes no file."""
-    copies: List[Copy] = []
-    for file in (path, spare):
-        with contextlib.suppress(OSError):
-            copies.extend(copies_of(file.read_bytes()))
+    copies = [copy for file in (path, spare) for copy in copies_of(bytes_of(file))]
     return max(copies, key=lambda copy: copy.generation).stored if copies else Stored()
 
 
@@ -54,7 +51,6 @@ class SpareStore:
         self.path = path
         # None, or why the record read is empty, or may be old. One line, for an alarm.
         self.damaged: Optional[str] = None
-        self.spared = ""
         self._spare = spare
         self._services = services
         self._clock = clock
@@ -76,8 +72,8 @@ class SpareStore:
         else:
             log.error("%s: %s; states are kept in %s meanwhile", path, self.spared, spare)
             self._read_only()
-        found = self._read_spare()
-        if found is not None and found.generation >= self._generation:
+        found = decode_copy(bytes_of(spare))
+        if isinstance(found, Copy) and found.generation >= self._generation:
             self._stored, self._generation = found.stored, found.generation
 
     def read(self) -> Stored:
@@ -144,9 +140,7 @@ class SpareStore:
 
     def _read_only(self) -> None:
         """Read a store that cannot be opened for writing; its newest copy may be only in the page cache."""
-        copies: List[Copy] = []
-        with contextlib.suppress(OSError):
-            copies = sorted(copies_of(self.path.read_bytes()), key=lambda copy: copy.generation)
+        copies = sorted(copies_of(bytes_of(self.path)), key=lambda copy: copy.generation)
         if copies:
             self._stored, self._generation = copies[-1].stored, copies[-1].generation
         elif self.path.exists():
@@ -163,10 +157,3 @@ class SpareStore:
             replace_file(self._spare, encoded)
         except WriteError as error:
             raise StoreError(self._spare, f"cannot be written either: {error.error.strerror}") from error
-
-    def _read_spare(self) -> Optional[Copy]:
-        try:
-            found = decode_copy(self._spare.read_bytes())
-        except OSError:
-            return None
-        return found if isinstance(found, Copy) else None

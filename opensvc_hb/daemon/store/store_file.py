@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 import os
 from pathlib import Path
-from typing import Callable, List, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.core.stored_state import Stored
 from opensvc_hb.daemon.store.format import Content, RecordTexts, content_of, copy_bytes_for, encode_copy
@@ -179,31 +179,18 @@ class Store:
             # kernel's cache may hold what the disk never got: drop it, believe the disk.
             self._sync(self._descriptor)
             os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-            data = self._read_all()
+            with open(self._descriptor, "rb", buffering=0, closefd=False) as file:
+                data = file.readall()
         except OSError as error:
             self.close()
             raise StoreError(self.path, f"cannot be read: {error.strerror or error}") from error
         return content_of(data) if data else None
 
-    def _read_all(self) -> bytes:
-        parts: List[bytes] = []
-        offset = 0
-        while True:
-            part = os.pread(self._descriptor, 1 << 20, offset)
-            if not part:
-                return b"".join(parts)
-            parts.append(part)
-            offset += len(part)
-
     def _replace(self, copy_bytes: int, stored: Optional[Stored]) -> None:
         """Replace the file by a new, fully allocated file with `stored` as its first copy."""
-        encoded: Optional[bytes] = b""
-        generation = self._generation
-        if stored is not None:
-            generation += 1
-            encoded = encode_copy(stored, generation, copy_bytes)
-            assert encoded is not None, "a new file is never smaller than what it must hold"
-        assert encoded is not None
+        generation = self._generation + (stored is not None)
+        encoded = b"" if stored is None else encode_copy(stored, generation, copy_bytes)
+        assert encoded is not None, "a new file is never smaller than what it must hold"
         problem: Optional[WriteError] = None
         try:
             replace_file(self.path, encoded.ljust(2 * copy_bytes, b"\0"))

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from dataclasses import dataclass
 from typing import Callable, Optional, Tuple
 
 from opensvc_hb.core.events import Event, StatesStored
@@ -25,23 +26,19 @@ SLOW_S = 0.1  # a write that takes longer is told: what was decided meanwhile ha
 THREAD_NAME = "store"
 
 
+@dataclass(eq=False)
 class StoreThread:
     """Writes the records of a store."""
 
-    def __init__(
-        self,
-        store: SpareStore,  # used by this thread alone from now on
-        # called with an event when a record is stored for which the monitor did not wait
-        tell: Callable[[Event], None],
-        quick_s: float = QUICK_S,  # how long `write` waits at most
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
+    store: SpareStore  # used by this thread alone from now on
+    # called with an event when a record is stored for which the monitor did not wait
+    tell: Callable[[Event], None]
+    quick_s: float = QUICK_S  # how long `write` waits at most
+    clock: Callable[[], float] = time.monotonic
+
+    def __post_init__(self) -> None:
         # why what was stored before could not be read, one line; "" when it could
-        self.damaged = store.damaged or ""
-        self._store = store
-        self._tell = tell
-        self._quick_s = quick_s
-        self._clock = clock
+        self.damaged = self.store.damaged or ""
         self._changed = threading.Condition()
         self._next: Optional[Tuple[int, Stored]] = None
         self._services: Optional[int] = None
@@ -60,15 +57,15 @@ class StoreThread:
         """Why states cannot be stored, in one line; "" if writes succeed without a long delay."""
         with self._changed:
             since = self._writing_since
-            took_s = 0.0 if since is None else self._clock() - since
-            if took_s > max(1.0, self._quick_s):
-                return f"{self._store.path}: a write takes {took_s:.0f} s by now: see what else uses its disk"
+            took_s = 0.0 if since is None else self.clock() - since
+            if took_s > max(1.0, self.quick_s):
+                return f"{self.store.path}: a write takes {took_s:.0f} s by now: see what else uses its disk"
             return self._problem
 
     @property
     def spared(self) -> str:
         """Why states are kept in memory only, as one line; "" when they are on the disk."""
-        return f"{self._store.path}: {self._store.spared}" if self._store.spared else ""
+        return f"{self.store.path}: {self.store.spared}" if self.store.spared else ""
 
     def answer(self) -> Tuple[int, int]:
         """Return the number of the last stored record, and that of the latest write if it failed, else 0."""
@@ -83,7 +80,7 @@ class StoreThread:
             if self._writing_since is not None:
                 return
             self._is_awaited = True
-            self._changed.wait_for(lambda: number in self._written, self._quick_s)
+            self._changed.wait_for(lambda: number in self._written, self.quick_s)
             self._is_awaited = False
 
     def write_again(self, stored: Stored) -> None:
@@ -113,13 +110,13 @@ class StoreThread:
                 record, self._next = self._next, None
                 services, self._services = self._services, None
                 if record is None and services is None:
-                    self._store.close()
+                    self.store.close()
                     return
-                self._writing_since = began = self._clock()
+                self._writing_since = began = self.clock()
             if services is not None:
                 self._reserve(services)
             problem = self._write(record[1]) if record is not None else self._problem
-            self._note_slowness(self._clock() - began)
+            self._note_slowness(self.clock() - began)
             with self._changed:
                 self._writing_since = None
                 if record is None:
@@ -131,22 +128,22 @@ class StoreThread:
                 self._changed.notify_all()
                 is_news = not self._is_awaited and not problem  # what fails is tried again with the next beat
             if is_news:
-                self._tell(StatesStored())
+                self.tell(StatesStored())
 
     def _write(self, stored: Stored) -> str:
         """Write a record; return the error text, "" on success."""
         try:
-            self._store.write(stored)
+            self.store.write(stored)
         except StoreError as error:
             return str(error)
         except Exception as error:  # top of the thread: without it nothing would start here any more
             log.exception("a record could not be written")
-            return f"{self._store.path}: {error!r}"
+            return f"{self.store.path}: {error!r}"
         return ""
 
     def _reserve(self, services: int) -> None:
         try:
-            self._store.reserve(services)
+            self.store.reserve(services)
         except StoreError as error:
             log.error("no room for the states of all services: %s", error)
 
@@ -161,6 +158,6 @@ class StoreThread:
         if took_s > SLOW_S:
             log.warning(
                 "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk",
-                self._store.path,
+                self.store.path,
                 took_s,
             )

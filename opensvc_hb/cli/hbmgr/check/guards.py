@@ -125,31 +125,29 @@ def read_surroundings(place: Root, node: str, wanted: Optional[Sequence[str]]) -
 
 def guards_of(around: GuardContext) -> List[GuardStep]:
     """Return the guards in the order of a takeover, with an entry for each kind that is missing."""
-    config = around.config
-    if len(config.nodes) < 2:
+    if len(around.config.nodes) < 2:
         return []
-    found = [*_daemon(around), *_lease(around), *_devices(around), *_scripts(around), *_disks(around)]
-    device = fed_watchdog(around.files.settings)
-    ask_watchdog = partial(look_at_watchdog, device, config.longest_timeout_s, around.place)
-    watchdog = partial(_judged, partial(ask_watchdog, runs_here=around.runs_something))
-    missing = "see watchdog in docs/lease.md"
-    found.append(GuardStep("watchdog", "watchdog", watchdog if device else partial(_absent, missing)))
-    if around.is_guarded:
-        return found
-    return [guard for guard in found if not _is_absent(guard)]  # said once, for all of them
+    kinds = (_daemon, _lease, _devices, _scripts, _disks, _watchdog)
+    return [step for steps_of in kinds for step in steps_of(around)]
 
 
-def _absent(how: str) -> GuardLook:
-    return GuardLook(GuardVerdict.ABSENT, how)
+def _absent(around: GuardContext, kind: str, name: str, how: str) -> List[GuardStep]:
+    """Return the step of a guard that is missing; if all are missing, the heading says so once."""
+    return [GuardStep(kind, name, partial(GuardLook, GuardVerdict.ABSENT, how))] if around.is_guarded else []
 
 
-def _is_absent(guard: GuardStep) -> bool:
-    return isinstance(guard.look, partial) and guard.look.func is _absent
+def _watchdog(around: GuardContext) -> List[GuardStep]:
+    device, timeout_s = fed_watchdog(around.files.settings), around.config.longest_timeout_s
+    if not device:
+        return _absent(around, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
+    def look() -> GuardLook:
+        is_well, said, todo = look_at_watchdog(
+            device, timeout_s, around.place, runs_here=around.runs_something
+        )
+        return GuardLook(GuardVerdict.PASSES if is_well else GuardVerdict.FAILS, said, todo)
 
-def _judged(look: Callable[[], LookShown]) -> GuardLook:
-    shown = look()
-    return GuardLook(GuardVerdict.PASSES if shown.is_well else GuardVerdict.FAILS, shown.said, shown.todo)
+    return [GuardStep("watchdog", "watchdog", look)]
 
 
 def _daemon(around: GuardContext) -> List[GuardStep]:
@@ -169,7 +167,7 @@ def _lease(around: GuardContext) -> List[GuardStep]:
             missing = "lease = no in hb.conf"
         elif around.config.protocol is not Protocol.NATIVE:
             missing = f"protocol = {around.config.protocol.value} in hb.conf knows none"
-        return [GuardStep("lease", "lease", partial(_absent, missing))]
+        return _absent(around, "lease", "lease", missing)
     if any(link.type is LinkType.ETCD for link in links.values()):
         import opensvc_hb.links.etcd  # noqa: F401  # its answer is timed, not the loading of this
     files, limit_s = around.files, time_limit_s(around.config)
@@ -206,8 +204,7 @@ def _devices(around: GuardContext) -> List[GuardStep]:
     services = around.config.services.values()
     devices = devices_of(around.node, around.files.settings.fences, services)
     if not devices:
-        missing = "see [fence#N] in docs/fencing.md"
-        return [GuardStep("device", "device that powers off", partial(_absent, missing))]
+        return _absent(around, "device", "device that powers off", "see [fence#N] in docs/fencing.md")
     first = used_first(devices)
     return [
         GuardStep("device", one.name, partial(_look_at_device, around, one, one in first), _limit_s(one))
@@ -282,8 +279,7 @@ def _disks(around: GuardContext) -> List[GuardStep]:
     """Return a test step for each service with SCSI reservations, which a start acquires first."""
     reserving = [service for service in around.services if service.reserves]
     if not reserving:
-        missing = "see scsireserv in docs/disks.md"
-        return [GuardStep("disks", "reserved disks", partial(_absent, missing))]
+        return _absent(around, "disks", "reserved disks", "see scsireserv in docs/disks.md")
     loader = Loader(around.place, around.node)
     return [
         GuardStep(
