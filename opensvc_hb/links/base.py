@@ -99,10 +99,7 @@ class Links:
         self._services = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
         self._has_structures = config.protocol is not Protocol.NATIVE
-        self._senders: List[Sender] = []
-        self._listeners: List[Listener] = []
-        self._threads: List[Union[Sender, Listener]] = []
-        around = LinkContext(
+        self._around = LinkContext(
             node=config.node,
             protocol=config.protocol,
             links=config.links,
@@ -115,20 +112,19 @@ class Links:
             encoder=TableEncoder(),
             decoders={link.node: TableDecoder() for link in config.links},
         )
-        self._around = around
         self._carriers = carriers
         self._own_lines: List[Listener] = []
-        for link in config.links:
-            carrier = self._carrier_of(link)
-            if link.node == config.node:
-                self._senders.append(make_sender(link, carrier, around))
-                if link.type.is_disk:
-                    self._senders[-1].ask_first(partial(objection, link))
-                self._threads.append(self._senders[-1])
-            else:
-                self._listeners.append(make_listener(link, carrier, around))
-                self._threads.append(self._listeners[-1])
+        self._threads = [self._thread_of(link) for link in config.links]
+        self._senders = [thread for thread in self._threads if isinstance(thread, Sender)]
+        self._listeners = [thread for thread in self._threads if isinstance(thread, Listener)]
+        for sender in self._senders:
+            if sender.link.type.is_disk:
+                sender.ask_first(partial(objection, sender.link))
         self._introduce()
+
+    def _thread_of(self, link: Link) -> Union[Sender, Listener]:
+        make = make_sender if link.node == self._around.node else make_listener
+        return make(link, self._carrier_of(link), self._around)
 
     def _carrier_of(self, link: Link) -> Union[Carrier, SlotCarrier]:
         around = self._around

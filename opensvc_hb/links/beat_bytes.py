@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import math
 import struct
-from typing import Tuple
+from typing import Any, Dict, Tuple
 
 from opensvc_hb.core.messages import Beat, Hearing, LinkHeard
 from opensvc_hb.core.records import replace
@@ -27,14 +27,10 @@ NODE_NAME_MAX_BYTES = 127
 _HEAD = struct.Struct("!QQddB")
 _HEARING = struct.Struct("!QQ")
 _LINK_HEARD = struct.Struct("!IQ")
-_LEFT = 0x01
-_KNOWS_WISHES = 0x02
-_AILS = 0x04
-_CALLS = 0x08
-_WARNS = 0x10
+# The flags that are fields of `Beat`.
+_FLAGS = {"left": 0x01, "knows_wishes": 0x02, "ails": 0x04, "calls": 0x08, "warns": 0x10, "looks": 0x80}
 _TAKEN = 0x20
 _UNSEEN = 0x40  # the lease of each node named was had; of some node named is not seen
-_LOOKS = 0x80
 # No node has this name. Where such a flag is not so of all nodes named, its incarnation has a bit for each
 # whose lease was had, its sequence one for each whose lease is not seen, the first node's lowest. Who does
 # not know it goes by the flags, and believes no more than is so.
@@ -52,21 +48,11 @@ def encode_head(beat: Beat, opens: bytes = b"") -> bytes:
     """Encode a heartbeat without its table, and without its sender, which is sent unencrypted."""
     leases = _of_leases(beat)
     has_keys = bool(opens or beat.cards or beat.at)
+    flags = sum(bit for name, bit in _FLAGS.items() if getattr(beat, name))
+    flags |= _TAKEN if beat.hearings and all(hearing.taken for hearing in beat.hearings) else 0
+    flags |= _UNSEEN if any(hearing.unseen for hearing in beat.hearings) else 0
     parts = [
-        _HEAD.pack(
-            beat.incarnation,
-            beat.sequence,
-            beat.longest_timeout_s,
-            beat.restarting_for_s,
-            (_LEFT if beat.left else 0)
-            | (_KNOWS_WISHES if beat.knows_wishes else 0)
-            | (_AILS if beat.ails else 0)
-            | (_CALLS if beat.calls else 0)
-            | (_WARNS if beat.warns else 0)
-            | (_LOOKS if beat.looks else 0)
-            | (_TAKEN if beat.hearings and all(hearing.taken for hearing in beat.hearings) else 0)
-            | (_UNSEEN if any(hearing.unseen for hearing in beat.hearings) else 0),
-        ),
+        _HEAD.pack(beat.incarnation, beat.sequence, beat.longest_timeout_s, beat.restarting_for_s, flags),
         _short(beat.table_digest),
         _short(beat.config_digest),
         bytes([len(beat.hearings) + bool(leases) + has_keys]),
@@ -128,6 +114,7 @@ def decode_head(data: bytes, sender: str) -> Beat:
     if leases is not None:
         had, unseen = ([bool(bits >> at & 1) for at in range(len(hearings))] for bits in leases)
         hearings = [replace(hearing, taken=t, unseen=u) for hearing, t, u in zip(hearings, had, unseen)]
+    told: Dict[str, Any] = {name: bool(flags & bit) for name, bit in _FLAGS.items()}
     return Beat(
         sender=sender,
         incarnation=incarnation,
@@ -138,15 +125,10 @@ def decode_head(data: bytes, sender: str) -> Beat:
         config_digest=config_digest,
         longest_timeout_s=longest_timeout_s,
         restarting_for_s=restarting_for_s,
-        left=bool(flags & _LEFT),
-        knows_wishes=bool(flags & _KNOWS_WISHES),
-        ails=bool(flags & _AILS),
-        calls=bool(flags & _CALLS),
-        warns=bool(flags & _WARNS),
-        looks=bool(flags & _LOOKS),
         opens=opens,
         cards=cards,
         at=at,
+        **told,
     )
 
 

@@ -23,6 +23,7 @@ anything starts.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import ipaddress
 import re
@@ -45,9 +46,11 @@ NODES_MAX = 64  # a beat has a bit for each, in a number of 64
 
 _CARD_BYTES = 6  # of a line on a network, see `Beat.cards`
 
-_NETWORK_COLUMNS = "node type interface address port timeout"
-_DISK_COLUMNS = "node type device offset timeout"
-_ETCD_COLUMNS = "node type url key timeout"
+_COLUMNS = {
+    **dict.fromkeys((LinkType.NET, LinkType.UNICAST), "node type interface address port timeout"),
+    **dict.fromkeys((LinkType.DIO, LinkType.DISK), "node type device offset timeout"),
+    LinkType.ETCD: "node type url key timeout",
+}
 _TYPES = ", ".join(kind.value for kind in LinkType)
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 _NUMBER = re.compile(r"[0-9]+(\.[0-9]+)?")
@@ -60,14 +63,16 @@ _PORT_NUMBER = re.compile(r"[0-9][0-9a-zA-Z]*")
 
 @dataclass(frozen=True)
 class _Line:
-    """The columns of one line, with a method that creates an error for a column."""
+    """The columns of one line, with a method that records an error for a column."""
 
     path: str
     number: int
     columns: Tuple[str, ...]
+    errors: List[ConfigurationError]  # of the whole file
 
-    def error(self, where: str, what: str) -> ConfigurationError:
-        return ConfigurationError(self.path, self.number, where, f"{what}{stranger(' '.join(self.columns))}")
+    def refuse(self, where: str, what: str) -> None:
+        said = f"{what}{stranger(' '.join(self.columns))}"
+        self.errors.append(ConfigurationError(self.path, self.number, where, said))
 
 
 def read_nodes(path: Path) -> Tuple[str, ...]:
@@ -78,19 +83,15 @@ def read_nodes(path: Path) -> Tuple[str, ...]:
     for line in _read_lines(path, errors):
         name = line.columns[0].lower()
         if len(line.columns) > 1:
-            errors.append(
-                line.error("node", f"one name per line is allowed, not {len(line.columns)} columns")
-            )
+            line.refuse("node", f"one name per line is allowed, not {len(line.columns)} columns")
         elif not _NODE_NAME.fullmatch(name) or len(name) > NODE_NAME_MAX_BYTES:
-            errors.append(
-                line.error(
-                    "node",
-                    f"{line.columns[0]!r} is not a node name: letters, digits, '.', '-' and '_', "
-                    f"at most {NODE_NAME_MAX_BYTES}, as `uname -n` prints it",
-                )
+            line.refuse(
+                "node",
+                f"{line.columns[0]!r} is not a node name: letters, digits, '.', '-' and '_', "
+                f"at most {NODE_NAME_MAX_BYTES}, as `uname -n` prints it",
             )
         elif name in seen:
-            errors.append(line.error("node", f"{name} is already on line {seen[name]}"))
+            line.refuse("node", f"{name} is already on line {seen[name]}")
         else:
             seen[name] = line.number
     if len(seen) > NODES_MAX:
@@ -107,11 +108,8 @@ def read_nodes(path: Path) -> Tuple[str, ...]:
 def read_monitor(path: Path, nodes: Sequence[str]) -> Tuple[Link, ...]:
     # Raises ConfigurationErrors: the file is missing, or has wrong lines, or lines that do not go together.
     errors: List[ConfigurationError] = []
-    links: List[Link] = []
-    for line in _read_lines(path, errors):
-        link = _parse_link(line, nodes, errors)
-        if link is not None:
-            links.append(link)
+    parsed = (_parse_link(line, nodes) for line in _read_lines(path, errors))
+    links = [link for link in parsed if link is not None]
     # A node whose only line is wrong has been told so: say nothing more about it.
     if not errors:
         errors.extend(_silent_nodes(str(path), links, nodes))
@@ -168,65 +166,55 @@ def _read_lines(path: Path, errors: List[ConfigurationError]) -> Iterator[_Line]
         if reason:
             errors.append(ConfigurationError(str(path), number, "", reason))
         else:
-            yield _Line(str(path), number, columns)
+            yield _Line(str(path), number, columns, errors)
 
 
-def _parse_link(line: _Line, nodes: Sequence[str], errors: List[ConfigurationError]) -> Optional[Link]:
-    """Return the link of one line; if the line is invalid, append to `errors` and return None."""
-    known_before = len(errors)
+def _parse_link(line: _Line, nodes: Sequence[str]) -> Optional[Link]:
+    """Return the link of one line; if the line is invalid, record its errors and return None."""
+    known_before = len(line.errors)
     node = line.columns[0].lower()
     if node not in nodes:
-        errors.append(
-            line.error("node", f"{line.columns[0]!r} is not in the nodes file (it has {', '.join(nodes)})")
-        )
+        line.refuse("node", f"{line.columns[0]!r} is not in the nodes file (it has {', '.join(nodes)})")
+    if len(line.columns) == 1:
+        line.refuse("type", f"is missing: {_TYPES} are allowed")
+        return None
     try:
-        kind = LinkType(line.columns[1].lower()) if len(line.columns) > 1 else None
+        kind = LinkType(line.columns[1].lower())
     except ValueError:
         known = f"{line.columns[1]!r} is unknown: {_TYPES} are allowed"
-        errors.append(line.error("type", both_would_win(line.columns[1]) or known))
+        line.refuse("type", both_would_win(line.columns[1]) or known)
         return None
-    if kind is None:
-        errors.append(line.error("type", f"is missing: {_TYPES} are allowed"))
-        return None
-    names = _columns(kind).split()
+    names = _COLUMNS[kind].split()
     if len(line.columns) != len(names):
         article = "an" if kind is LinkType.ETCD else "a"
         what = f"{len(line.columns)} columns, {article} {kind.value} link has {len(names)}: {' '.join(names)}"
-        errors.append(line.error("columns", what))
+        line.refuse("columns", what)
         return None
     value = dict(zip(names, line.columns))
-    timeout_s = _parse_timeout(line, value["timeout"], errors)
+    timeout_s = _parse_timeout(line, value["timeout"])
     port = 0
     if kind.is_disk:
         device = value["device"]
         if not device.startswith("/"):
-            errors.append(line.error("device", f"{device!r} is not an absolute path"))
-        address = _parse_offset(line, value["offset"], errors)
+            line.refuse("device", f"{device!r} is not an absolute path")
+        address = _parse_offset(line, value["offset"])
     elif kind is LinkType.ETCD:
-        device, address = _parse_urls(line, value["url"], errors), value["key"]
+        device, address = _parse_urls(line, value["url"]), value["key"]
         if not _ETCD_KEY.fullmatch(address):
             what = f"{address!r} is not a key: letters, digits, '/', '.', '-' and '_' are allowed"
-            errors.append(line.error("key", what))
+            line.refuse("key", what)
     else:
         device = value["interface"]
         if len(device.encode()) > 15 or "/" in device:
-            errors.append(
-                line.error("interface", f"{device!r} is not an interface name: at most 15 bytes, no '/'")
-            )
-        address = _parse_address(line, kind, value["address"], errors)
-        port = _parse_port(line, value["port"], errors)
-    if len(errors) > known_before:
+            line.refuse("interface", f"{device!r} is not an interface name: at most 15 bytes, no '/'")
+        address = _parse_address(line, kind, value["address"])
+        port = _parse_port(line, value["port"])
+    if len(line.errors) > known_before:
         return None
     return Link(node, kind, device, address, port, timeout_s, line.number)
 
 
-def _columns(kind: LinkType) -> str:
-    if kind is LinkType.ETCD:
-        return _ETCD_COLUMNS
-    return _DISK_COLUMNS if kind.is_disk else _NETWORK_COLUMNS
-
-
-def _parse_urls(line: _Line, urls_text: str, errors: List[ConfigurationError]) -> str:
+def _parse_urls(line: _Line, urls_text: str) -> str:
     """Return the URLs normalized and with their ports, because they are part of the link's id."""
     urls = []
     for text in urls_text.split(","):
@@ -234,81 +222,62 @@ def _parse_urls(line: _Line, urls_text: str, errors: List[ConfigurationError]) -
         port = (found[3] or _ETCD_PORT) if found else ""
         if "@" in text:
             # not shown: what stands there may be a password
-            errors.append(line.error("url", "names a user: user and password belong into [etcd] of hb.conf"))
+            line.refuse("url", "names a user: user and password belong into [etcd] of hb.conf")
         elif found is None or not 1 <= int(port[1:]) <= 65535:
-            errors.append(line.error("url", f"{text!r} is not one, such as https://vote.example.com:2379"))
+            line.refuse("url", f"{text!r} is not one, such as https://vote.example.com:2379")
         else:
             urls.append(f"{found[1]}://{found[2]}{port}")
     return ",".join(dict.fromkeys(urls))
 
 
-def _parse_timeout(line: _Line, timeout_text: str, errors: List[ConfigurationError]) -> float:
+def _parse_timeout(line: _Line, timeout_text: str) -> float:
     timeout_s = float(timeout_text) if _NUMBER.fullmatch(timeout_text) else -1.0
     if not TIMEOUT_MIN_S <= timeout_s <= TIMEOUT_MAX_S:
-        errors.append(
-            line.error(
-                "timeout",
-                f"{timeout_text!r} is not allowed: {TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds are",
-            )
+        line.refuse(
+            "timeout", f"{timeout_text!r} is not allowed: {TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds are"
         )
     return timeout_s
 
 
-def _parse_offset(line: _Line, offset_text: str, errors: List[ConfigurationError]) -> str:
+def _parse_offset(line: _Line, offset_text: str) -> str:
     """Return the offset in blocks without leading zeros, because it is part of the link's id."""
     # Eighteen digits may still pass the largest file offset the kernel knows.
     blocks = int(offset_text) if _DECIMAL.fullmatch(offset_text) else -1
     if not 0 <= blocks <= (1 << 63) // BLOCK_BYTES - SLOT_BLOCKS:
-        errors.append(
-            line.error(
-                "offset",
-                f"{offset_text!r} is not an offset: a whole number of {BLOCK_BYTES}-byte blocks is allowed",
-            )
+        line.refuse(
+            "offset",
+            f"{offset_text!r} is not an offset: a whole number of {BLOCK_BYTES}-byte blocks is allowed",
         )
     return str(blocks)
 
 
-def _parse_address(line: _Line, kind: LinkType, address_text: str, errors: List[ConfigurationError]) -> str:
+def _parse_address(line: _Line, kind: LinkType, address_text: str) -> str:
     """Return the address normalized, because it is part of the link's id."""
     try:
         address = ipaddress.ip_address(address_text)
     except ValueError:
-        errors.append(line.error("address", f"{address_text!r} is not an IP address"))
+        line.refuse("address", f"{address_text!r} is not an IP address")
         return ""
     if kind is LinkType.NET and not address.is_multicast:
-        errors.append(
-            line.error(
-                "address", f"{address_text} is not a multicast group: 224.0.0.0/4 or ff00::/8 is allowed"
-            )
-        )
+        line.refuse("address", f"{address_text} is not a multicast group: 224.0.0.0/4 or ff00::/8 is allowed")
     is_broadcast = address == ipaddress.ip_address("255.255.255.255")
     if kind is LinkType.UNICAST and (address.is_multicast or address.is_unspecified or is_broadcast):
-        errors.append(
-            line.error("address", f"{address_text} is not a node's address: the receiver's is needed")
-        )
+        line.refuse("address", f"{address_text} is not a node's address: the receiver's is needed")
     return str(address)
 
 
-def _parse_port(line: _Line, port_text: str, errors: List[ConfigurationError]) -> int:
+def _parse_port(line: _Line, port_text: str) -> int:
     """Return the UDP port; as in OpenHA, it may be decimal, hexadecimal, octal, or a service name."""
     port = 0
-    if _PORT_NUMBER.fullmatch(port_text):
-        base = 16 if port_text.lower().startswith("0x") else 8 if port_text.startswith("0") else 10
-        try:
+    with contextlib.suppress(OSError, ValueError):
+        if _PORT_NUMBER.fullmatch(port_text):
+            base = 16 if port_text.lower().startswith("0x") else 8 if port_text.startswith("0") else 10
             port = int(port_text, base)
-        except ValueError:
-            port = 0
-    else:
-        try:
+        else:
             port = socket.getservbyname(port_text, "udp")
-        except (OSError, UnicodeError):
-            port = 0
     if not 1 <= port <= 65535:
-        errors.append(
-            line.error(
-                "port",
-                f"{port_text!r} is not a port: 1 to 65535, or the name of a udp service in /etc/services",
-            )
+        line.refuse(
+            "port", f"{port_text!r} is not a port: 1 to 65535, or the name of a udp service in /etc/services"
         )
     return port
 

@@ -27,7 +27,7 @@ the one case in which a sequence is handed over twice.
 
 Replays: `(incarnation, sequence)` must grow on this link, or be equal and bring a new piece.
 Not authenticated here: that a beat is *recent* when this daemon has just started; that is
-what acknowledgements are for (core), and the baseline of a disk slot (`slot_file`).
+what acknowledgements are for (core), and the baseline of a disk slot (`slot_watch`).
 
 Runs in: the link's own thread; a `Sealer` or `Opener` belongs to one thread.
 """
@@ -355,10 +355,9 @@ class Opener:
             return Rejected(RejectReason.MALFORMED, str(error))
 
     def _replayed(self, position: Tuple[int, int]) -> Rejected:
-        return Rejected(
-            RejectReason.REPLAYED,
-            f"incarnation {position[0]} sequence {position[1]} is not above {_written(self._last)}",
-        )
+        assert self._last is not None, "the first beat is no replay"
+        text = "incarnation {} sequence {} is not above {} sequence {}".format(*position, *self._last)
+        return Rejected(RejectReason.REPLAYED, text)
 
 
 def around_bytes(sender: str) -> int:
@@ -448,7 +447,3 @@ def _derive(keyring: Keyring, key: ClusterKey, sender: bytes, tag: int, session:
     # Each part with its length in front: no two different lists give the same bytes.
     parts = (b"opensvc_hb beat", keyring.cluster_id, sender, tag.to_bytes(4, "big"), session)
     return derive(key.secret, b"".join(len(part).to_bytes(4, "big") + part for part in parts))
-
-
-def _written(position: Optional[Tuple[int, int]]) -> str:
-    return "anything" if position is None else f"{position[0]} sequence {position[1]}"

@@ -63,6 +63,8 @@ SocketAddress = Union[Tuple[str, int], Tuple[str, int, int, int]]
 class DatagramCarrier(Carrier):
     """A UDP socket on one interface."""
 
+    needs_interface: Tuple[LinkRole, ...]  # the roles that use the interface that the link names
+
     def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
         super().__init__(link, cluster_tag, shape)
         self._socket: Optional[socket.socket] = None
@@ -75,7 +77,7 @@ class DatagramCarrier(Carrier):
         """Create the socket for sending or for listening; raises OSError."""
         self.close()
         self.note = ""
-        self._interface_index = self._find_interface() if self.needs_interface(role) else 0
+        self._interface_index = self._find_interface() if role in self.needs_interface else 0
         family = socket.AF_INET6 if self.is_ipv6 else socket.AF_INET
         made = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
         try:
@@ -95,13 +97,8 @@ class DatagramCarrier(Carrier):
             raise
         self._socket, self._unread = made, 0
 
-    @abstractmethod
-    def needs_interface(self, role: LinkRole) -> bool:
-        """Tell whether this role uses the interface that the link names."""
-
-    @abstractmethod
     def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
-        """Prepare a socket for `write`."""
+        """Prepare a socket for `write`; by default routing chooses the interface."""
 
     @abstractmethod
     def set_up_listener(self, made: socket.socket, interface_index: int) -> None:

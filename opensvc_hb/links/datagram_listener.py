@@ -47,7 +47,7 @@ class DatagramListener(Listener):
 
     def _refuse(self, rejected: Rejected) -> None:
         super()._refuse(rejected)
-        self._gate.refused(rejected.reason, self._clock(), self._refused_at, self._structure_at)
+        self._gate.refused(rejected.reason, self._clock(), self._refused_at, self._counted.structure_at)
 
     def _arrives(self) -> Optional[int]:
         return self._path.fileno()

@@ -1,5 +1,7 @@
 """The `dio` link: a disk slot accessed by direct I/O, bypassing this node's page cache.
 
+The slot is always read and written as a whole. `slot_sender` makes the content, `slot_watch` judges it.
+
 A device with long sectors takes whole sectors only: a write there first reads them, and puts back the other
 data. No other slot may lie in them. If the kernel refuses O_DIRECT, that is an error, because buffered reads
 would show our own cache instead of the other node's beats.
@@ -9,33 +11,93 @@ Runs in: the thread of one link.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
+from typing import Callable, Iterator
 
-from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.core.config import Link
+from opensvc_hb.links import openha_packet
+from opensvc_hb.links.carrier import NATIVE_SHAPE, CarrierFormat, LinkRole, SlotCarrier
+from opensvc_hb.links.disk_content import in_the_way
 from opensvc_hb.links.sectors import Extent, sharing_text, whole_sectors
 from opensvc_hb.links.slot import BLOCK_BYTES
-from opensvc_hb.links.slot_file import SlotFile, explained
+from opensvc_hb.linux.disk_file import DiskFile
 
 # From 512 bytes to 64 KiB: what devices and file systems have.
 SECTORS_BYTES = tuple(BLOCK_BYTES << power for power in range(8))
 
 
-class DioCarrier(SlotFile):
+class DioCarrier(SlotCarrier):
     """Direct I/O on a block device, or an image file."""
 
-    _sector_bytes = BLOCK_BYTES
+    def __init__(
+        self,
+        link: Link,
+        cluster_tag: bytes,
+        shape: CarrierFormat = NATIVE_SHAPE,
+        make_file: Callable[[], DiskFile] = DiskFile,  # of what it is read and written by
+    ) -> None:
+        super().__init__(link, cluster_tag, shape)
+        start = int(link.address)
+        self.extent = Extent(start, start + shape.slot_blocks)
+        self.position_bytes = start * BLOCK_BYTES
+        self.file = make_file()
+        self._sector_bytes = BLOCK_BYTES
+
+    def open(self, role: LinkRole) -> None:
+        self.close()
+        self.note = ""
+        self.open_device(role)
+        if role is LinkRole.SENDER:
+            self._see_what_is_there()
+
+    def read(self) -> bytes:
+        content = self.read_blocks(self.extent)
+        if len(content) != self.slot_bytes:
+            raise OSError(
+                errno.EIO,
+                f"{self.link.device}: {len(content)} of {self.slot_bytes} bytes at {self.link.address}: "
+                "too small",
+            )
+        return content
+
+    def write(self, content: bytes) -> None:
+        """Write the slot, and return only when other nodes can read the new content."""
+        written = self.write_slot(content)
+        if written != self.slot_bytes:
+            raise OSError(errno.EIO, f"{self.link.device}: {written} of {self.slot_bytes} bytes written")
+
+    def close(self) -> None:
+        self.file.close()
+
+    def _see_what_is_there(self) -> None:
+        """Raise OSError if the first write would damage anything but a heartbeat's slot."""
+        content = self.read()
+        what = in_the_way(
+            self.read_blocks, self.extent, self.shape.neighbours, self.link.node, self.cluster_tag
+        )
+        if what:
+            device = self.link.device
+            raise OSError(
+                errno.EMEDIUMTYPE,
+                f"{device} holds {what}: nothing is written there. Is it the heartbeat's disk, and may that "
+                f"be lost? hbmgr clear-disk {device}",
+            )
+        structure = openha_packet.decode(content[: openha_packet.STRUCTURE_BYTES])
+        if isinstance(structure, openha_packet.Structure) and structure.node.lower() != self.link.node:
+            self.note = f"replaced a slot: OpenHA's, of {structure.node}"
 
     def open_device(self, role: LinkRole) -> None:
-        """Open the device with O_DIRECT, and determine its sector size."""
+        """Open the device with O_DIRECT, and determine its sector size; a listener only reads it."""
         mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
-        device = self.link.device
         try:
-            self.file.open(device, mode | os.O_DIRECT)
+            with self._explained("opened"):
+                self.file.open(self.link.device, mode | os.O_DIRECT)
         except OSError as error:
             if error.errno == errno.EINVAL:
                 raise self._no_direct_io() from error
-            raise explained(error, f"{device} cannot be opened") from error
+            raise
         try:
             self._fit_sectors()
         except OSError:
@@ -43,7 +105,7 @@ class DioCarrier(SlotFile):
             raise
 
     def read_blocks(self, extent: Extent) -> bytes:
-        """Return these blocks, using a single read of the sectors that contain them."""
+        """Return these blocks, using a single read of their sectors; fewer at the end of the disk."""
         sectors = whole_sectors(extent, self._sector_bytes)
         before = (extent.start - sectors.start) * BLOCK_BYTES
         content = self._read_sectors(sectors)
@@ -51,24 +113,21 @@ class DioCarrier(SlotFile):
 
     def write_slot(self, content: bytes) -> int:
         """Write the slot with a single write, preserving other data in its sectors."""
+        # Returns how many of its bytes were written.
         sectors = whole_sectors(self.extent, self._sector_bytes)
         start_bytes = sectors.start * BLOCK_BYTES
         before = self.position_bytes - start_bytes
         if sectors != self.extent:
             around = self._read_sectors(sectors).ljust(sectors.end * BLOCK_BYTES - start_bytes, b"\0")
             content = around[:before] + content + around[before + self.slot_bytes :]
-        try:
+        with self._explained("written"):
             count = self.file.write(start_bytes, content)
-        except OSError as error:
-            raise explained(error, f"{self.link.device} cannot be written") from error
         return max(0, min(count - before, self.slot_bytes))
 
     def _read_sectors(self, sectors: Extent) -> bytes:
-        try:
+        with self._explained("read"):
             length = (sectors.end - sectors.start) * BLOCK_BYTES
             return self.file.read(sectors.start * BLOCK_BYTES, length)
-        except OSError as error:
-            raise explained(error, f"{self.link.device} cannot be read") from error
 
     def _fit_sectors(self) -> None:
         """Find the smallest sector size that works; raise OSError if another slot shares a sector."""
@@ -88,3 +147,12 @@ class DioCarrier(SlotFile):
     def _no_direct_io(self) -> OSError:
         what = f"{self.link.device}: no direct I/O: use a block device, or a file on ext4 or xfs"
         return OSError(errno.EINVAL, what)
+
+    @contextlib.contextmanager
+    def _explained(self, done: str) -> Iterator[None]:
+        """Give an error a sentence that names what was tried and why it failed."""
+        try:
+            yield
+        except OSError as error:
+            why = os.strerror(error.errno or errno.EIO)
+            raise OSError(error.errno, f"{self.link.device} cannot be {done}: {why}") from error

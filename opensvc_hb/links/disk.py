@@ -19,7 +19,6 @@ from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.dio import DioCarrier
 from opensvc_hb.links.sectors import Extent, whole_sectors
 from opensvc_hb.links.slot import BLOCK_BYTES
-from opensvc_hb.links.slot_file import explained
 
 PAGE_BYTES = 4096
 BUFFERED_NOTE = "no direct I/O here: through the page cache"
@@ -44,33 +43,27 @@ class DiskCarrier(DioCarrier):
         """Read by direct I/O if possible; otherwise drop the cached pages, then read."""
         if not self._is_buffered:
             return super().read_blocks(extent)
-        try:
+        with self._explained("read"):
             self._forget(extent)
             return self.file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
-        except OSError as error:
-            raise explained(error, f"{self.link.device} cannot be read") from error
 
     def write_slot(self, content: bytes) -> int:
         """Write by direct I/O if possible; otherwise write, sync, and drop the cached pages."""
         if not self._is_buffered:
             return super().write_slot(content)
-        try:
+        with self._explained("written"):
             self._forget(self.extent)
             written = self.file.write(self.position_bytes, content)
             self.file.sync()
             self._forget(self.extent)
-        except OSError as error:
-            raise explained(error, f"{self.link.device} cannot be written") from error
         return written
 
     def _open_buffered(self, role: LinkRole) -> None:
         mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
         self._is_buffered = True
         self.note = BUFFERED_NOTE
-        try:
+        with self._explained("opened"):
             self.file.open(self.link.device, mode)
-        except OSError as error:
-            raise explained(error, f"{self.link.device} cannot be opened") from error
 
     def _forget(self, extent: Extent) -> None:
         """Drop the pages of these blocks from the cache; pages are dropped whole or not at all."""

@@ -5,7 +5,7 @@ nothing foreign. So may a place on a disk that is empty, or has nothing but othe
 else is somebody's data, even if the place itself is empty. OpenHA's slots are longer than ours and may
 overlap the place, so what begins a little before it counts as well.
 
-Pure; called before a sender's first write (`slot_file`), by `hbmgr check` and by `hbmgr clear-disk`.
+Pure; called before a sender's first write (`dio`), by `hbmgr check` and by `hbmgr clear-disk`.
 Source: where the signatures are is told by libblkid's superblock probes, and by each format's description.
 """
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Callable, Iterator, List, NamedTuple, Sequence
 
 from opensvc_hb.links import openha_packet
-from opensvc_hb.links.sectors import Extent
+from opensvc_hb.links.sectors import Extent, sharing
 from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BLOCKS, SLOT_MAGIC, tag_of
 
 # What tells a disk with something on it from an empty one: every format begins in here.
@@ -106,14 +106,10 @@ def parts_to_empty(read: ReadBlocks, places: Sequence[Extent], node: str, tag: b
         slots = [
             slot
             for slot in slots_in(data, region.start, node, tag)
-            if slot.is_ours or not any(_overlap(slot.extent, place) for place in places)
+            if slot.is_ours or sharing(slot.extent, places, BLOCK_BYTES) is None
         ]
         found += strange_parts(data, region.start, slots)
     return found
-
-
-def _overlap(one: Extent, other: Extent) -> bool:
-    return one.start < other.end and other.start < one.end
 
 
 def _extent(first_block: int, at: int, length: int) -> Extent:

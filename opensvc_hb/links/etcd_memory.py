@@ -60,7 +60,7 @@ class Memory:
         self._change = ""
         self._changed_at = 0.0
         self._forget()
-        self._is_new, self._is_alone = False, self._place.is_doubted
+        self._is_new, self.is_alone = False, self._place.is_doubted
 
     def _forget(self) -> None:
         self._cluster = ""
@@ -71,7 +71,8 @@ class Memory:
         self._is_new = True
         # The revision of what stood in the key when this etcd was believed, and had replaced another one.
         self._left: Optional[int] = None
-        self._is_alone = True
+        # The etcd was replaced, and not all other nodes are known to write to the new one.
+        self.is_alone = True
         # Revisions of the other nodes' keys when ours was first written there.
         self._others: Tuple[int, ...] = ()
 
@@ -119,16 +120,11 @@ class Memory:
         """Tell whether the key has not been written since this etcd replaced the previous one."""
         return revision == self._left
 
-    @property
-    def is_alone(self) -> bool:
-        """Tell whether the etcd was replaced, and not all other nodes are known to write to the new one."""
-        return self._is_alone
-
     def saw_others(self, revisions: Sequence[int]) -> None:
         """Record when the other nodes' keys were last written; 0 for never."""
         self._others = self._others or tuple(revisions)
-        self._is_alone = any(now == before for now, before in zip(revisions, self._others))
-        self._place.doubt(self._is_alone)
+        self.is_alone = any(now == before for now, before in zip(revisions, self._others))
+        self._place.doubt(self.is_alone)
 
     def _note(self, change: str, is_first: bool = True) -> None:
         self._forget()
@@ -147,9 +143,7 @@ class Memories:
         self._path = path
         self._clock = clock
         self._lock = threading.Lock()
-        self._places: Dict[str, Place] = {}
-        for urls in self._doubted_before():
-            self._places[urls] = Place(True, self._keep)
+        self._places = {urls: Place(True, self._keep) for urls in self._doubted_before()}
         self._lines: Dict[str, Memory] = {}
 
     def of(self, link: Link) -> Memory:

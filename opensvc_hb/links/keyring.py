@@ -112,10 +112,7 @@ class Keyring:
 
     def key(self, key_id: int) -> Optional[ClusterKey]:
         """Return the key with this id; None if the keyring does not have it."""
-        for key in self.keys:
-            if key.id == key_id:
-                return key
-        return None
+        return next((key for key in self.keys if key.id == key_id), None)
 
 
 def opened_by(said: bytes, marks: Mapping[int, bytes]) -> Optional[Tuple[int, ...]]:
@@ -189,20 +186,18 @@ def read(path: Path) -> Keyring:
     try:
         # A pipe in its place must not hold us.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            # The open file is judged, not the path: nobody may swap it in between.
+            _refuse_strangers(path, os.fstat(descriptor))
+            content = os.read(descriptor, MAX_BYTES + 1)
+        finally:
+            os.close(descriptor)
     except FileNotFoundError:
         raise ConfigurationError(
             str(path), 0, "", "does not exist: run `hbmgr keygen` on one node, then copy it to the others"
         ) from None
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    try:
-        # The open file is judged, not the path: nobody may swap it in between.
-        _refuse_strangers(path, os.fstat(descriptor))
-        content = os.read(descriptor, MAX_BYTES + 1)
-    except OSError as error:
-        raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    finally:
-        os.close(descriptor)
     return parse(decode(within_limit(content, str(path)), str(path)).text, str(path))
 
 

@@ -140,20 +140,8 @@ def read_clear_lease(data: bytes) -> Union[ClearLease, NoLease]:
         return NoLease("written by a version without lease")
     if len(data) != BLOCK_BYTES or not data.startswith(LEASE_MAGIC):
         return NoLease("foreign content where its lease should be")
-    (
-        _,
-        version,
-        flags,
-        key_id,
-        cluster_tag,
-        link_tag,
-        incarnation,
-        sequence,
-        writes,
-        longest_timeout_s,
-        node_length,
-        claims_length,
-    ) = _FIXED.unpack_from(data)
+    _, version, flags, key_id, cluster_tag, link_tag, *of_lease = _FIXED.unpack_from(data)
+    incarnation, sequence, writes, longest_timeout_s, node_length, claims_length = of_lease
     if version != LEASE_VERSION:
         return NoLease(f"its lease is of format version {version}, {LEASE_VERSION} is known here")
     if not 1 <= node_length <= NODE_NAME_MAX_BYTES or claims_length > NODE_NAME_MAX_BYTES:

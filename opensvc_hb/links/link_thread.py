@@ -17,9 +17,10 @@ from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Callable, Mapping, Optional, Tuple
+from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.core.events import Event, LinkFailed
+from opensvc_hb.core.records import replace
 from opensvc_hb.links.carrier import LinkEnd, LinkRole
 from opensvc_hb.links.codec_native import RejectReason
 
@@ -66,7 +67,8 @@ class LinkThread(ABC):
         link = carrier.link
         end = "send" if role is LinkRole.SENDER else "listen"
         self.link = link
-        self._told: Tuple[Any, ...] = ()  # the fields of `LinkCounters` behind the role, replaced as a whole
+        self.counters = LinkCounters(link.id, role)  # as published; any thread may read them
+        self._counted = self.counters  # as they are now; only the link's thread reads them
         self._carrier = carrier
         self._role = role
         self._put = put
@@ -74,16 +76,8 @@ class LinkThread(ABC):
         self._is_open = False
         self._failures = 0
         self._retry_at = 0.0
-        self._sent = 0
-        self._received = 0
-        self._errors = 0
         self._rejected: Counter[RejectReason] = Counter()
         self._failing_with = ""
-        self._last_error = ""
-        self._last_rejection = ""
-        self._last_at: Optional[float] = None
-        self._key_id = 0
-        self._structure_at: Optional[float] = None
         self._objection: Callable[[], str] = lambda: ""
         self._stop_at = 0.0
         self._stopped = threading.Event()
@@ -154,11 +148,10 @@ class LinkThread(ABC):
         # The first retry comes with the next beat or look, later ones after up to a quarter of the timeout:
         # a path that comes back must be heard well before it is missed.
         self._close_carrier()
-        self._errors += 1
+        self._count(errors=self._counted.errors + 1, last_error=reason)
         longest_s = min(RETRY_MAX_S, self.link.timeout_s / 4)
         self._retry_at = self._clock() + min(longest_s, _RETRY_FIRST_S * 2 ** min(self._failures, 10))
         self._failures += 1
-        self._last_error = reason
         if reason != self._failing_with:
             self._failing_with = reason
             LOG.warning("%s %s: %s", self._role.value, self.link.id, reason)
@@ -182,26 +175,13 @@ class LinkThread(ABC):
         """Return a note on the link's current state; "" if there is none."""
         return self._carrier.note
 
-    @property
-    def counters(self) -> LinkCounters:
-        """Return the counters. Runs in: any thread."""
-        return LinkCounters(self.link.id, self._role, *self._told)
+    def _count(self, **changes: Any) -> None:
+        self._counted = replace(self._counted, **changes)
 
     def _publish(self) -> None:
         """Publish the current counters to other threads atomically."""
-        self._told = (
-            self._sent,
-            self._received,
-            MappingProxyType(dict(self._rejected)),
-            self._errors,
-            bool(self._failing_with),
-            self._last_error,
-            self._last_rejection,
-            self._last_at,
-            self._note(),
-            self._key_id,
-            self._structure_at,
-        )
+        rejected, failing = MappingProxyType(dict(self._rejected)), bool(self._failing_with)
+        self.counters = replace(self._counted, rejected=rejected, failing=failing, note=self._note())
 
 
 def reason_of(error: OSError) -> str:

@@ -21,7 +21,7 @@ import queue
 import select
 from abc import abstractmethod
 from threading import Event
-from typing import List, Optional, Protocol, Tuple, Union
+from typing import List, Optional, Tuple, Union
 
 from opensvc_hb.core import events as ev
 from opensvc_hb.core.config import Link
@@ -30,7 +30,7 @@ from opensvc_hb.core.messages import Beat, link_tag
 from opensvc_hb.core.records import replace
 from opensvc_hb.links.carrier import Arrival, LinkEnd, LinkRole, SlotCarrier
 from opensvc_hb.links.codec_native import Rejected, RejectReason, read_clear_header, sealing_key_id
-from opensvc_hb.links.codec_openha import Result, is_disbelieved
+from opensvc_hb.links.codec_openha import NativeReader, Result, StructureReader, is_disbelieved
 from opensvc_hb.links.link_thread import Clock, LinkThread, PutEvent, reason_of
 from opensvc_hb.links.openha_packet import SLOT_BYTES as STRUCTURE_SLOT_BYTES
 from opensvc_hb.links.openha_packet import native_part
@@ -46,14 +46,7 @@ REST_LOOKS = 5
 _KEY_DIFFERS = frozenset({RejectReason.FOREIGN_CLUSTER, RejectReason.UNKNOWN_KEY, RejectReason.NOT_AUTHENTIC})
 
 
-class Reader(Protocol):
-    """Decodes datagrams; each codec has its own reader."""
-
-    def read(self, data: bytes, /) -> Tuple[Result, ...]:
-        """Decode one datagram; accepts any bytes."""
-
-    def begin_again(self) -> None:
-        """Forget the accepted heartbeats, because the next datagram may be old."""
+Reader = Union[NativeReader, StructureReader]  # decodes datagrams; each codec has its own reader
 
 
 class Listener(LinkThread):
@@ -190,21 +183,20 @@ class Listener(LinkThread):
                     number = (result.incarnation, result.sequence)
                     self._put(ev.PromiseFound(self.link.id, *number, result.restarting_for_s))
             else:
-                self._received += 1
+                self._count(received=self._counted.received + 1)
                 if isinstance(result, ev.LegacyBeat):
                     self._hear(result, at)
                 elif isinstance(result, Beat):
-                    self._last_at = self._clock()
-                    self._key_id = sealing_key_id(native_part(arrival.datagram))
+                    self._count(last_at=self._clock(), key_id=sealing_key_id(native_part(arrival.datagram)))
                     self._heard_beat(result)
                     self._put(ev.BeatReceived(self.link.id, result, at))
         return results
 
     def _refuse(self, rejected: Rejected) -> None:
         self._rejected[rejected.reason] += 1
-        self._last_rejection = rejected.text
+        self._count(last_rejection=rejected.text)
         if rejected.reason is RejectReason.OPENHA:
-            self._structure_at = self._clock()
+            self._count(structure_at=self._clock())
 
     def _tell_refused(self, why: str, datagram: Optional[bytes] = None) -> None:
         """Tell the core, at a limited rate, that messages under the peer's name cannot be decoded."""
@@ -216,7 +208,7 @@ class Listener(LinkThread):
             self._put(ev.BeatRefused(self.link.id, why))
 
     def _hear(self, beat: ev.LegacyBeat, at: float) -> None:
-        self._last_at = self._clock()
+        self._count(last_at=self._clock())
         self._put(replace(beat, at=at))
 
 
@@ -307,7 +299,7 @@ class SlotListener(Listener):
         results = () if self._watch is None else self._read_native(self._watch, content, read_at, seen_at)
         # A structure that came with a native beat says nothing more.
         if isinstance(structure, ev.LegacyBeat) and all(is_disbelieved(result) for result in results):
-            self._received += 1
+            self._count(received=self._counted.received + 1)
             self._hear(structure, seen_at)
 
     def _read_native(

@@ -100,22 +100,17 @@ def objection(link: Link, links: Sequence[Link], node: str, protocol: Protocol) 
     return next((error.what for error in errors if error.line == link.line), "")
 
 
+@dataclass(eq=False)
 class _Check:
     """One check of one file: collects errors and notes, remembers the slots seen."""
 
-    def __init__(
-        self,
-        node: str,
-        path: str,
-        machine: MachineFacts,
-        blocks: Mapping[Link, int],
-        may_be_late: Callable[[Link], bool],
-    ) -> None:
-        self._blocks = blocks
-        self._may_be_late = may_be_late
-        self._node = node
-        self._path = path
-        self._machine = machine
+    node: str
+    path: str
+    machine: MachineFacts
+    blocks: Mapping[Link, int]
+    may_be_late: Callable[[Link], bool]
+
+    def __post_init__(self) -> None:
         self._slots: List[Tuple[Link, DeviceFacts]] = []
         self._settled: Dict[str, List[Extent]] = {}
         self.errors: List[ConfigurationError] = []
@@ -124,28 +119,28 @@ class _Check:
     def network(self, link: Link) -> None:
         """Check the link's interface, if this node's end of the link uses it."""
         # Source: OpenHA's unicast sender leaves the interface to routing; ours does too.
-        sends = link.node == self._node
+        sends = link.node == self.node
         if sends and link.type is LinkType.UNICAST:
             return
-        known = self._machine.interfaces
+        known = self.machine.interfaces
         if link.device not in known:
             have = ", ".join(sorted(known))
-            self._missing(link, "interface", f"{link.device!r} does not exist on {self._node} (have {have})")
+            self._missing(link, "interface", f"{link.device!r} does not exist on {self.node} (have {have})")
             return
         version = ipaddress.ip_address(link.address).version
         addresses = [a for a in known[link.device] if ipaddress.ip_address(a).version == version]
         if not addresses:
-            self._missing(link, "interface", f"{link.device} has no IPv{version} address on {self._node}")
+            self._missing(link, "interface", f"{link.device} has no IPv{version} address on {self.node}")
         elif link.type is LinkType.UNICAST and not _hears(link, addresses):
             self._note(
                 link,
                 "address",
                 f"{link.address} is not an address of {link.device} here (it has {', '.join(addresses)}): "
-                f"{self._node} will not hear {link.node} on this link",
+                f"{self.node} will not hear {link.node} on this link",
             )
 
     def disk(self, link: Link) -> None:
-        facts = self._machine.device(link.device)
+        facts = self.machine.device(link.device)
         if isinstance(facts, str):
             tell = self._error if facts == NO_DEVICE else self._missing
             tell(link, "device", f"{link.device} {facts}")
@@ -159,7 +154,7 @@ class _Check:
         if facts.lasting_name:
             what = f"{link.device} may be another disk after a boot, {facts.lasting_name} is always this one"
             self._note(link, "device", what)
-        slot_bytes = self._blocks[link] * BLOCK_BYTES
+        slot_bytes = self.blocks[link] * BLOCK_BYTES
         end_bytes = int(link.address) * BLOCK_BYTES + slot_bytes
         if facts.size_bytes == 0:
             # A disk that lost its array must not keep a node with live networks out of the cluster.
@@ -179,14 +174,14 @@ class _Check:
     def _in_own_sectors(self, link: Link, facts: DeviceFacts) -> None:
         """Refuse a slot that shares a sector with an earlier slot, and suggest a free offset."""
         start = int(link.address)
-        slot = Extent(start, start + self._blocks[link])
+        slot = Extent(start, start + self.blocks[link])
         settled = self._settled.setdefault(facts.identity, [])
         text = sharing_text(slot, settled, facts.sector_bytes)
         if text:
             self._error(link, "offset", text)
             start = next_offset(slot, settled, facts.sector_bytes)
         # where it will be: the advice for the next line counts with it
-        settled.append(Extent(start, start + self._blocks[link]))
+        settled.append(Extent(start, start + self.blocks[link]))
 
     def _beside(self, link: Link, facts: DeviceFacts) -> bool:
         """Compare the slot with earlier slots on the same device, under any of the device's names."""
@@ -196,11 +191,11 @@ class _Check:
             if before_facts.identity != facts.identity:
                 continue
             first, second = sorted((link, before), key=lambda one: int(one.address))
-            if int(second.address) - int(first.address) < self._blocks[first]:
+            if int(second.address) - int(first.address) < self.blocks[first]:
                 overlaps = True
                 # Under one name, the reading of the file has said so already.
                 if link.device != before.device:
-                    self.errors.append(overlap_error(self._path, link, before, self._blocks[first]))
+                    self.errors.append(overlap_error(self.path, link, before, self.blocks[first]))
             elif LinkType.DISK in (link.type, before.type) and self._share_page(first, second):
                 self._note(
                     link,
@@ -213,21 +208,21 @@ class _Check:
 
     def _share_page(self, first: Link, second: Link) -> bool:
         """Tell whether two slots that do not overlap touch one page."""
-        last_block = int(first.address) + self._blocks[first] - 1
+        last_block = int(first.address) + self.blocks[first] - 1
         return last_block * BLOCK_BYTES // PAGE_BYTES == int(second.address) * BLOCK_BYTES // PAGE_BYTES
 
     def _error(self, link: Link, where: str, what: str) -> None:
-        self.errors.append(ConfigurationError(self._path, link.line, where, what))
+        self.errors.append(ConfigurationError(self.path, link.line, where, what))
 
     def _missing(self, link: Link, where: str, what: str) -> None:
         """Report a missing device or interface: as a note if it may appear later, else as an error."""
-        if self._may_be_late(link):
+        if self.may_be_late(link):
             self._note(link, where, f"{what}: the link is DOWN until that is fixed")
         else:
             self._error(link, where, what)
 
     def _note(self, link: Link, where: str, what: str) -> None:
-        self.notes.append(f"{self._path}:{link.line}: {where}: {what}")
+        self.notes.append(f"{self.path}:{link.line}: {where}: {what}")
 
 
 def device_facts(path: str) -> Union[DeviceFacts, str]:

@@ -26,10 +26,8 @@ _IP_MULTICAST_ALL = 49  # from linux/in.h; the socket module does not name it
 class NetCarrier(DatagramCarrier):
     """Multicast, IPv4 or IPv6."""
 
+    needs_interface = (LinkRole.SENDER, LinkRole.LISTENER)
     _refreshes = 0
-
-    def needs_interface(self, role: LinkRole) -> bool:
-        return True
 
     def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
         """Send only on the link's interface, regardless of routing."""
@@ -83,18 +81,12 @@ class NetCarrier(DatagramCarrier):
             self._join(self._socket, self._interface_index)
 
     def _join(self, made: socket.socket, interface_index: int) -> None:
-        if self.is_ipv6:
-            option = (socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP)
-        else:
-            option = (socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP)
-        _set_while_others_run(made, *option, self._membership(interface_index))
+        option = socket.IPV6_JOIN_GROUP if self.is_ipv6 else socket.IP_ADD_MEMBERSHIP
+        _set_while_others_run(made, option, self._membership(interface_index))
 
     def _leave(self, made: socket.socket, interface_index: int) -> None:
-        if self.is_ipv6:
-            option = (socket.IPPROTO_IPV6, socket.IPV6_LEAVE_GROUP)
-        else:
-            option = (socket.IPPROTO_IP, socket.IP_DROP_MEMBERSHIP)
-        _set_while_others_run(made, *option, self._membership(interface_index))
+        option = socket.IPV6_LEAVE_GROUP if self.is_ipv6 else socket.IP_DROP_MEMBERSHIP
+        _set_while_others_run(made, option, self._membership(interface_index))
 
     def _membership(self, interface_index: int) -> bytes:
         """Return the kernel's ip_mreqn or ipv6_mreq: a group and an interface, by number."""
@@ -103,13 +95,14 @@ class NetCarrier(DatagramCarrier):
         return struct.pack("@4s4si", socket.inet_aton(self.link.address), bytes(4), interface_index)
 
 
-def _set_while_others_run(made: socket.socket, level: int, option: int, value: bytes) -> None:
+def _set_while_others_run(made: socket.socket, option: int, value: bytes) -> None:
     """Set a socket option like `setsockopt`, but release the GIL during the call."""
     # For a group the kernel takes the lock under which all interfaces of the machine are changed. Its
     # holder may have lost its processor on a busy machine, and `socket.setsockopt` would keep every
     # thread of this daemon waiting with it, those that beat too.
     import ctypes
 
+    level = socket.IPPROTO_IPV6 if made.family == socket.AF_INET6 else socket.IPPROTO_IP
     library = ctypes.CDLL(None, use_errno=True)
     if library.setsockopt(made.fileno(), level, option, value, len(value)) != 0:
         number = ctypes.get_errno()

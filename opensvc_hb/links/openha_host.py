@@ -13,6 +13,7 @@ import socket
 import sys
 import threading
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable
 
@@ -22,32 +23,28 @@ HOSTID_FILE = Path("/etc/hostid")
 _HOSTID_BYTES = 4
 
 
+@dataclass(eq=False)
 class Host:
     """The machine of this node, as its structures describe it."""
 
-    def __init__(
-        self,
-        name: str,  # the node's name, as `uname -n` spells it
-        pid: int,  # the process that sends
-        # returns the hostid; may take as long as a name server's silence
-        find_hostid: Callable[[], int] = lambda: 0,
-        wall_s: Callable[[], float] = time.time,  # seconds since 1970
-    ) -> None:
-        self.name = name
-        self.pid = pid
+    name: str  # the node's name, as `uname -n` spells it
+    pid: int  # the process that sends
+    # returns the hostid; may take as long as a name server's silence
+    find_hostid: Callable[[], int] = lambda: 0
+    wall_s: Callable[[], float] = time.time  # seconds since 1970
+
+    def __post_init__(self) -> None:
         self.hostid = 0  # 0 until it was found; set once, by the thread that looks for it
-        self._find_hostid = find_hostid
-        self._wall_s = wall_s
 
     def start(self) -> None:
         threading.Thread(target=self._find, name="hostid", daemon=True).start()
 
     def elapsed(self) -> int:
         """Return the wall clock in whole seconds, as OpenHA packets carry it."""
-        return int(self._wall_s())
+        return int(self.wall_s())
 
     def _find(self) -> None:
-        self.hostid = self._find_hostid()
+        self.hostid = self.find_hostid()
 
 
 def this_host(node: str) -> Host:

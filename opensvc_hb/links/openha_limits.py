@@ -19,7 +19,7 @@ Source: OpenHA 0.5.0: 129 services, 17 lines and slots 18 blocks apart were trie
 from __future__ import annotations
 
 import ipaddress
-from typing import Iterable, List, Sequence, Tuple
+from typing import Iterable, Iterator, List, Sequence, Tuple
 
 from opensvc_hb.core.config import Link, LinkType, Protocol
 from opensvc_hb.errors import ConfigurationError
@@ -68,18 +68,10 @@ def check_links(
     errors: List[ConfigurationError] = []
     notes: List[str] = []
     for index, link in enumerate(links):
-        if link.type is LinkType.ETCD:
-            if protocol is Protocol.OPENHA:
-                what = f"etcd carries native beats only: leave this line out, {because}"
-                errors.append(ConfigurationError(path, link.line, "type", what))
-            continue
-        errors.extend(_timeout(link, path, because))
+        for where, what in _unsupported(link, links[:index], protocol, because):
+            errors.append(ConfigurationError(path, link.line, where, what))
         if link.type.is_disk:
-            errors.extend(_spacing(link, links[:index], path, because))
             notes.extend(_disk_notes(link, links, protocol, path))
-        elif ipaddress.ip_address(link.address).version != 4:
-            what = f"{link.address} is not an IPv4 address: the C program, {because}, knows no other"
-            errors.append(ConfigurationError(path, link.line, "address", what))
     errors.extend(_lines(links, path, because))
     return tuple(errors), tuple(notes)
 
@@ -110,32 +102,36 @@ def check_services(names: Iterable[str], protocol: Protocol, path: str) -> Tuple
     return tuple(errors)
 
 
-def _timeout(link: Link, path: str, because: str) -> List[ConfigurationError]:
-    if link.timeout_s >= TIMEOUT_MIN_S and link.timeout_s == int(link.timeout_s):
-        return []
-    what = (
-        f"{link.timeout_s:g} is not allowed {because}: "
-        f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
-    )
-    return [ConfigurationError(path, link.line, "timeout", what)]
+def _unsupported(
+    link: Link, before: Sequence[Link], protocol: Protocol, because: str
+) -> Iterator[Tuple[str, str]]:
+    """Yield each column of a line that OpenHA does not support, with the reason."""
+    if link.type is LinkType.ETCD:
+        if protocol is Protocol.OPENHA:
+            yield "type", f"etcd carries native beats only: leave this line out, {because}"
+        return
+    if link.timeout_s < TIMEOUT_MIN_S or link.timeout_s != int(link.timeout_s):
+        why = f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
+        yield "timeout", f"{link.timeout_s:g} is not allowed {because}: {why}"
+    if link.type.is_disk:
+        yield from (("offset", what) for what in _spacing(link, before, because))
+    elif ipaddress.ip_address(link.address).version != 4:
+        yield "address", f"{link.address} is not an IPv4 address: the C program, {because}, knows no other"
 
 
-def _spacing(link: Link, before: Sequence[Link], path: str, because: str) -> List[ConfigurationError]:
-    """Return an error for each earlier slot that overlaps this one only in OpenHA's larger format."""
-    errors = []
+def _spacing(link: Link, before: Sequence[Link], because: str) -> Iterator[str]:
+    """Yield an error for each earlier slot that overlaps this one only in OpenHA's larger format."""
     for other in before:
         if not other.type.is_disk or other.device != link.device:
             continue
         apart = abs(int(link.address) - int(other.address))
         # Nearer ones overlap in every format: the reading of the file has said so.
         if slot.SLOT_BLOCKS <= apart < openha_packet.SLOT_BLOCKS:
-            what = (
+            yield (
                 f"{link.address} overlaps the slot of line {other.line} at {other.address}: {because} a slot "
                 f"takes {openha_packet.SLOT_BLOCKS} blocks of {slot.BLOCK_BYTES} bytes, so offsets are at "
                 f"least {openha_packet.SLOT_BLOCKS} apart (and {BOTH_SLOT_BLOCKS} for both formats)"
             )
-            errors.append(ConfigurationError(path, link.line, "offset", what))
-    return errors
 
 
 def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str) -> List[str]:

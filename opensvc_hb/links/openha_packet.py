@@ -108,7 +108,8 @@ def encode_slot(structure: bytes) -> bytes:
 def decode(data: bytes) -> Union[Structure, Rejected]:
     """Decode an OpenHA packet (`STRUCTURE_BYTES` long), or return why it is invalid. Accepts any bytes."""
     if len(data) != STRUCTURE_BYTES:
-        return refuse_length(len(data))
+        reason = RejectReason.TOO_SHORT if len(data) < STRUCTURE_BYTES else RejectReason.TOO_LONG
+        return Rejected(reason, f"{len(data)} bytes, OpenHA's structure has {STRUCTURE_BYTES}")
     node_bytes, up, _, port, address = _HEAD.unpack_from(data)
     node = _name(node_bytes, "the node name")
     if isinstance(node, Rejected):
@@ -150,13 +151,6 @@ def is_no_accident(data: bytes, node: str) -> bool:
         return False
     has_states = all(0 <= state <= State.FORCE_STOP for state in _STATES.unpack_from(data, _STATES_AT))
     return has_states and (found.up == 1 or found.node.lower() == node)
-
-
-def refuse_length(length: int) -> Rejected:
-    """Return the rejection for data that is too short or too long for an OpenHA packet."""
-    if length < STRUCTURE_BYTES:
-        return Rejected(RejectReason.TOO_SHORT, f"{length} bytes, OpenHA's structure has {STRUCTURE_BYTES}")
-    return Rejected(RejectReason.TOO_LONG, f"{length} bytes, OpenHA's structure has {STRUCTURE_BYTES}")
 
 
 def is_never_written(data: bytes) -> bool:

@@ -12,11 +12,12 @@ import threading
 import time
 from abc import abstractmethod
 from dataclasses import dataclass, replace
-from typing import List, Optional, Protocol
+from typing import Optional, Union
 
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.links.carrier import Carrier, LinkEnd, LinkRole
 from opensvc_hb.links.codec_native import BeatTooLargeError, Sealer
+from opensvc_hb.links.codec_openha import StructureSealer
 from opensvc_hb.links.link_thread import Clock, LinkThread, PutEvent, reason_of
 from opensvc_hb.linux.wakeup import Bell
 
@@ -138,16 +139,12 @@ class Sender(LinkThread):
             self._fail(reason_of(error))
         else:
             if is_sent:
-                self._last_at = self._clock()
+                self._count(last_at=self._clock())
             self._worked()
             self._publish()
 
 
-class Sealing(Protocol):
-    """Makes a beat's datagrams; a codec's sealer."""
-
-    def seal(self, beat: Beat, with_table: bool, limit_bytes: int, /) -> List[bytes]:
-        """Return the datagrams; raises BeatTooLargeError."""
+Sealing = Union[Sealer, StructureSealer]  # makes a beat's datagrams
 
 
 class DatagramSender(Sender):
@@ -166,5 +163,5 @@ class DatagramSender(Sender):
     def _write(self, offer: Offer, began_at: float) -> bool:
         for datagram in self._sealer.seal(offer.beat, offer.with_table, self._path.limit_bytes):
             self._path.write(datagram)
-            self._sent += 1
+            self._count(sent=self._counted.sent + 1)
         return True

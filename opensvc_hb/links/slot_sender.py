@@ -58,11 +58,6 @@ def write_and_read_back(path: SlotCarrier, content: bytes) -> None:
         )
 
 
-def nothing_before(_beat: Beat) -> bytes:
-    """Return the empty prefix of a native slot."""
-    return b""
-
-
 class SlotSender(Sender):
     """Writes one slot of ours."""
 
@@ -74,7 +69,7 @@ class SlotSender(Sender):
         put: PutEvent,
         clock: Clock,
         # returns what stands before the native slot, in the same write: whole blocks
-        before: Callable[[Beat], bytes] = nothing_before,
+        before: Callable[[Beat], bytes] = lambda _beat: b"",
     ) -> None:
         super().__init__(carrier, put, clock)
         self._before = before
@@ -171,7 +166,7 @@ class SlotSender(Sender):
         self._look_for_others()
         write_and_read_back(self._path, content)
         self._wrote, self._number = content, (offer.beat.incarnation, offer.beat.sequence)
-        self._sent += 1
+        self._count(sent=self._counted.sent + 1)
         if self._piece is not None:
             since = self._clock() if self._piece.since is None else self._piece.since
             self._piece = replace(self._piece, next_start=next_start, since=since)
@@ -231,5 +226,5 @@ class StructureSlotSender(Sender):
 
     def _write(self, offer: Offer, began_at: float) -> bool:
         write_and_read_back(self._path, self._content(offer.beat))
-        self._sent += 1
+        self._count(sent=self._counted.sent + 1)
         return True

@@ -22,28 +22,16 @@ written for one that lives for ever; neither can happen here.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
 from typing import Optional, Tuple
 
 from opensvc_hb.core.events import SlotView
 from opensvc_hb.core.messages import LeaseBlock
+from opensvc_hb.core.records import replace
 from opensvc_hb.links.carrier import Arrival
 from opensvc_hb.links.lease_block import LeaseSeal, NoLease
 from opensvc_hb.links.slot import SlotProblem, decode_slot
 
 _DIGEST_BYTES = 16
-
-
-@dataclass(frozen=True)
-class _Content:
-    """The slot's content since its last change."""
-
-    data: bytes
-    digest: bytes
-    problem: str  # why it is no lease's; "" for the slot of a node of ours
-    longest_timeout_s: float
-    incarnation: int = 0
-    sequence: int = 0
 
 
 class SlotWatch:
@@ -55,7 +43,9 @@ class SlotWatch:
         self._seal = seal
         self._cluster_tag = cluster_tag
         self._floor = floor
-        self._content: Optional[_Content] = None
+        # The slot's content since its last change, and the view of the read that first showed it.
+        self._data: Optional[bytes] = None
+        self._content: Optional[SlotView] = None
         self._accepted: Optional[Tuple[int, int, int]] = None
         self._accepted_digest = b""
         # What was accepted last was there when it was first looked at: nothing was seen above it.
@@ -74,47 +64,39 @@ class SlotWatch:
         """Process a read; return the datagram if the slot has changed since the last read."""
         # `read_at`: clock seconds from before the read.
         arrival = None
-        before = self._content
-        is_changed = before is None or data != before.data
+        is_baseline, is_changed = self._data is None, data != self._data
         if is_changed:
-            self._content, arrival = self._judge(data, is_baseline=before is None)
+            digest = hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
+            self._content, arrival = self._judge(data, SlotView(read_at, seen_at, digest), is_baseline)
+            self._data = data
         content = self._content
         assert content is not None, "judged when it was new"
-        is_written = is_changed and before is not None
+        is_written = is_changed and not is_baseline
         self.is_strangers = is_written and content.problem == SlotProblem.OTHER_CLUSTER.value
         last, unchanged_since = self.view, seen_at
         if last is not None and not is_changed and not content.problem:
             unchanged_since = last.unchanged_since
-        self.view = SlotView(
-            read_at,
-            unchanged_since,
-            content.digest,
-            content.problem,
-            content.longest_timeout_s,
-            content.incarnation,
-            content.sequence,
-            content.problem == SlotProblem.NEVER_WRITTEN.value,
-        )
+        self.view = replace(content, read_at=read_at, unchanged_since=unchanged_since)
         return arrival
 
     def missed(self) -> None:
         """Record that a read failed; the content seen before still counts as known."""
         self.view = None
 
-    def _judge(self, data: bytes, is_baseline: bool) -> Tuple[_Content, Optional[Arrival]]:
+    def _judge(self, data: bytes, view: SlotView, is_baseline: bool) -> Tuple[SlotView, Optional[Arrival]]:
         """Decode and verify new content of the slot; return the result, and the datagram if any."""
-        digest = hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
         slot = decode_slot(data, self._cluster_tag)
         if isinstance(slot, SlotProblem):
-            return _Content(data, digest, slot.value, 0.0), None
+            return replace(view, problem=slot.value, is_blank=slot is SlotProblem.NEVER_WRITTEN), None
         lease = self._seal.decode(slot.lease, slot.datagram)
         if isinstance(lease, NoLease):
             self._is_first_sight = self._is_first_sight and is_baseline
-            return _Content(data, digest, lease.reason, 0.0), Arrival(slot.datagram, is_baseline)
+            return replace(view, problem=lease.reason), Arrival(slot.datagram, is_baseline)
         is_baseline = is_baseline or self._begins_again(lease)
-        problem = self._refuse_age(lease, digest, is_baseline)
+        problem = self._refuse_age(lease, view.digest, is_baseline)
         sequence = lease.sequence if lease.is_of_beat else 0
-        content = _Content(data, digest, problem, lease.longest_timeout_s, lease.incarnation, sequence)
+        told = (lease.longest_timeout_s, lease.incarnation, sequence)
+        content = SlotView(view.read_at, view.unchanged_since, view.digest, problem, *told)
         return content, Arrival(slot.datagram, is_baseline)
 
     def _begins_again(self, lease: LeaseBlock) -> bool:

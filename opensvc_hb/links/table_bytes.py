@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import threading
 import zlib
+from os.path import commonprefix
 from typing import Dict, List, Mapping, Sequence, Tuple
 
 from opensvc_hb.core.messages import Entry, Table
@@ -111,21 +112,16 @@ def _parts(table: Table, last: Table, last_parts: List[bytes]) -> List[bytes]:
     """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
     parts: List[bytes] = []
     before = ""
-    at = 0
-    last_before = ""
-    for entry in table:
-        is_known = at < len(last) and last[at] is entry and last_before == before
+    for at, entry in enumerate(table):
+        is_known = at < len(last) and last[at] is entry and (not at or last[at - 1].service == before)
         parts.append(last_parts[at] if is_known else _part(before, entry))
         before = entry.service
-        if at < len(last):
-            last_before = last[at].service
-            at += 1
     return parts
 
 
 def _part(before: str, entry: Entry) -> bytes:
     name = entry.service.encode()
-    shared = _shared_length(before.encode(), name)
+    shared = len(commonprefix((before.encode(), name)))  # noqa: RUF071  # names, not paths
     flags = int(entry.state)
     flags |= _RESOURCES_UP if entry.resources_up else 0
     flags |= _CONFIRMED if entry.confirmed else 0
@@ -217,12 +213,3 @@ def _entry(
         handed_to=handed_to,
         asks=asks,
     )
-
-
-def _shared_length(one: bytes, other: bytes) -> int:
-    count = 0
-    for left, right in zip(one, other):
-        if left != right:
-            break
-        count += 1
-    return count

@@ -23,11 +23,7 @@ _IPV6_FREEBIND = 78
 class UnicastCarrier(DatagramCarrier):
     """UDP to an address, IPv4 or IPv6."""
 
-    def needs_interface(self, role: LinkRole) -> bool:
-        return role is LinkRole.LISTENER
-
-    def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
-        """Do nothing: routing chooses the interface."""
+    needs_interface = (LinkRole.LISTENER,)
 
     def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
         """Bind to the line's address, which may not exist yet at boot."""

@@ -12,7 +12,9 @@ Notes rarely change: encoder and decoder cache the last ones. Called by `table_b
 
 from __future__ import annotations
 
-from typing import Dict, List, Mapping, Optional, Tuple
+from functools import lru_cache
+from itertools import chain
+from typing import Dict, List, Mapping, Optional, Sequence
 
 from opensvc_hb.core.messages import FILE_MARK_CHARS, Table
 from opensvc_hb.core.states import State
@@ -36,14 +38,6 @@ class NotesEncoder:
     def __init__(self) -> None:
         self._wishes: List[Optional[TargetOrder]] = []
         self._notes: List[bytes] = []
-        self._marks = ""
-        self._marks_notes: List[bytes] = []
-        self._unable: Tuple[int, List[str]] = (0, [])
-        self._unable_notes: List[bytes] = []
-        self._times: List[int] = []
-        self._times_notes: List[bytes] = []
-        self._handed: Tuple[int, List[str]] = (0, [])
-        self._handed_notes: List[bytes] = []
 
     def encode(self, table: Table) -> List[bytes]:
         """Encode a table's notes (targets, file digests and more), split into pieces as needed."""
@@ -52,26 +46,15 @@ class NotesEncoder:
             self._notes = [note for place, wish in enumerate(wishes) if wish for note in _notes(place, wish)]
             self._wishes = wishes
         marks = "".join([entry.file or _NO_MARK for entry in table])
-        if marks != self._marks:
-            is_any = any(entry.file for entry in table)
-            self._marks_notes = _pieces(len(table), 0, marks.encode()) if is_any else []
-            self._marks = marks
-        unable = [f"{place} {entry.unable}" for place, entry in enumerate(table) if entry.unable]
-        if (len(table), unable) != self._unable:
-            self._unable_notes = _pieces(len(table) + 1, 0, "\n".join(unable).encode())
-            self._unable = len(table), unable
-        times = [entry.file_at for entry in table]
-        if times != self._times:
-            lines = [f"{place} {at}" for place, at in enumerate(times) if at]
-            self._times_notes = _pieces(len(table) + 2, 0, "\n".join(lines).encode())
-            self._times = times
-        handed = [f"{place} {entry.handed_to}" for place, entry in enumerate(table) if entry.handed_to]
-        if (len(table), handed) != self._handed:
-            self._handed_notes = _pieces(len(table) + 3, 0, "\n".join(handed).encode())
-            self._handed = len(table), handed
-        files = (*self._marks_notes, *self._unable_notes, *self._times_notes)
-        asks = "\n".join([f"{place} {entry.asks}" for place, entry in enumerate(table) if entry.asks])
-        return [*self._notes, *files, *self._handed_notes, *_pieces(len(table) + 4, 0, asks.encode())]
+        texts = (
+            marks if any(entry.file for entry in table) else "",
+            _lines([entry.unable for entry in table]),
+            _lines([entry.file_at for entry in table]),
+            _lines([entry.handed_to for entry in table]),
+            _lines([entry.asks for entry in table]),
+        )
+        behind = (_notes_behind(place, text) for place, text in enumerate(texts, start=len(table)))
+        return list(chain(self._notes, *behind))
 
 
 class NotesDecoder:
@@ -128,6 +111,15 @@ def times_of(said: bytes, count: int) -> List[int]:
         if is_right and int(place) < count:
             times[int(place)] = int(at)
     return times
+
+
+def _lines(values: Sequence[object]) -> str:
+    return "\n".join([f"{place} {value}" for place, value in enumerate(values) if value])
+
+
+@lru_cache(maxsize=16)
+def _notes_behind(place: int, text: str) -> List[bytes]:
+    return _pieces(place, 0, text.encode())
 
 
 def _notes(place: int, wish: TargetOrder) -> List[bytes]:
