@@ -20,11 +20,7 @@ class _Helper(NamedTuple):
 
     parameter: str
     package: str
-    is_called: Callable[[Values], bool]
-
-
-def _always(_values: Values) -> bool:
-    return True
+    is_called: Callable[[Values], bool] = lambda _values: True
 
 
 def _says(values: Values, *names: str) -> bool:
@@ -32,12 +28,12 @@ def _says(values: Values, *names: str) -> bool:
 
 
 _HELPERS = (
-    _Helper("ipmitool_path", "ipmitool", _always),
-    _Helper("amttool_path", "amtterm", _always),
-    _Helper("powerman_path", "powerman", _always),
-    _Helper("snmpget_path", "snmp", _always),
-    _Helper("snmpset_path", "snmp", _always),
-    _Helper("snmpwalk_path", "snmp", _always),
+    _Helper("ipmitool_path", "ipmitool"),
+    _Helper("amttool_path", "amtterm"),
+    _Helper("powerman_path", "powerman"),
+    _Helper("snmpget_path", "snmp"),
+    _Helper("snmpset_path", "snmp"),
+    _Helper("snmpwalk_path", "snmp"),
     _Helper("ssh_path", "openssh-client", lambda values: _says(values, "ssh", "secure")),
     _Helper("telnet_path", "telnet", lambda values: not _says(values, "ssh", "secure")),
     _Helper("sudo_path", "sudo", lambda values: _says(values, "use_sudo")),

@@ -3,7 +3,7 @@
 | runs in | modules |
 |---|---|
 | the daemon | `client` (the monitor calls it), `commands`, `supervisor` (who is owed what), `lifetime` |
-| the runner process | `process`, `loop`, `dispatcher`, `workers`, `job`, `deadlines` |
+| the runner process | `process`, `loop`, `dispatcher`, `workers`, `job` |
 | the same: what workers say, and what the daemon hears | `listener`, `output` |
 | the same: what is begun, by whom | `waiting`, `notices`, `pace` |
 | a worker, forked from it | `worker`, `action`, `baseline`, `leftovers` |

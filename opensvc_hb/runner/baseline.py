@@ -62,9 +62,9 @@ class Baseline:
         if is_kept:
             return threading.active_count() == 1 and _reaped_all() and not self._births.may_be_left()
         try:
+            self._put_back()
             return (
-                self._put_back()
-                and self._put_back_signals()
+                self._put_back_signals()
                 and _is_alone()
                 and len(sys.modules) == self._modules
                 and (sys.stdin, sys.stdout, sys.stderr) == self._streams
@@ -76,7 +76,7 @@ class Baseline:
         except OSError:
             return False
 
-    def _put_back(self) -> bool:
+    def _put_back(self) -> None:
         os.umask(0o022)
         os.chdir("/")
         if dict(os.environb) != self._environment:
@@ -88,7 +88,6 @@ class Baseline:
         if self._nice or os.getpriority(os.PRIO_PROCESS, 0):
             self._nice = 0
             set_priority(0)
-        return True
 
     def _put_back_signals(self) -> bool:
         """Restore the signal handlers; tell whether signals and capabilities are as before."""

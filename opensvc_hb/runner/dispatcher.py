@@ -13,6 +13,8 @@ Rules it keeps:
   so that its number names no other session.
 - Output of an action is read before its end is said. When its worker ends, the pipe is closed: a daemon that
   the action started may hold it open for ever.
+- What passes its time limit is ended step by step (`runner/sessions`). A worker that has done everything, and
+  says that a thread of it hangs in the kernel, is reaped when it can be.
 
 Called by the loop.
 """
@@ -26,10 +28,9 @@ from typing import Callable, Dict, Optional, Sequence, Set
 
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import CHANGING, ActionVerb
-from opensvc_hb.linux.processes import ticks_now
+from opensvc_hb.linux.processes import Processes, list_processes, ticks_now
 from opensvc_hb.runner.action import AgentAdapter
-from opensvc_hb.runner.deadlines import Deadlines
-from opensvc_hb.runner.job import LATE, Job
+from opensvc_hb.runner.job import LATE, Job, has_ended
 from opensvc_hb.runner.listener import WorkerListener
 from opensvc_hb.runner.orders import Report, read_report
 from opensvc_hb.runner.output import Output
@@ -68,7 +69,7 @@ class Dispatcher:
         self._at_work: Dict[int, Job] = {}  # by number of the worker: what it does now
         self._waiting = Waiting(clock)
         self._output = Output(channel, self._jobs, clock)
-        self._deadlines = Deadlines(self._jobs, self._end, self._done, self._output.warn, clock)
+        self._due_at = _NEVER  # when `_keep_deadlines` has something to do
         self._places = most_workers()
         self._pace = Pace(clock)
         hears = (self._output.take, self._take_reports, self._has_exited)
@@ -85,7 +86,7 @@ class Dispatcher:
 
     def turn(self) -> None:
         self._listener.hear_more()
-        self._deadlines.keep()
+        self._keep_deadlines()
         self._waiting.take_up()
         self._begin_waiting()
         if not self._draining and self._waiting.is_empty(self._may_act()):
@@ -93,7 +94,7 @@ class Dispatcher:
         self._output.let_go(is_quiet=not (self._waiting.actions or self._pace.is_busy))
 
     def wait_s(self) -> Optional[float]:
-        moments = [self._deadlines.due_at, self._output.goes_at()]
+        moments = [self._due_at, self._output.goes_at()]
         hears_more_at = self._listener.hears_more_at()
         later_at = self._waiting.later_at()
         moments.extend(at for at in (hears_more_at, later_at) if at is not None)
@@ -189,15 +190,12 @@ class Dispatcher:
             return
         is_patient = job.request.verb is ActionVerb.STATUS and bool(job.request.others)
         self._listener.expect(worker, is_patient)
-        self._has_begun(job, worker, ticks_now())
-        worker.orders.give(job.order)
-
-    def _has_begun(self, job: Job, worker: Worker, since_ticks: int) -> None:
         job.worker = worker
-        job.session = Session(worker.pid, worker.started_ticks, since_ticks)
+        job.session = Session(worker.pid, worker.started_ticks, ticks_now())
         self._at_work[worker.pid] = job
         self._pace.began(job.request.request_id)
-        self._deadlines.look_at(job.deadline)
+        self._look_at(job.deadline)
+        worker.orders.give(job.order)
 
     def _not_forked(self, job: Job, error: OSError) -> None:
         """Handle a failed fork: requeue an action until a busy worker is free, else fail the request."""
@@ -243,7 +241,7 @@ class Dispatcher:
             self._done(job)
         elif job.hangs:
             job.deadline = min(job.limit_at, self._clock() + _HANGING_EXIT_S)
-            self._deadlines.look_at(job.deadline)
+            self._look_at(job.deadline)
 
     def _has_exited(self, worker: Worker, how: WorkerExit) -> None:
         unbegun = worker.orders.take_back()
@@ -252,7 +250,7 @@ class Dispatcher:
             self._bury(worker)
         elif job.ending is not None:
             job.ending.look_at_s = self._clock()  # the session may hold others: look, then finish
-            self._deadlines.look_at(job.ending.look_at_s)
+            self._look_at(job.ending.look_at_s)
         elif how.signal_number and job.request.request_id in unbegun:
             self._begin_again(job, worker)
         elif how.signal_number:
@@ -276,15 +274,37 @@ class Dispatcher:
 
     # --- limits, cancellation, and the end -------------------------------------------------
 
+    def _look_at(self, moment: float) -> None:
+        self._due_at = min(self._due_at, moment)
+
+    def _keep_deadlines(self) -> None:
+        now = self._clock()
+        if now < self._due_at:
+            return
+        processes: Optional[Processes] = None
+        for job in list(self._jobs.values()):
+            if job.ending is None and now >= job.deadline and job.hangs:
+                self._done(job)
+                continue
+            if job.ending is None and now >= job.deadline:
+                self._end(job, ActionResult.TIMED_OUT, f"its time limit of {job.request.limit_s:g} s passed")
+            if job.ending is None or now < job.ending.look_at_s:
+                continue
+            if processes is None:
+                processes = list_processes()
+            if has_ended(job, now, processes, self._output.warn):
+                self._done(job)
+        moments = (job.ending.look_at_s if job.ending else job.deadline for job in self._jobs.values())
+        self._due_at = min(moments, default=_NEVER)
+
     def cancel(self, request_id: int) -> None:
         request = self._waiting.take_out(request_id)
         if request is not None:
             self._finish_unbegun(request, ActionResult.TIMED_OUT, "cancelled before it began")
             return
         job = self._jobs.get(request_id)
-        if job is None or job.ending is not None:
-            return
-        self._end(job, ActionResult.TIMED_OUT, "cancelled")
+        if job is not None and job.ending is None:
+            self._end(job, ActionResult.TIMED_OUT, "cancelled")
 
     def _end(self, job: Job, outcome: ActionResult, detail: str) -> None:
         job.outcome, job.detail = outcome, detail
@@ -293,7 +313,7 @@ class Dispatcher:
             self._finish(job)
             return
         job.ending = SessionEnd(job.session, self._clock())
-        self._deadlines.look_at(job.ending.look_at_s)
+        self._look_at(job.ending.look_at_s)
 
     def _done(self, job: Job) -> None:
         """Release a job's worker; then finish the job, or queue the check of a start's result."""

@@ -16,6 +16,7 @@ Runs in: a worker of the runner.
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass, field
 from typing import Callable, FrozenSet, Optional
 
 from opensvc_hb.linux.kernel_files import bytes_of
@@ -59,41 +60,35 @@ def session_of(pid: int) -> Optional[int]:
         return None
 
 
+@dataclass(eq=False)
 class Leftovers:
     """The processes born since `begin`, as one process sees them."""
 
-    def __init__(
-        self,
-        pid: int,
-        ancestors: FrozenSet[int],
-        # see `LastNumber`, which is asked when this is not given; session, look, clock: of a test
-        last: Optional[Callable[[], Optional[int]]] = None,
-        session: Callable[[int], Optional[int]] = session_of,
-        look: Callable[[int], Optional[Process]] = look_at,
-        clock: Callable[[], float] = boottime,
-    ) -> None:
-        self._pid = pid
-        self._ancestors = ancestors
-        self._last = LastNumber() if last is None else last
-        self._session_of = session
-        self._look = look
-        self._clock = clock
+    pid: int
+    ancestors: FrozenSet[int]
+    # see `LastNumber`; session, look, clock: of a test
+    last: Callable[[], Optional[int]] = field(default_factory=LastNumber)
+    session: Callable[[int], Optional[int]] = session_of
+    look: Callable[[int], Optional[Process]] = look_at
+    clock: Callable[[], float] = boottime
+
+    def __post_init__(self) -> None:
         self._since: Optional[int] = None
         self._began_at = 0.0
         self._svcname = ""
 
     def begin(self, svcname: str) -> None:
-        self._since = self._last()
-        self._began_at = self._clock()
+        self._since = self.last()
+        self._began_at = self.clock()
         self._svcname = svcname
 
     def may_be_left(self) -> bool:
         """Tell whether a process created since `begin`, and not by another service, may still run."""
-        if self._since is None or self._clock() - self._began_at > _LONGEST_S:
+        if self._since is None or self.clock() - self._began_at > _LONGEST_S:
             return True
         seen = self._since
         for _ in range(_ROUNDS_MAX):
-            last = self._last()
+            last = self.last()
             if last is None or last < seen or last - self._since > _MOST_NUMBERS:
                 return True
             if last == seen:
@@ -105,27 +100,27 @@ class Leftovers:
 
     def _may_be_ours(self, pid: int, since: int, last: int) -> bool:
         # A process has the session that it was born into, ours, or begins a new one, with its own number.
-        session = self._session_of(pid)
-        if session is None or (session != self._pid and session <= since):
+        session = self.session(pid)
+        if session is None or (session != self.pid and session <= since):
             return False
-        process = self._look(pid)
+        process = self.look(pid)
         if process is None or not process.lives:
             return False
-        if self._pid in (process.session, process.parent):
+        if self.pid in (process.session, process.parent):
             return True
         elder: Optional[Process] = process
         for _ in range(_LINE_MAX):
             if elder is None:  # it ended while we looked, and what it had has another parent now
-                elder = process = self._look(pid)
+                elder = process = self.look(pid)
                 if process is None or not process.lives:
                     return False
-            if elder is None or elder.parent == self._pid:
+            if elder is None or elder.parent == self.pid:
                 return True
-            if elder.parent in self._ancestors:
+            if elder.parent in self.ancestors:
                 return self._may_be_this_services(pid)
             if not since < elder.parent <= last:
                 return False
-            elder = self._look(elder.parent)
+            elder = self.look(elder.parent)
         return True
 
     def _may_be_this_services(self, pid: int) -> bool:

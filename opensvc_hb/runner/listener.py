@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 import selectors
+from dataclasses import dataclass
 from typing import Callable, Dict, List, Optional, Set, Tuple
 
 from opensvc_hb.runner.workers import Worker, WorkerExit
@@ -25,29 +26,24 @@ _UNHEARD_S = 0.1  # an action's output is not read for this long; most actions t
 TakeLines = Callable[[Worker, List[bytes]], None]
 
 
+@dataclass(eq=False)
 class WorkerListener:
     """Listens to workers; `take_exit` gets one that has ended, and is a zombie until it is buried."""
 
-    def __init__(
-        self,
-        selector: selectors.BaseSelector,
-        take_output: TakeLines,
-        take_report: TakeLines,
-        take_exit: Callable[[Worker, WorkerExit], None],
-        clock: Callable[[], float],
-    ) -> None:
-        self._selector = selector
-        self._take_output = take_output
-        self._take_report = take_report
-        self._take_exit = take_exit
-        self._clock = clock
+    selector: selectors.BaseSelector
+    take_output: TakeLines
+    take_report: TakeLines
+    take_exit: Callable[[Worker, WorkerExit], None]
+    clock: Callable[[], float]
+
+    def __post_init__(self) -> None:
         # By number of the worker, in the order of time: when its output is to be heard as it comes.
         self._unheard: Dict[int, Tuple[float, Worker]] = {}
         self._watched: Set[int] = set()  # descriptors of output and results that the selector has
         self._patient: Set[int] = set()  # numbers of the workers whose reports are heard now and then
 
     def listen_to(self, worker: Worker) -> None:
-        self._selector.register(worker.handle, selectors.EVENT_READ, lambda _mask: self._on_exit(worker))
+        self.selector.register(worker.handle, selectors.EVENT_READ, lambda _mask: self._on_exit(worker))
 
     def expect(self, worker: Worker, is_patient: bool = False) -> None:
         """Listen to a worker that gets an order; with `is_patient` its reports are read in batches."""
@@ -55,20 +51,20 @@ class WorkerListener:
             self._patient.add(worker.pid)
             self._leave_alone(worker.result)
         else:
-            self._hear(worker.result, lambda _mask: self._on_result(worker))
-        self._unheard[worker.pid] = self._clock() + _UNHEARD_S, worker
+            self._hear(worker.result, self._on_result, worker)
+        self._unheard[worker.pid] = self.clock() + _UNHEARD_S, worker
 
     def hears_more_at(self) -> Optional[float]:
         return next((at for at, _worker in self._unheard.values()), None)
 
     def hear_more(self) -> None:
         """Start streaming the output of actions that take longer, and read batched reports."""
-        now = self._clock()
+        now = self.clock()
         for at, worker in list(self._unheard.values()):
             if now < at:
                 return
             del self._unheard[worker.pid]
-            self._hear_output(worker)
+            self._hear(worker.output, self._on_output, worker)
             if worker.pid in self._patient:
                 self._unheard[worker.pid] = now + _UNHEARD_S, worker
                 self._on_result(worker)
@@ -87,7 +83,7 @@ class WorkerListener:
             taken += count
         rest = worker.output_lines.rest()
         if rest:
-            self._take_output(worker, [rest])
+            self.take_output(worker, [rest])
 
     def close(self, worker: Worker) -> None:
         """Close a worker's pipes; only its exit is still watched."""
@@ -98,13 +94,10 @@ class WorkerListener:
         self._unheard.pop(worker.pid, None)
         self._patient.discard(worker.pid)
 
-    def _hear_output(self, worker: Worker) -> None:
-        self._hear(worker.output, lambda _mask: self._on_output(worker))
-
-    def _hear(self, descriptor: int, read: Callable[[int], object]) -> None:
+    def _hear(self, descriptor: int, read: Callable[[Worker], object], worker: Worker) -> None:
         if descriptor >= 0 and descriptor not in self._watched:
             self._watched.add(descriptor)
-            self._selector.register(descriptor, selectors.EVENT_READ, read)
+            self.selector.register(descriptor, selectors.EVENT_READ, lambda _mask: read(worker))
 
     # The next two are called when there is something to read; it may have been read since, and
     # the pipe closed, by the end of a job in the same turn. Both return how much there was.
@@ -115,7 +108,7 @@ class WorkerListener:
             return 0
         if not data:
             worker.output = self._closed(worker.output)
-        self._take_output(worker, worker.output_lines.feed(data))
+        self.take_output(worker, worker.output_lines.feed(data))
         return len(data)
 
     def _on_result(self, worker: Worker) -> int:
@@ -124,16 +117,16 @@ class WorkerListener:
             return 0
         if not data:
             worker.result = self._closed(worker.result)
-        self._take_report(worker, worker.result_lines.feed(data))
+        self.take_report(worker, worker.result_lines.feed(data))
         return len(data)
 
     def _on_exit(self, worker: Worker) -> None:
-        self._selector.unregister(worker.handle)
+        self.selector.unregister(worker.handle)
         ended = os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         assert ended is not None, "the handle of a process becomes readable when it has ended"
         self._on_result(worker)  # what it had done before
         worker.exit = WorkerExit(ended)
-        self._take_exit(worker, worker.exit)
+        self.take_exit(worker, worker.exit)
 
     def _closed(self, descriptor: int) -> int:
         """Stop watching a descriptor and close it; return -1 for the caller to store."""
@@ -145,7 +138,7 @@ class WorkerListener:
     def _leave_alone(self, descriptor: int) -> None:
         if descriptor in self._watched:
             self._watched.remove(descriptor)
-            self._selector.unregister(descriptor)
+            self.selector.unregister(descriptor)
 
 
 def _read(descriptor: int) -> Optional[bytes]:

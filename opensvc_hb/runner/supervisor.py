@@ -19,7 +19,7 @@ from typing import Any, Callable, Deque, Dict, List, Mapping, NamedTuple, Option
 from opensvc_hb.core.effects import CancelAction
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.linux.child import Start, start_program
+from opensvc_hb.linux.child import Start
 from opensvc_hb.linux.processes import Processes, list_processes
 from opensvc_hb.runner import wire
 from opensvc_hb.runner.commands import Ask, Command, Commands
@@ -70,26 +70,19 @@ class _Orphan(NamedTuple):
     reason: str
 
 
+@dataclass(eq=False)
 class Keeper:
     """The thread's work; `run` is its target."""
 
-    def __init__(
-        self,
-        commands: Commands,
-        log: logging.Logger,
-        argv: Sequence[str],
-        environment: Mapping[str, str],
-        clock: Callable[[], float],
-        leave: LeavePage,
-        start: Start = start_program,
-    ) -> None:
-        self._start = start
-        self._leave = leave
-        self._commands = commands
-        self._log = log
-        self._argv = list(argv)
-        self._environment = dict(environment)
-        self._clock = clock
+    commands: Commands
+    log: logging.Logger
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    clock: Callable[[], float]
+    leave: LeavePage
+    start: Start
+
+    def __post_init__(self) -> None:
         self._selector = selectors.DefaultSelector()
         self._asked: Dict[int, _Asked] = {}
         # Of those asked: what no runner has been told, and what a dead one had begun. A thousand takeovers
@@ -102,23 +95,23 @@ class Keeper:
         self._next_id = 1
         self._child: Optional[RunnerProcess] = None
         self._watched = 0
-        self._spawn_at = clock()
+        self._spawn_at = self.clock()
         self._pause_s = _PAUSE_FIRST_S
         self._closing = False
 
     def run(self) -> None:
-        self._selector.register(self._commands, selectors.EVENT_READ, self._on_bell)
+        self._selector.register(self.commands, selectors.EVENT_READ, self._on_bell)
         while not (self._closing and self._child is None and not self._asked):
             try:
                 self._turn()
             except Exception:  # the top of the thread
-                self._log.exception("the runner thread failed; it starts a new runner process")
+                self.log.exception("the runner thread failed; it starts a new runner process")
                 self._lose("the runner thread failed")
         self._selector.close()
-        self._commands.close()
+        self.commands.close()
 
     def _turn(self) -> None:
-        now = self._clock()
+        now = self.clock()
         if self._child is None and not self._closing and now >= self._spawn_at:
             self._spawn(now)
         if self._child is not None:
@@ -127,13 +120,13 @@ class Keeper:
         for key, _mask in self._selector.select(self._wait_s()):
             key.data()
         if self._child is not None:
-            reason = self._child.check(self._clock(), bool(self._asked))
+            reason = self._child.check(self.clock(), bool(self._asked))
             if reason:
                 self._lose(reason)
         self._end_orphans()
 
     def _wait_s(self) -> Optional[float]:
-        now = self._clock()
+        now = self.clock()
         moments = [orphan.end.look_at_s for orphan in self._orphans.values()]
         if self._child is not None:
             check_at = self._child.check_at(bool(self._asked))
@@ -145,7 +138,7 @@ class Keeper:
     # --- commands --------------------------------------------------------------------------
 
     def _on_bell(self) -> None:
-        for command in self._commands.take():
+        for command in self.commands.take():
             if not isinstance(command, Ask):
                 self._send_waiting()
             self._obey(command)
@@ -187,7 +180,7 @@ class Keeper:
         unknown: List[str] = []
         for svcname in (ask.request.svcname, *ask.request.others):
             known = self._known.pop(svcname, None)
-            age_s = self._clock() - known.at if known else 0.0
+            age_s = self.clock() - known.at if known else 0.0
             if known and ask.request.verb is ActionVerb.STATUS and age_s <= _DOCUMENT_VALID_S:
                 ask.evaluated(wire.Evaluated(0, svcname, status_text(known.document), "", age_s))
             else:
@@ -216,7 +209,7 @@ class Keeper:
 
     def _spawn(self, now: float) -> None:
         try:
-            self._child = RunnerProcess(self._start, self._argv, self._environment, now, self._leave)
+            self._child = RunnerProcess(self.start, self.argv, self.environment, now, self.leave)
         except OSError as error:
             self._retry(now, f"cannot start the action runner: {error}")
 
@@ -235,7 +228,7 @@ class Keeper:
         except ValueError as error:
             self._lose(str(error))
             return
-        child.heard(self._clock())
+        child.heard(self.clock())
         for message in messages:
             self._hear(child, message)
         if child.channel.at_end:
@@ -254,7 +247,7 @@ class Keeper:
                 if asked.cancelled and message.outcome is ActionResult.NOT_BEGUN:  # it must not be retried
                     message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED)
                 if message.document is not None and asked.request.is_action:
-                    self._known[asked.request.svcname] = _Known(message.document, self._clock())
+                    self._known[asked.request.svcname] = _Known(message.document, self.clock())
                 asked.ask.answer(message)
         elif isinstance(message, wire.Evaluated):
             asked = self._asked.get(message.request_id)
@@ -270,7 +263,7 @@ class Keeper:
         elif isinstance(message, wire.Pong):
             child.ponged(message.number)
         elif isinstance(message, wire.Warned):
-            self._log.warning("%s", message.text)
+            self.log.warning("%s", message.text)
         elif isinstance(message, wire.Unable):
             child.reason = message.reason
 
@@ -283,7 +276,7 @@ class Keeper:
 
     def _lose(self, reason: str, exit_within_s: float = 0.0) -> None:
         child, self._child = self._child, None
-        now = self._clock()
+        now = self.clock()
         if child is None:
             return
         if self._watched:
@@ -302,7 +295,7 @@ class Keeper:
         """Schedule a new runner after a pause; requeue unbegun requests, and end the begun ones."""
         self._spawn_at = now + self._pause_s
         self._pause_s = min(self._pause_s * 2, _PAUSE_LONGEST_S)
-        self._log.error("%s", reason)
+        self.log.error("%s", reason)
         self._unsent.clear()  # below, each takes its place in the order again
         for request_id, asked in list(self._asked.items()):
             if request_id in self._orphans:
@@ -327,7 +320,7 @@ class Keeper:
 
     def _end_orphans(self) -> None:
         """End the actions of a dead runner, and report each as failed once its processes are gone."""
-        now = self._clock()
+        now = self.clock()
         processes: Optional[Processes] = None
         for request_id, orphan in list(self._orphans.items()):
             if now < orphan.end.look_at_s:

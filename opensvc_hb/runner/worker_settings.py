@@ -35,10 +35,8 @@ class WorkerSettings:
 def settings_of_this_process(
     lock_directories: Tuple[Path, ...], files_max: int, book: int, leave: int
 ) -> WorkerSettings:
-    changed = []
-    for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
-        if signal.getsignal(number) is not signal.SIG_DFL:
-            changed.append(int(number))
+    changeable = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+    changed = [int(number) for number in changeable if signal.getsignal(number) is not signal.SIG_DFL]
     try:
         is_protected = int(OOM_ADJUSTMENT.read_text()) < 0
     except OSError:

@@ -16,6 +16,7 @@ import contextlib
 import os
 import resource
 import socket
+from dataclasses import dataclass
 from typing import Callable, Collection, Dict, List, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.linux.lines import LineSplitter
@@ -45,10 +46,6 @@ class Orders:
         self._ours, self._its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * ORDER_BYTES_MAX)
 
-    @property
-    def its_end(self) -> int:
-        return self._its.fileno()
-
     def descriptors(self) -> Tuple[int, int]:
         return self._ours.fileno(), self._its.fileno()
 
@@ -75,21 +72,21 @@ class Orders:
         self._its.close()
 
 
+@dataclass(eq=False)
 class Worker:
     """One worker process, and our ends of what it writes (-1: closed). Owned by the loop.
 
     `exit` is its wait status once it has ended.
     """
 
-    def __init__(
-        self, pid: int, started_ticks: int, handle: int, output: int, result: int, orders: Orders
-    ) -> None:
-        self.pid = pid
-        self.started_ticks = started_ticks
-        self.handle = handle
-        self.output = output
-        self.result = result
-        self.orders = orders
+    pid: int
+    started_ticks: int
+    handle: int
+    output: int
+    result: int
+    orders: Orders
+
+    def __post_init__(self) -> None:
         self.output_lines = LineSplitter(_LONGEST_LINE)
         self.result_lines = LineSplitter()
         self.exit: Optional[WorkerExit] = None
@@ -106,31 +103,25 @@ class WorkerExit:
         self.signal_number = ended.si_status if by_signal else 0
 
 
+@dataclass(eq=False)
 class Workers:
     """The workers of one runner."""
 
-    def __init__(
-        self,
-        adapter: AgentAdapter,
-        settings: WorkerSettings,
-        places: int,
-        free_max: int,  # how many free ones are kept when nothing waits
-        clock: Callable[[], float],
-        watch: Callable[[Worker], None],  # called with each new worker, before it has an order
-    ) -> None:
-        self._adapter = adapter
-        self._settings = settings
-        self._places = places
-        self._free_max = free_max
-        self._clock = clock
-        self._watch = watch
+    adapter: AgentAdapter
+    settings: WorkerSettings
+    places: int
+    free_max: int  # how many free ones are kept when nothing waits
+    clock: Callable[[], float]
+    watch: Callable[[Worker], None]  # called with each new worker, before it has an order
+
+    def __post_init__(self) -> None:
         self._all: Dict[int, Worker] = {}
         self._free: List[Worker] = []
         self._highest = max(int(name) for name in os.listdir("/proc/self/fd"))  # noqa: PTH208  # names only
 
     @property
     def has_place(self) -> bool:
-        return len(self._all) < self._places
+        return len(self._all) < self.places
 
     @property
     def has_free(self) -> bool:
@@ -146,7 +137,7 @@ class Workers:
 
         While few workers are free, one that waits for starts takes no question, which might hold it.
         """
-        if not for_action and self.next_has_read and len(self._free) < self._free_max:
+        if not for_action and self.next_has_read and len(self._free) < self.free_max:
             if not self._free[0].has_read:
                 return self._free.pop(0)
             if self.has_place:
@@ -162,13 +153,13 @@ class Workers:
             has_read: services that it has just read for starts to come; it is then kept for longer.
         """
         worker.has_read.update(has_read)
-        worker.free_since = self._clock() - (0.0 if is_kept else FREE_S) + (EXPECTED_S if has_read else 0.0)
+        worker.free_since = self.clock() - (0.0 if is_kept else FREE_S) + (EXPECTED_S if has_read else 0.0)
         self._free.append(worker)
         self._free.sort(key=lambda each: (bool(each.has_read), each.free_since))
 
     def retire(self) -> None:
         """End the free workers that exceed the limit or have been idle too long."""
-        while self._free and (len(self._free) > self._free_max or self._clock() >= self.retires_at()):
+        while self._free and (len(self._free) > self.free_max or self.clock() >= self.retires_at()):
             self._free.pop(0).orders.end()
 
     def retires_at(self) -> float:
@@ -195,12 +186,12 @@ class Workers:
             result, its_result = _pipe(opened)
             orders = Orders()
             opened.callback(orders.close)
-            ends = (output, its_output, result, its_result, *orders.descriptors())
-            self._highest = max(self._highest, *ends)
+            ours, its_orders = orders.descriptors()
+            self._highest = max(self._highest, output, its_output, result, its_result, ours, its_orders)
             pid = os.fork()
             if pid == 0:
-                its_ends = Descriptors(its_output, its_result, orders.its_end, self._highest)
-                run_worker(self._adapter, its_ends, self._settings)
+                its_ends = Descriptors(its_output, its_result, its_orders, self._highest)
+                run_worker(self.adapter, its_ends, self.settings)
             try:
                 handle = os.pidfd_open(pid)
             except OSError:
@@ -217,7 +208,7 @@ class Workers:
         assert process is not None, "an unreaped child is in the list of processes"
         worker = Worker(pid, process.started_ticks, handle, output, result, orders)
         self._all[pid] = worker
-        self._watch(worker)
+        self.watch(worker)
         return worker
 
 

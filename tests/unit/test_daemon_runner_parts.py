@@ -274,16 +274,13 @@ def test_what_is_asked_wakes_the_runner_thread_until_it_is_taken():
         return bool(select.select([commands], [], [], 0)[0])
 
     try:
-        commands.put(Void(1))
         assert not rings()
-        commands.ring()
-        commands.ring()
+        commands.put(Void(1))
         assert rings()
         taken = commands.take()
         assert next(taken) == Void(1)
         assert not rings()
         commands.put(Void(2))
-        commands.ring()
         assert rings()
         assert list(taken) == [Void(2)]
     finally:
