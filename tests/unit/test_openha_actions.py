@@ -34,7 +34,7 @@ def command(tmp_path, daemon, has_terminal=True, services=""):
     if services:
         (tmp_path / "etc/opensvc/hb/services").write_text(services)
     console, stream = fake_console(has_terminal)
-    return ServiceCommand(Root(tmp_path), "n1", console, daemon.ask, "Usage: it"), stream
+    return ServiceCommand(Root(tmp_path), console, daemon.ask, "n1", "Usage: it"), stream
 
 
 def daemon_with(**states):
@@ -124,7 +124,7 @@ def test_errors_go_to_standard_error_and_notices_to_standard_output(tmp_path):
     daemon = daemon_with(svc=("STARTED", "STOPPED"))
     daemon.stop_fails, daemon.detail = True, "/s.sh exited with 4"
     out, err = io.StringIO(), io.StringIO()
-    service = ServiceCommand(Root(tmp_path), "n1", Console(out, err, True), daemon.ask, "")
+    service = ServiceCommand(Root(tmp_path), Console(out, err, True), daemon.ask, "n1", "")
     assert service.run(["-A", "svc", "freeze-stop"]) == 255
     assert out.getvalue().splitlines() == [
         "Ready to FREEZE, we are STARTED",

@@ -115,8 +115,8 @@ def test_removing_leaves_everything_as_it_was(place, prefix):
     before = everything(place.top)
     install(place)
     write_state(state_file(prefix, "svc1", "n1"), State.STARTED)
-    removed = remove(place, switch_off(place))
-    assert removed.kept == ()
+    kept = remove(place, switch_off(place))
+    assert kept == []
     after = {name: what for name, what in everything(place.top).items() if what}  # directories aside
     assert after == {name: what for name, what in before.items() if what}
     assert not prefix.exists()
@@ -130,7 +130,7 @@ def test_installing_again_changes_nothing_and_mends_what_is_missing(place, prefi
     (prefix / "log").unlink()
     install(place)
     assert everything(place.top) == before
-    assert remove(place, switch_off(place)).kept == ()
+    assert remove(place, switch_off(place)) == []
 
 
 def test_openha_itself_is_not_overwritten(place, prefix):
@@ -163,8 +163,8 @@ def test_files_of_others_beside_the_tree_stay(place, prefix):
     prefix.mkdir(parents=True)
     (prefix / "notes").write_text("somebody's")
     install(place)
-    removed = remove(place, switch_off(place))
-    assert removed.kept == ()
+    kept = remove(place, switch_off(place))
+    assert kept == []
     assert [path.name for path in prefix.iterdir()] == ["notes"]
 
 
@@ -175,8 +175,8 @@ def test_what_was_changed_since_stays_and_is_named(place, prefix):
     env.write_text(env.read_text() + "export MORE=1\n")
     with pytest.raises(CompatError, match="not as hbmgr compat install makes it"):
         install(place)
-    removed = remove(place, switch_off(place))
-    assert [line.partition(":")[0] for line in removed.kept] == [str(env), str(prefix)]
+    kept = remove(place, switch_off(place))
+    assert [line.partition(":")[0] for line in kept] == [str(env), str(prefix)]
     assert env.exists()
 
 

@@ -6,7 +6,7 @@ import pytest
 from openha_fakes import FakeDaemon, fake_console, write_cluster
 
 from opensvc_hb.cli.openha.hb import HbCommand
-from opensvc_hb.cli.openha.monitor_file import KnownMachine, this_machine
+from opensvc_hb.cli.openha.monitor_file import THIS_MACHINE, KnownMachine
 from opensvc_hb.paths import Root
 
 MONITOR = """\
@@ -167,7 +167,7 @@ def test_the_status_exits_0_always_and_says_what_is_missing(hb):
 
 def test_this_machine_knows_its_interfaces_and_devices(tmp_path):
     """The loopback interface has an IPv4 address everywhere; a made-up one does not exist."""
-    machine = this_machine()
+    machine = THIS_MACHINE
     assert machine.interface_problem("lo") == ""
     assert machine.interface_problem("nosuch0") == "No such file or directory"
     assert machine.opens("/dev/null")

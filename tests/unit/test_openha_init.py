@@ -113,7 +113,11 @@ def test_kill_and_restart_end_the_daemon_alone(tmp_path, texts, kill, stops):
     assert site.run("kill") == (0, f"{kill}\n")
     code, said = site.run("restart")
     assert code == 0
-    assert said.splitlines() == [stops, texts.restart_start, "waiting 2 seconds for heartbeat to converge"]
+    assert said.splitlines() == [
+        stops,
+        stops.replace("Stopping", "Starting"),
+        "waiting 2 seconds for heartbeat to converge",
+    ]
     assert (site.ended, site.starter.started) == (2, 1)
 
 
@@ -148,7 +152,7 @@ def wrapper(top, end):
     console, stream = fake_console()
     daemon = FakeDaemon("n1", is_up=False)
     nothing = FakeStarter()
-    command = OpenhaCommand("openha", Root(top), console, daemon.ask, nothing, nothing, end)
+    command = OpenhaCommand(Root(top), console, daemon.ask, "openha", nothing, nothing, end)
     return command, stream
 
 

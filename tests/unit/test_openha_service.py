@@ -37,7 +37,7 @@ class Site:
         def add(place, *columns):
             add_service(place, *columns, resolves=lambda node: True)
 
-        code = ServiceCommand(Root(self.top), "n1", console, self.daemon.ask, "Usage: it", add).run(words)
+        code = ServiceCommand(Root(self.top), console, self.daemon.ask, "n1", "Usage: it", add).run(words)
         return code, stream.getvalue()
 
     def add(self, name, **more):

@@ -225,7 +225,7 @@ def test_refusals_have_openhas_words(root, script, tmp_path, change, said, strea
     with pytest.raises(edit.ServiceEditRefused) as refused:
         add(root, **values)
     assert str(refused.value) == said.format(noexec=noexec)
-    assert (refused.value.stream.value, refused.value.is_alone) == (stream, alone)
+    assert (refused.value.is_on_stdout, refused.value.is_alone) == (stream == "stdout", alone)
     assert path.read_text() == text
 
 

@@ -242,8 +242,7 @@ def _compat(options: argparse.Namespace, place: Root) -> ExitCode:
     else:
         record = openha_compat.switch_off(place, options.prefix)
         _reload_if_running(place)
-        removed = openha_compat.remove(place, record)
-        lines = [f"{removed.prefix}: taken away", *removed.kept]
+        lines = [f"{record.prefix}: taken away", *openha_compat.remove(place, record)]
     print_result(
         options, {"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines}, "\n".join(lines) + "\n"
     )

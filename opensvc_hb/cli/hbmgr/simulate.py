@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Callable, Dict, List, Optional
+from typing import Any, Callable, Dict, Optional
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.sim.campaign import Run, run
@@ -92,7 +92,8 @@ def simulated_text(document: Dict[str, Any]) -> str:
         return "\n".join([*lines, "every invariant held after every step", ""])
     found = d["violation"]
     lines += ["", *(f"  {line}" for line in found["log"]), "", "the schedule, as short as it could be made:"]
-    lines += [f"  {found['scene']}", *_schedule(found["schedule"])]
+    lines.append(f"  {found['scene']}")
+    lines += [f"  {deed['at_s']:10.4f}  {deed['deed']}" for deed in found["schedule"]]
     lines += ["", f"VIOLATION: {found['invariant']}: {found['sentence']} (trial {found['trial']})"]
     if found["saved"]:
         lines.append(f"saved as a conversation: {found['saved']}")
@@ -100,7 +101,3 @@ def simulated_text(document: Dict[str, Any]) -> str:
     again = f"hbmgr simulate --faults {d['faults']} --seed {d['seed']} --steps {d['steps']}{many}"
     lines.append(f"the same again: {again}")
     return "\n".join([*lines, ""])
-
-
-def _schedule(deeds: List[Dict[str, Any]]) -> List[str]:
-    return [f"  {deed['at_s']:10.4f}  {deed['deed']}" for deed in deeds]

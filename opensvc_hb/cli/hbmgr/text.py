@@ -121,8 +121,7 @@ def _paint(text: str, colour: str, colours: bool) -> str:
 def wrapped(head: str, indent: int, text: str) -> List[str]:
     """Return `head` and `text` wrapped, later lines indented; `head` may hold colour codes."""
     lines = textwrap.wrap(text, WIDTH - indent, break_on_hyphens=False) or [""]
-    first = f"{head}{lines[0]}" if head else lines[0]
-    return [first, *(" " * indent + line for line in lines[1:])]
+    return [head + lines[0], *(" " * indent + line for line in lines[1:])]
 
 
 def state_colour(padded: str, colours: bool) -> str:
@@ -225,14 +224,13 @@ def services_lines(
             states = {node: service["instances"].get(node, {}).get("state", "") for node in _behind(service)}
             words = wrapped(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
             lines += [line.replace("\0", " ") for line in words]
-            lines += [] if is_short else _below(document["node"], service, zone)
-            continue
-        cells = []
-        for node in nodes:
-            shown = service["instances"].get(node, {}).get("state", "")
-            padding = "" if node == nodes[-1] else " " * (columns[node] - len(shown))
-            cells.append(_paint(shown, _STATE_COLOURS.get(shown, ""), colours) + padding)
-        lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
+        else:
+            cells = []
+            for node in nodes:
+                shown = service["instances"].get(node, {}).get("state", "")
+                padding = "" if node == nodes[-1] else " " * (columns[node] - len(shown))
+                cells.append(_paint(shown, _STATE_COLOURS.get(shown, ""), colours) + padding)
+            lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
         if not is_short:
             lines += _below(document["node"], service, zone)
     return lines
@@ -279,10 +277,7 @@ def _below(node: str, service: Mapping[str, Any], zone: Optional[tzinfo]) -> Lis
         texts.append(_action_words(action))
     if not own.get("confirmed", True):
         texts.append("unconfirmed: this node was paused and no peer has answered since")
-    lines: List[str] = []
-    for text in texts:
-        lines += wrapped("    ", 4, text)
-    return lines
+    return [line for text in texts for line in wrapped("    ", 4, text)]
 
 
 def _origin_words(origin: Mapping[str, Any], zone: Optional[tzinfo]) -> str:
@@ -343,7 +338,7 @@ def events_text(entries: Sequence[JournalRecord], zone: Optional[tzinfo] = None)
         )
         if entry.reason:
             lines += wrapped("    ", 4, entry.reason)
-        inputs: Dict[str, str] = dict(entry.inputs)
+        inputs = dict(entry.inputs)
         if inputs:
             lines += wrapped("    ", 4, "; ".join(f"{name} {value}" for name, value in inputs.items()))
     return "\n".join(lines) + "\n" if lines else ""

@@ -10,13 +10,12 @@ Source: OpenHA's actions, pre-state to post-state, and its messages. Where OpenH
 from __future__ import annotations
 
 import enum
-import functools
 import re
 import threading
 from dataclasses import dataclass
 from typing import Callable, Dict, List, Optional, Sequence, Tuple
 
-from opensvc_hb.cli.openha.console import COMMAND_LIMIT_S, FAILED, Ask, Console
+from opensvc_hb.cli.openha.console import FAILED, Ask, Console, order
 from opensvc_hb.cli.openha.view import ServiceView, state_word
 from opensvc_hb.client import DaemonError
 from opensvc_hb.core.states import State
@@ -125,17 +124,14 @@ def script_words(detail: str) -> str:
     return found[-1] if found else detail
 
 
+@dataclass(frozen=True)
 class Actor:
     """Carries actions out."""
 
-    # `ask`: asks the daemon. `look`: gives the services as they are now. `node`: this node.
-    def __init__(
-        self, console: Console, ask: Ask, look: Callable[[], Sequence[ServiceView]], node: str
-    ) -> None:
-        self._console = console
-        self._ask = ask
-        self._look = look
-        self._node = node
+    console: Console
+    ask: Ask  # asks the daemon
+    look: Callable[[], Sequence[ServiceView]]  # gives the services as they are now
+    node: str  # this node
 
     def act(self, action: Action, service: ServiceView) -> int:
         """Do an action on one service; return the exit code."""
@@ -153,10 +149,10 @@ class Actor:
             try:
                 codes[target.service.name] = self._carry_out(action, target)
             except DaemonError as error:
-                self._console.complain(f"{target.service.name}: {error}")
+                self.console.complain(f"{target.service.name}: {error}")
 
         begun = [target for target in targets if target is not None]
-        threads = [threading.Thread(target=functools.partial(carry_out, target)) for target in begun]
+        threads = [threading.Thread(target=carry_out, args=(target,)) for target in begun]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -165,19 +161,19 @@ class Actor:
 
     def _begin(self, action: Action, service: ServiceView) -> Optional[Target]:
         """Check and announce an action; return its target, or print the refusal and return None."""
-        if self._node not in (service.primary, service.secondary):
-            self._console.error(f"we are not primary nor secondary for service {service.name}")
+        if self.node not in (service.primary, service.secondary):
+            self.console.error(f"we are not primary nor secondary for service {service.name}")
             return None
         if not service.is_ours:
-            self._console.complain(f"{service.name}: the daemon does not care for it yet: hbmgr reload")
+            self.console.complain(f"{service.name}: the daemon does not care for it yet: hbmgr reload")
             return None
-        target = Target(service, service.own_state(self._node), service.peer_state(self._node))
+        target = Target(service, service.own_state(self.node), service.peer_state(self.node))
         # OpenHA logs what it says of an action, but of this one: that is printed, terminal or none.
-        say = self._console.show if action is Action.FREEZE_START else self._console.info
+        say = self.console.show if action is Action.FREEZE_START else self.console.info
         wrong = objection(action, target)
         if wrong and _starts(action, target) and action is Action.FREEZE_START:
             say(opening(action, target)[0])
-            self._console.info(objection(Action.START, target))
+            self.console.info(objection(Action.START, target))
             say(f"Warning: error in starting service {service.name}")
             return None
         if wrong:
@@ -185,19 +181,12 @@ class Actor:
             return None
         for line in opening(action, target):
             say(line)
-            say = self._console.info
+            say = self.console.info
         return target
 
     def _carry_out(self, action: Action, target: Target) -> int:
         service = target.service
-        message = {
-            "request": "command",
-            "verb": action.value,
-            "services": [service.name],
-            "force": service.is_foreign and action in _FORCED,
-            "reason": "",
-        }
-        answer = self._ask(message, COMMAND_LIMIT_S)
+        answer = order(self.ask, action.value, service.name, service.is_foreign and action in _FORCED)
         code = ExitCode(int(answer.get("code", 0 if answer.get("ok") else 1)))
         if code is ExitCode.DONE:
             self._say_done(action, target)
@@ -205,7 +194,7 @@ class Actor:
         return self._say_failed(action, target, str(answer.get("error") or answer.get("text") or "failed"))
 
     def _say_done(self, action: Action, target: Target) -> None:
-        console = self._console
+        console = self.console
         service = target.service
         name = service.name
         if _starts(action, target):
@@ -226,26 +215,24 @@ class Actor:
     def _say_failed(self, action: Action, target: Target, text: str) -> int:
         """Report a failed action, based on the state in which it left the service."""
         now = self._service_now(target.service)
-        own = now.own_state(self._node)
+        own = now.own_state(self.node)
         if _starts(action, target) and own is State.START_FAILED:
             return self._say_start_failed(action, now)
         if _stops(action, target) and own is State.STOP_FAILED:
-            self._console.error(script_words(now.detail) or text)
-            self._console.error(f"failed to stop {now.name}")
+            self.console.error(script_words(now.detail) or text)
+            self.console.error(f"failed to stop {now.name}")
             if action is Action.FREEZE_STOP:
-                self._console.error(f"error in stopping service {now.name}")
+                self.console.error(f"error in stopping service {now.name}")
             return FAILED
-        if _starts(action, target) and target.own is not own and own is State.STOPPED:
-            return self._say_rolled_back(action, target, now)
-        peer = now.peer_state(self._node)
-        if _starts(action, target) and peer not in _PERMITTING and own is State.STOPPED:
+        has_changed = target.own is not own or now.peer_state(self.node) not in _PERMITTING
+        if _starts(action, target) and own is State.STOPPED and has_changed:
             return self._say_rolled_back(action, target, now)
         hint = f" (hbmgr {action.value} {now.name} --force)" if "--force" in text else ""
-        self._console.complain(f"{text}{hint}")
+        self.console.complain(f"{text}{hint}")
         return FAILED
 
     def _say_start_failed(self, action: Action, now: ServiceView) -> int:
-        console = self._console
+        console = self.console
         words = script_words(now.detail)
         check_failed = bool(now.check_script) and now.check_script != now.script and now.check_script in words
         if now.check_script and not check_failed:
@@ -262,22 +249,22 @@ class Actor:
 
     def _say_rolled_back(self, action: Action, target: Target, now: ServiceView) -> int:
         """Report a start that was rolled back because the peer was first; `start` exits 0, as in OpenHA."""
-        before, after = state_word(target.peer), state_word(now.peer_state(self._node))
+        before, after = state_word(target.peer), state_word(now.peer_state(self.node))
         if before != after:
-            self._console.info(
+            self.console.info(
                 f"service {now.name} state has changed on partner node from {before} to {after} "
                 "during the grace period"
             )
-        self._console.info(f"rollback service {now.name} state to STOPPED")
+        self.console.info(f"rollback service {now.name} state to STOPPED")
         if action is Action.START:
             return 0
-        self._console.complain(f"Service {now.name} was not started, and is not frozen")
+        self.console.complain(f"Service {now.name} was not started, and is not frozen")
         return FAILED
 
     def _service_now(self, service: ServiceView) -> ServiceView:
         """Return the service's present state after an action; the previous one if it is unknown."""
         try:
-            found = [view for view in self._look() if view.name == service.name]
+            found = [view for view in self.look() if view.name == service.name]
         except DaemonError:
             return service
         return found[0] if found else service

@@ -30,6 +30,7 @@ PREFIX = "usr/local/cluster"  # OpenHA's own place, below the root
 RECORD = "openha_tree.json"
 SETTING = "openha_tree.conf"
 C_PROGRAM = "bin/nmond"  # only OpenHA's own installation has it
+_TEMPLATES = Path(opensvc_hb.__file__).parent / "conf_d" / "openha"
 _LAUNCHERS = (
     ("bin/service", "openha_service"),
     ("bin/hb", "openha_hb"),
@@ -73,19 +74,11 @@ class Record:
     pieces: Tuple[Tuple[str, PieceKind, str], ...]
 
 
-@dataclass(frozen=True)
-class Removed:
-    """The result of `remove`: the prefix, and a line for each entry that was left in place."""
-
-    prefix: Path
-    kept: Tuple[str, ...]
-
-
 class CompatError(HbError):
     """Nothing was changed: the tree cannot be laid out, or is not there."""
 
 
-def tree_pieces(place: Root, prefix: Path, templates: Path) -> Tuple[Piece, ...]:
+def tree_pieces(place: Root, prefix: Path) -> Tuple[Piece, ...]:
     """Return the pieces of a tree, each directory before its contents."""
     # `prefix`: where the tree is to be.
     values = {
@@ -98,7 +91,7 @@ def tree_pieces(place: Root, prefix: Path, templates: Path) -> Tuple[Piece, ...]
     }
 
     def text(name: str, **more: str) -> bytes:
-        content = (templates / name).read_text(encoding="utf-8")
+        content = (_TEMPLATES / name).read_text(encoding="utf-8")
         for word, value in {**values, **more}.items():
             content = content.replace(f"@{word}@", value)
         return content.encode()
@@ -119,10 +112,6 @@ def tree_pieces(place: Root, prefix: Path, templates: Path) -> Tuple[Piece, ...]
     return tuple(pieces)
 
 
-def shipped_templates() -> Path:
-    return Path(opensvc_hb.__file__).parent / "conf_d" / "openha"
-
-
 def install(place: Root, prefix: Optional[Path] = None) -> Record:
     """Create the tree, or repair the existing one; return the record of its pieces."""
     # Raises CompatError: something is in the way, and nothing was changed. Raises WriteError: a file could
@@ -133,7 +122,7 @@ def install(place: Root, prefix: Optional[Path] = None) -> Record:
         raise CompatError(
             f"{before.prefix} is laid out already: take it away first with: hbmgr compat remove"
         )
-    pieces = tree_pieces(place, prefix, shipped_templates())
+    pieces = tree_pieces(place, prefix)
     _refuse_others(prefix, pieces, before)
     made_before = [path for path, _, _ in before.pieces] if before else []
     # A directory that was there before us, empty or not, is not ours to remove.
@@ -171,9 +160,9 @@ def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
     return record
 
 
-def remove(place: Root, record: Record) -> Removed:
+def remove(place: Root, record: Record) -> List[str]:
     """Delete the recorded pieces of the tree; call this after `switch_off` and the daemon's reload."""
-    # What was changed since, or has something of others in it, stays and is named.
+    # What was changed since, or has something of others in it, stays; a line is returned for each such entry.
     prefix = record.prefix
     kept: List[str] = []
     services = prefix / "services"
@@ -198,7 +187,7 @@ def remove(place: Root, record: Record) -> Removed:
         except OSError as error:
             kept.append(f"{where}: left there: {error.strerror}")
     (place.var / RECORD).unlink(missing_ok=True)
-    return Removed(prefix, tuple(kept))
+    return kept
 
 
 # -- what is there ------------------------------------------------------------------------

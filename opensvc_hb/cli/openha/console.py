@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 import threading
 from dataclasses import dataclass, field
-from typing import Any, Callable, Dict, List, Mapping, NoReturn, Optional, Sequence, TextIO
+from typing import Any, Callable, List, Mapping, NoReturn, Optional, Sequence, TextIO
 
 from opensvc_hb.cli.command_end import run_to_end
 from opensvc_hb.client import DaemonDown, DaemonError, request
@@ -62,34 +62,53 @@ class Console:
             print(text, file=stream, flush=True)
 
 
+@dataclass(frozen=True)
+class Command:
+    """One of OpenHA's commands, with the dependencies that all of them have."""
+
+    place: Root
+    console: Console
+    ask: Ask
+
+    def status(self) -> Mapping[str, Any]:
+        """Return the daemon's answer to `status`; raises DaemonError."""
+        return self.ask({"request": "status"}, ANSWER_LIMIT_S)
+
+    def complain(self, *lines: object, code: int = FAILED) -> int:
+        """Print errors, with or without a terminal; return the exit code."""
+        for line in lines:
+            self.console.complain(str(line))
+        return code
+
+    def reload_daemon(self, removed: Sequence[str] = ()) -> None:
+        """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
+        # A service that was `removed` is forgotten at once; of others it is believed that their files come
+        # back.
+        try:
+            forgotten = {"removed": list(removed)} if removed else {}
+            answer = self.ask({"request": "reload", **forgotten}, RELOAD_LIMIT_S)
+        except DaemonDown:
+            return
+        except DaemonError as error:
+            self.complain(error)
+            return
+        if not answer.get("ok"):
+            self.complain(f"the daemon goes on with what it read before:\n{answer.get('error', '')}")
+
+
 def this_console() -> Console:
     return Console(sys.stdout, sys.stderr, sys.stdin is not None and sys.stdin.isatty())
 
 
 def ask_daemon(place: Root) -> Ask:
     """Return a function that sends a request to the daemon, and waits if the daemon is starting."""
-
-    def ask(message: Mapping[str, object], timeout_s: float) -> Mapping[str, Any]:
-        fields: Dict[str, Any] = dict(message)
-        return request(str(place.socket), fields, timeout_s, str(place.lock))
-
-    return ask
+    return lambda message, timeout_s: request(str(place.socket), dict(message), timeout_s, str(place.lock))
 
 
-def reload_daemon(ask: Ask, console: Console, removed: Sequence[str] = ()) -> None:
-    """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
-    # A service that was `removed` is forgotten at once; of others it is believed that their files come
-    # back.
-    try:
-        forgotten = {"removed": list(removed)} if removed else {}
-        answer = ask({"request": "reload", **forgotten}, RELOAD_LIMIT_S)
-    except DaemonDown:
-        return
-    except DaemonError as error:
-        console.complain(str(error))
-        return
-    if not answer.get("ok"):
-        console.complain(f"the daemon goes on with what it read before:\n{answer.get('error', '')}")
+def order(ask: Ask, verb: str, service: str, force: bool = False, reason: str = "") -> Mapping[str, Any]:
+    """Give the daemon a command for one service, and return its answer when the command has ended."""
+    message = {"request": "command", "verb": verb, "services": [service], "force": force, "reason": reason}
+    return ask(message, COMMAND_LIMIT_S)
 
 
 def run_command(

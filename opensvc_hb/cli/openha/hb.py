@@ -12,34 +12,30 @@ from __future__ import annotations
 
 import getopt
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, Callable, Dict, List, NoReturn, Optional, Sequence
+from typing import Callable, Dict, List, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
-    ANSWER_LIMIT_S,
-    FAILED,
-    Ask,
-    Console,
+    Command,
     ask_daemon,
-    reload_daemon,
     run_command,
     this_console,
 )
 from opensvc_hb.cli.openha.monitor_file import (
+    THIS_MACHINE,
     KnownMachine,
     LinkRefused,
     LinkWords,
     add_link,
     remove_link,
-    this_machine,
 )
 from opensvc_hb.cli.openha.tables import links_table
 from opensvc_hb.cli.openha.usage import hb_usage
 from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import HbError
-from opensvc_hb.paths import Root, root
+from opensvc_hb.paths import root
 
 _FIELDS: Dict[str, str] = {
     "-n": "node",
@@ -52,15 +48,12 @@ _FIELDS: Dict[str, str] = {
 
 
 @dataclass(frozen=True)
-class HbCommand:
+class HbCommand(Command):
     """The `hb` command and its dependencies."""
 
-    place: Root
-    console: Console
-    ask: Ask
     usage: str
     wall_clock: Callable[[], float] = time.time  # seconds since 1970, for the times shown
-    machine: KnownMachine = field(default_factory=this_machine)  # what the links' devices are looked up in
+    machine: KnownMachine = THIS_MACHINE  # what the links' devices are looked up in
 
     def run(self, words: Sequence[str]) -> int:
         try:
@@ -83,25 +76,19 @@ class HbCommand:
         )
 
     def _fail(self, *lines: str) -> int:
-        for line in (*lines, self.usage):
-            self.console.complain(line)
-        return FAILED
+        return self.complain(*lines, self.usage)
 
     def _show(self) -> int:
         monitor = self.place.hb / "monitor"
         try:
-            answer = self.ask({"request": "status"}, ANSWER_LIMIT_S)
+            answer = self.status()
         except DaemonError as error:
-            self.console.complain(str(error))
-            return 0
+            return self.complain(error, code=0)
         if not monitor.exists():
-            self.console.complain(f"unable to open {monitor}")
-            return 0
+            return self.complain(f"unable to open {monitor}", code=0)
         if not answer.get("ok"):
-            self.console.complain(str(answer.get("error")))
-            return 0
-        document: Any = answer["status"]
-        table = links_table(links_view(document), self.wall_clock())
+            return self.complain(answer.get("error"), code=0)
+        table = links_table(links_view(answer["status"]), self.wall_clock())
         if table:
             self.console.show(table)
         return 0
@@ -113,7 +100,7 @@ class HbCommand:
             return self._refuse(refusal, failed)
         except HbError as error:
             return self._fail(str(error), failed)
-        reload_daemon(self.ask, self.console)
+        self.reload_daemon()
         self.console.show(done)
         return 0
 

@@ -23,20 +23,21 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, Mapping, NoReturn, Optional, Protocol, Sequence, Tuple
+from typing import Callable, Dict, List, Mapping, NamedTuple, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
     ANSWER_LIMIT_S,
     CALLED_AS,
     COMMAND_LIMIT_S,
     Ask,
-    Console,
+    Command,
     ask_daemon,
+    order,
     run_command,
     this_console,
 )
 from opensvc_hb.cli.openha.ps import daemon_pid
-from opensvc_hb.cli.openha.view import agents_file_test, service_lines, services_view
+from opensvc_hb.cli.openha.view import services_view
 from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.states import State
@@ -55,49 +56,18 @@ DELAY = "HEARTBEAT_TALK_DELAY_ON_START"
 FREEZE = "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START"
 
 
-@dataclass(frozen=True)
-class Texts:
-    """The messages of one of the two scripts; lines for the system console are tuples."""
+class Texts(NamedTuple):
+    """The words in which the messages of the two scripts differ."""
 
-    kill: str
-    restart_stop: str
-    restart_start: str
-    start_console: str
-    stop_console: Tuple[str, ...]
+    product: str
+    kills: str
 
 
-EZHA = Texts(
-    kill="Stopping EZ-HA daemons",
-    restart_stop="Stopping EZ-HA daemons",
-    restart_start="Starting EZ-HA daemons",
-    start_console="Starting EZ-HA heartbeat process",
-    stop_console=("Stopping EZ-HA node monitor", "Stopping services if started", "Stopping EZ-HA heartbeat"),
-)
-OPENHA = Texts(
-    kill="Killing OpenHA daemons",
-    restart_stop="Stopping OpenHA daemons",
-    restart_start="Starting OpenHA daemons",
-    start_console="Starting OpenHA heartbeat process",
-    stop_console=(
-        "Stopping OpenHA node monitor",
-        "Stopping services if started",
-        "Stopping OpenHA heartbeat",
-    ),
-)
+EZHA, OPENHA = Texts("EZ-HA", "Stopping"), Texts("OpenHA", "Killing")
 
 
 class NotStarted(HbError):
     """The daemon did not come up."""
-
-
-class Starter(Protocol):
-    """Starts a daemon; tests substitute their own implementation."""
-
-    def __call__(self) -> None:
-        """Start the daemon; raises NotStarted."""
-
-    def problem(self) -> str:
-        """Return why the daemon has exited, "" if it has not."""
 
 
 class DaemonStarter:
@@ -148,7 +118,7 @@ def has_unit(place: Root) -> bool:
     return any((Path(one) / UNIT).exists() for one in places)
 
 
-def await_daemon(starter: Starter, ask: Ask) -> Mapping[str, object]:
+def await_daemon(starter: DaemonStarter, ask: Ask) -> Mapping[str, object]:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
     # Raises NotStarted: it has ended, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
@@ -191,14 +161,11 @@ def assignment(line: str) -> Mapping[str, str]:
 
 
 @dataclass(frozen=True)
-class InitCommand:
+class InitCommand(Command):
     """The init script and its dependencies."""
 
     path: str  # by which it was called
-    place: Root
-    console: Console
-    ask: Ask
-    starter: Starter  # starts the daemon; `problem` says why it has ended
+    starter: DaemonStarter  # starts the daemon; `problem` says why it has ended
     texts: Texts
     tunables: Mapping[str, str]
     # the console of the machine, None for a node that has none of its own
@@ -218,18 +185,16 @@ class InitCommand:
             return WRONG
         missing = [name for name in ("nodes", "monitor") if not (self.place.hb / name).exists()]
         if missing:
-            self.console.complain(f"{self.place.hb / missing[0]} does not exist: nothing was done")
-            return WRONG
+            return self.complain(f"{self.place.hb / missing[0]} does not exist: nothing was done", code=WRONG)
         return task()
 
     def _start(self) -> int:
-        self._tell_console(self.texts.start_console)
+        self._tell_console(f"Starting {self.texts.product} heartbeat process")
         return self._start_daemon()
 
     def _start_daemon(self) -> int:
         if daemon_pid(self.place) is not None:
-            self.console.complain("the hb daemon of this node runs already")
-            return 0
+            return self.complain("the hb daemon of this node runs already", code=0)
         self.starter()
         self.console.show(f"waiting {self.tunables.get(DELAY, '2')} seconds for heartbeat to converge")
         document = await_daemon(self.starter, self.ask)
@@ -239,50 +204,42 @@ class InitCommand:
 
     def _freeze_secondaries(self, document: Mapping[str, object]) -> None:
         node = str(document["node"])
-        for service in services_view(document, service_lines(self.place), agents_file_test(self.place)):
+        for service in services_view(document, self.place):
             if not service.is_ours or service.primary == node:
                 continue
-            if service.own_state(node) is not State.FROZEN_STOP:
-                message = {
-                    "request": "command",
-                    "verb": "freeze-stop",
-                    "services": [service.name],
-                    "force": False,
-                    "reason": FREEZE,
-                }
-                if service.own_state(node) is not State.STOPPED:
-                    continue  # it runs here, or failed: an operator's matter
-                answer = self.ask(message, COMMAND_LIMIT_S)
+            if service.own_state(node) is State.STOPPED:
+                answer = order(self.ask, "freeze-stop", service.name, reason=FREEZE)
                 if not answer.get("ok"):
-                    self.console.complain(str(answer.get("error")))
+                    self.complain(answer.get("error"))
                     continue
+            elif service.own_state(node) is not State.FROZEN_STOP:
+                continue  # it runs here, or failed: an operator's matter
             self.console.show(f"set local secondary instance of service {service.name} in FROZEN_STOP state")
 
     def _stop(self) -> int:
-        for line in self.texts.stop_console:
-            self._tell_console(line)
+        product = self.texts.product
+        for what in (f"{product} node monitor", "services if started", f"{product} heartbeat"):
+            self._tell_console(f"Stopping {what}")
         try:
             answer = self.ask({"request": "leave"}, COMMAND_LIMIT_S)
         except DaemonDown as error:
-            self.console.complain(str(error))
-            return 0
+            return self.complain(error, code=0)
         if not answer.get("ok"):
-            self.console.complain(str(answer.get("error") or answer.get("text")))
-            return WRONG
+            return self.complain(answer.get("error") or answer.get("text"), code=WRONG)
         deadline = time.monotonic() + ANSWER_LIMIT_S
         while daemon_pid(self.place) is not None and time.monotonic() < deadline:
             time.sleep(_POLL_S)  # a lock cannot be waited for without taking it
         return 0
 
     def _kill(self) -> int:
-        self.console.show(self.texts.kill)
+        self.console.show(f"{self.texts.kills} {self.texts.product} daemons")
         self.end(self.place)
         return 0
 
     def _restart(self) -> int:
-        self.console.show(self.texts.restart_stop)
+        self.console.show(f"Stopping {self.texts.product} daemons")
         self.end(self.place)
-        self.console.show(self.texts.restart_start)
+        self.console.show(f"Starting {self.texts.product} daemons")
         return self._start_daemon()
 
     def _tell_console(self, line: str) -> None:

@@ -74,8 +74,7 @@ def _opens(device: str) -> bool:
     return True
 
 
-def this_machine() -> KnownMachine:
-    return KnownMachine(_interface_problem, _opens)
+THIS_MACHINE = KnownMachine(_interface_problem, _opens)
 
 
 def add_link(place: Root, words: LinkWords, machine: KnownMachine) -> None:
@@ -85,7 +84,7 @@ def add_link(place: Root, words: LinkWords, machine: KnownMachine) -> None:
     nodes = read_nodes(place.hb / "nodes")
     columns = _checked(place, words, nodes, machine)
     with edited(place, place.hb / "monitor") as monitor:
-        if any(_is_same(line, columns) for line in monitor.lines):
+        if any(_is_same(line, columns[:-1]) for line in monitor.lines):
             raise LinkRefused("", "Error: HeartBeat link already defined.")
         lines = [*monitor.lines, "\t".join(columns)]
         _check_whole(monitor.path, lines, nodes)
@@ -182,10 +181,10 @@ def _columns(line: str) -> Sequence[str]:
     return next((columns for _, columns in columns_of(line)), ())
 
 
-def _is_same(line: str, columns: Sequence[str]) -> bool:
-    """Tell whether a line describes the same link as `columns`, ignoring the timeout."""
+def _is_same(line: str, link: Sequence[str]) -> bool:
+    """Tell whether a line describes this link; `link` has all columns but the timeout."""
     there = _columns(line)
-    return len(there) > 1 and [there[0].lower(), there[1].lower(), *there[2:-1]] == list(columns[:-1])
+    return len(there) > 1 and [there[0].lower(), there[1].lower(), *there[2:-1]] == list(link)
 
 
 def _is_meant(line: str, words: LinkWords) -> bool:
@@ -194,8 +193,7 @@ def _is_meant(line: str, words: LinkWords) -> bool:
         return False
     meant = [str(words.node).lower(), str(words.type).lower(), str(words.device), str(words.address)]
     meant += [words.port] if words.port is not None else []
-    is_same = [there[0].lower(), there[1].lower(), *there[2:-1]] == meant
-    return is_same and (words.timeout is None or words.timeout == there[-1])
+    return _is_same(line, meant) and (words.timeout is None or words.timeout == there[-1])
 
 
 def _check_whole(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None:

@@ -24,18 +24,9 @@ HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
 BINARIES = "/usr/lib/openha/bin"  # where the later layout has its programs; `EZ_BIN` says otherwise
 ASK_LIMIT_S = 2.0
 _ENDS = {"sender": ">", "listener": "<"}
-_PROGRAMS = {
-    ("net", "sender"): "heartd",
-    ("net", "listener"): "heartc",
-    ("unicast", "sender"): "heartd_unicast",
-    ("unicast", "listener"): "heartc_unicast",
-    ("dio", "sender"): "heartd_dio",
-    ("dio", "listener"): "heartc_dio",
-    ("disk", "sender"): "heartd_raw",
-    ("disk", "listener"): "heartc_raw",
-    ("etcd", "sender"): "heartd_etcd",
-    ("etcd", "listener"): "heartc_etcd",
-}
+_PROGRAMS = {"sender": "heartd", "listener": "heartc"}
+# By link type, how the name of its program ends.
+_SUFFIXES = {"net": "", "unicast": "_unicast", "dio": "_dio", "disk": "_raw", "etcd": "_etcd"}
 _THREAD_NAME_BYTES = 15
 
 
@@ -128,7 +119,7 @@ def thread_name(link: LinkView) -> str:
 
 def program_words(link: LinkView) -> str:
     """Return OpenHA's program and arguments for a link."""
-    words = [_PROGRAMS[link.type, link.role], link.device, link.address]
+    words = [_PROGRAMS[link.role] + _SUFFIXES[link.type], link.device, link.address]
     words += [str(link.port)] if link.port else []
     words += [f"{link.timeout_s:g}"] if link.role == "listener" else []
     return " ".join(words)
@@ -153,7 +144,7 @@ def named_threads(
 
 
 def _is_link(name: str) -> bool:
-    return any(name.startswith(f"{kind}{end}") for kind, _ in _PROGRAMS for end in _ENDS.values())
+    return any(name.startswith(f"{kind}{end}") for kind in _SUFFIXES for end in _ENDS.values())
 
 
 def full_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> List[str]:

@@ -14,29 +14,25 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable, List, Mapping, NoReturn, Optional, Sequence, Tuple
+from typing import Callable, List, NoReturn, Optional, Sequence, Tuple
 
 from opensvc_hb.cli.openha.actions import Actor, action_of
 from opensvc_hb.cli.openha.console import (
-    ANSWER_LIMIT_S,
     FAILED,
-    Ask,
-    Console,
+    Command,
     ask_daemon,
-    reload_daemon,
     run_command,
     this_console,
 )
 from opensvc_hb.cli.openha.services_file import (
     ServiceEditRefused,
     ServiceNotFound,
-    Stream,
     add_service,
     remove_service,
 )
 from opensvc_hb.cli.openha.tables import column_table, info_lines, long_table
 from opensvc_hb.cli.openha.usage import service_usage
-from opensvc_hb.cli.openha.view import ServiceView, agents_file_test, service_lines, services_view
+from opensvc_hb.cli.openha.view import ServiceView, service_lines, services_view
 from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.states import RUNNING
 from opensvc_hb.daemon.openha.state_file_format import make_new_state_files, remove_state_files, state_file
@@ -46,18 +42,11 @@ from opensvc_hb.paths import Root, node_name, root
 NO_DAEMON = 1  # exit code of `-s` without a daemon
 
 
-class Refused(HbError):
-    """The daemon refused a request."""
-
-
 @dataclass(frozen=True)
-class ServiceCommand:
+class ServiceCommand(Command):
     """The `service` command and its dependencies."""
 
-    place: Root
     node: str
-    console: Console
-    ask: Ask
     usage: str
     # adds to the services file (`services_file.add_service`)
     add: Callable[[Root, str, str, str, str, str], None] = add_service
@@ -75,20 +64,15 @@ class ServiceCommand:
         if option == "-a" and len(rest) == 5:
             name, script, primary, secondary, check = rest
             return self._add(name, script, primary, secondary, check)
-        self.console.complain(self.usage)
-        return FAILED
+        return self.complain(self.usage)
 
     # -- what is there -----------------------------------------------------------------
 
-    def _document(self) -> Mapping[str, Any]:
-        answer = self.ask({"request": "status"}, ANSWER_LIMIT_S)
-        if not answer.get("ok"):
-            raise Refused(str(answer.get("error") or "the daemon does not say what it knows"))
-        document: Mapping[str, Any] = answer["status"]
-        return document
-
     def _services(self) -> Tuple[ServiceView, ...]:
-        return services_view(self._document(), service_lines(self.place), agents_file_test(self.place))
+        answer = self.status()
+        if not answer.get("ok"):
+            raise HbError(str(answer.get("error") or "the daemon does not say what it knows"))
+        return services_view(answer["status"], self.place)
 
     def _find(self, name: str) -> Optional[ServiceView]:
         """Find a service by its heartbeat name or its name in the agent; None if there is none."""
@@ -108,16 +92,14 @@ class ServiceCommand:
         try:
             services = self._services()
         except DaemonError as error:
-            self.console.complain(str(error))
-            return NO_DAEMON
+            return self.complain(error, code=NO_DAEMON)
         self.console.show(column_table(services) if columns else long_table(services))
         return 0
 
     def _info(self, name: str) -> int:
         service = self._find(name)
         if service is None:
-            self.console.complain(f"Error : service {name} does not exist")
-            return FAILED
+            return self.complain(f"Error : service {name} does not exist")
         self.console.show(info_lines(service, self.node))
         return 0
 
@@ -153,7 +135,7 @@ class ServiceCommand:
         tree = self._tree()
         if tree is not None:
             self._make_state_files(tree, name, (primary, secondary))
-        reload_daemon(self.ask, self.console)
+        self.reload_daemon()
         self.console.show("Done.")
         return 0
 
@@ -169,7 +151,7 @@ class ServiceCommand:
             self.console.info(f"State file {path} created with initial state FROZEN_STOP")
 
     def _say_refused(self, refusal: ServiceEditRefused) -> None:
-        say = self.console.show if refusal.stream is Stream.STDOUT else self.console.complain
+        say = self.console.show if refusal.is_on_stdout else self.console.complain
         say(str(refusal))
 
     def _remove(self, name: str) -> int:
@@ -195,7 +177,7 @@ class ServiceCommand:
                 self._say_refused(refusal)
             self.console.show("Failed.")
             return FAILED
-        reload_daemon(self.ask, self.console, [name])
+        self.reload_daemon([name])
         tree = self._tree()
         if tree is not None:
             with contextlib.suppress(OSError):  # a script may keep files of its own in there
@@ -216,7 +198,7 @@ class ServiceCommand:
 
 def service(words: Sequence[str]) -> int:
     place = root()
-    command = ServiceCommand(place, node_name(), this_console(), ask_daemon(place), service_usage())
+    command = ServiceCommand(place, this_console(), ask_daemon(place), node_name(), service_usage())
     return command.run(words)
 
 

@@ -8,7 +8,6 @@ Runs in: the process of a command.
 
 from __future__ import annotations
 
-import enum
 import socket
 import stat
 from pathlib import Path
@@ -23,19 +22,12 @@ from opensvc_hb.text_file import columns_of
 SERVICES_MAX = 128  # more than so many do not fit into the C program's structure
 
 
-class Stream(enum.Enum):
-    """Where OpenHA prints a refusal."""
-
-    STDOUT = "stdout"
-    STDERR = "stderr"
-
-
 class ServiceEditRefused(HbError):
-    """The services file stays as it is; `str(error)` is OpenHA's line, printed to `stream`."""
+    """The services file stays as it is; `str(error)` is OpenHA's line, usually for standard error."""
 
     # `is_alone`: neither `Creating service S :` nor `Failed.` is printed with it.
-    def __init__(self, line: str, stream: Stream = Stream.STDERR, is_alone: bool = False) -> None:
-        self.stream = stream
+    def __init__(self, line: str, is_on_stdout: bool = False, is_alone: bool = False) -> None:
+        self.is_on_stdout = is_on_stdout
         self.is_alone = is_alone
         super().__init__(line)
 
@@ -68,9 +60,10 @@ def add_service(
         root.hb.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise ConfigurationError(str(root.hb), 0, "", f"cannot be made: {error.strerror}") from error
+    columns = (name, script, primary, secondary, check_script)
     with edited(root, services_path(root)) as services:
-        _check(_names(services.file.text), name, script, primary, secondary, check_script, resolves)
-        services.save([*services.lines, "\t".join((name, script, primary, secondary, check_script))])
+        _check(_names(services.file.text), columns, resolves)
+        services.save([*services.lines, "\t".join(columns)])
 
 
 def remove_service(root: Root, name: str) -> None:
@@ -81,20 +74,13 @@ def remove_service(root: Root, name: str) -> None:
     with edited(root, services_path(root)) as services:
         doomed = {number for number, columns in columns_of(services.file.text) if columns[0] == name}
         if not doomed:
-            raise ServiceNotFound(f"Service {name} not found.", Stream.STDOUT)
+            raise ServiceNotFound(f"Service {name} not found.", is_on_stdout=True)
         services.save([line for at, line in enumerate(services.lines, start=1) if at not in doomed])
 
 
-def _check(
-    names: Tuple[str, ...],
-    name: str,
-    script: str,
-    primary: str,
-    secondary: str,
-    check_script: str,
-    resolves: Callable[[str], bool],
-) -> None:
+def _check(names: Tuple[str, ...], columns: Tuple[str, ...], resolves: Callable[[str], bool]) -> None:
     """Validate a new service in OpenHA's order of checks; OpenHA's errors take precedence over ours."""
+    name, script, primary, secondary, check_script = columns
     if len(names) >= SERVICES_MAX:
         full = f"Error : Your already have created max services count ({SERVICES_MAX})"
         raise ServiceEditRefused(full, is_alone=True)
@@ -106,7 +92,7 @@ def _check(
     if problem:  # ours: OpenHA accepts such a name, and writes files outside of its tree afterwards
         raise ServiceEditRefused(f"Error : {problem}", is_alone=True)
     if name in names:
-        raise ServiceEditRefused(f"Service {name} already created.", Stream.STDOUT)
+        raise ServiceEditRefused(f"Service {name} already created.", is_on_stdout=True)
     for text, what in ((script, "startup"), (check_script, "check")):
         if not _is_readable(text):
             raise ServiceEditRefused(f"Error: unable to open {what} script file {text}")
@@ -121,7 +107,7 @@ def _check(
     if primary.lower() == secondary.lower():
         raise ServiceEditRefused("ERROR: primary and secondary node must differ.")
     if not Path(script).stat().st_mode & (stat.S_IRUSR | stat.S_IXUSR):
-        raise ServiceEditRefused(f"Startup script {script} mode not valid", Stream.STDOUT)
+        raise ServiceEditRefused(f"Startup script {script} mode not valid", is_on_stdout=True)
 
 
 def _is_readable(script: str) -> bool:

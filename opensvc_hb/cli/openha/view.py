@@ -8,8 +8,8 @@ Runs in: the process of a command.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any, Callable, List, Mapping, Optional, Sequence, Tuple
+from dataclasses import dataclass, replace
+from typing import Any, List, Mapping, Optional, Tuple
 
 from opensvc_hb.core.states import State
 from opensvc_hb.paths import Root
@@ -64,53 +64,28 @@ def service_lines(root: Root) -> Tuple[ServiceLine, ...]:
     return read_services(services_path(root))
 
 
-def agents_file_test(root: Root) -> Callable[[str], bool]:
-    """Return a function that tells whether the agent has a service with a given name."""
-    return lambda name: any((root.etc / f"{name}{end}").exists() for end in (".env", ".conf"))
-
-
-def services_view(
-    document: Mapping[str, Any],
-    lines: Sequence[ServiceLine],
-    is_agents: Callable[[str], bool],
-) -> Tuple[ServiceView, ...]:
+def services_view(document: Mapping[str, Any], root: Root) -> Tuple[ServiceView, ...]:
     """Return all services: those of the services file first, in its order."""
-    # `is_agents`: tells whether the agent has a service of that name.
     known: Mapping[str, Mapping[str, Any]] = document["services"]
+    lines = service_lines(root)
     found: List[ServiceView] = []
     for line in lines:
-        told = known.get(line.name)
-        foreign = agent_service(line.script) is None and not is_agents(told["service"] if told else line.name)
-        found.append(
-            _from_line(line, foreign) if told is None else _told(line.name, told, document, line, foreign)
-        )
+        view = _told(line.name, document) if line.name in known else _untold(line)
+        files = (root.etc / f"{view.svcname}{end}" for end in (".env", ".conf"))  # of a service of the agent
+        is_foreign = agent_service(line.script) is None and not any(file.exists() for file in files)
+        found.append(replace(view, is_foreign=is_foreign, script=line.script, check_script=line.check_script))
     named = {line.name for line in lines}
-    found += [_told(name, told, document, None, False) for name, told in known.items() if name not in named]
-    return tuple(found)
+    return (*found, *(_told(name, document) for name in known if name not in named))
 
 
-def _from_line(line: ServiceLine, foreign: bool) -> ServiceView:
+def _untold(line: ServiceLine) -> ServiceView:
     states = (State.FROZEN_STOP, State.FROZEN_STOP)
-    return ServiceView(
-        name=line.name,
-        svcname=line.name,
-        primary=line.primary,
-        secondary=line.secondary,
-        states=states,
-        is_foreign=foreign,
-        script=line.script,
-        check_script=line.check_script,
-    )
+    return ServiceView(line.name, line.name, line.primary, line.secondary, states)
 
 
-def _told(
-    name: str,
-    told: Mapping[str, Any],
-    document: Mapping[str, Any],
-    line: Optional[ServiceLine],
-    foreign: bool,
-) -> ServiceView:
+def _told(name: str, document: Mapping[str, Any]) -> ServiceView:
     """Build the view of a service from the daemon's status."""
+    told = document["services"][name]
     nodes = [*told["nodes"], ""]
     instances = told["instances"]
 
@@ -125,9 +100,6 @@ def _told(
         secondary=nodes[1],
         states=(state(nodes[0]), state(nodes[1])),
         is_ours=document["node"] in nodes[:2],
-        is_foreign=foreign,
-        script=line.script if line else "",
-        check_script=line.check_script if line else "",
         detail=str(own.get("detail") or ""),
     )
 

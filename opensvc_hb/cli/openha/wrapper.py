@@ -20,8 +20,7 @@ from typing import Callable, List, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
     CALLED_AS,
-    Ask,
-    Console,
+    Command,
     ask_daemon,
     run_command,
     this_console,
@@ -62,22 +61,18 @@ def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, i
 
 
 @dataclass(frozen=True)
-class OpenhaCommand:
+class OpenhaCommand(Command):
     """The `openha` wrapper and its dependencies."""
 
     path: str  # by which it was called
-    place: Root
-    console: Console
-    ask: Ask
     hb: Callable[[Sequence[str]], int]
     service: Callable[[Sequence[str]], int]
     end: Callable[[Root], bool] = end_daemon
 
     def run(self, words: Sequence[str]) -> int:
         if not words or words[0] in ("-h", "--help"):
-            for usage in ("hb|service [options]", "kill", "ps", "status"):
-                self.console.complain(f"{self.path} {usage}")
-            return WRONG
+            usages = ("hb|service [options]", "kill", "ps", "status")
+            return self.complain(*(f"{self.path} {usage}" for usage in usages), code=WRONG)
         word, rest = words[0], words[1:]
         if word == "hb":
             return self.hb(rest)
@@ -89,8 +84,7 @@ class OpenhaCommand:
             return self._processes(with_header=word == "ps")
         if word == "kill":
             return self._kill()
-        self.console.complain("unknown subsystem")
-        return WRONG
+        return self.complain("unknown subsystem", code=WRONG)
 
     def _status(self) -> int:
         self.console.show(f"Hearbeat status:\n{_RULE}\n")
@@ -117,17 +111,14 @@ class OpenhaCommand:
         try:
             found = self.end(self.place)
         except PermissionError:
-            self.console.complain("no right to end the hb daemon: try as root")
-            return WRONG
-        if not found:
-            self.console.complain("the hb daemon of this node is not running")
-        return 0 if found else WRONG
+            return self.complain("no right to end the hb daemon: try as root", code=WRONG)
+        return 0 if found else self.complain("the hb daemon of this node is not running", code=WRONG)
 
 
 def openha(words: Sequence[str]) -> int:
     place = root()
     path = os.environ.pop(CALLED_AS, "") or sys.argv[0]  # `openha service` has the later layout's usage
-    command = OpenhaCommand(path, place, this_console(), ask_daemon(place), hb, service)
+    command = OpenhaCommand(place, this_console(), ask_daemon(place), path, hb, service)
     return command.run(words)
 
 

@@ -216,7 +216,7 @@ class Player:
 
     def _service(self, words, console, path=""):
         command = ServiceCommand(
-            self.place, self.host, console, self.daemon.ask, service_usage({CALLED_AS: path}), self._add
+            self.place, console, self.daemon.ask, self.host, service_usage({CALLED_AS: path}), self._add
         )
         return command.run(words)
 
@@ -238,10 +238,10 @@ class Player:
             self._processes(console, full_lines, "/usr/lib/openha/bin")
             return 0
         command = OpenhaCommand(
-            "/usr/bin/openha",
             self.place,
             console,
             self.daemon.ask,
+            "/usr/bin/openha",
             lambda rest: self._hb(rest, console, entry),
             lambda rest: self._service(rest, console),
             end=self._end,

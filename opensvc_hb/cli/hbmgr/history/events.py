@@ -7,7 +7,7 @@ import contextlib
 import json
 import sys
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, List, Optional, Sequence
+from typing import TYPE_CHECKING, List, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, ask, print_json, question
 from opensvc_hb.cli.hbmgr.history.following import Follower
@@ -41,7 +41,8 @@ def show_events(options: argparse.Namespace, place: Root) -> ExitCode:
     if options.journal:
         raise WrongInvocation("events --journal: goes with --explain")
     path = place.log / "hb.journal"
-    since = _since(options.since)
+    now = datetime.now().astimezone()
+    since = None if options.since is None else since_option("events", options.since, now)
     names = _hb_names(options.service.strip(), place) if options.service else None
     have_written(place)
     follower = Follower(path) if options.follow else None  # before the first look: nothing is missed
@@ -105,13 +106,12 @@ def _print(entries: Sequence[JournalRecord], as_json: bool) -> None:
     sys.stdout.flush()
 
 
-def _since(text: Optional[str]) -> Optional[datetime]:
-    if text is None:
-        return None
+def since_option(command: str, text: str, now: datetime) -> datetime:
+    """Return the time that the option `--since` of a command names."""
     try:
-        return since_of(text, datetime.now().astimezone())
+        return since_of(text, now)
     except ValueError as error:
-        raise WrongInvocation(f"events --since: {error}") from None
+        raise WrongInvocation(f"{command} --since: {error}") from None
 
 
 def _is_since(entry: JournalRecord, since: datetime) -> bool:

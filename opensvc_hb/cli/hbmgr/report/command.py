@@ -8,11 +8,10 @@ from datetime import datetime
 from typing import Any, Dict, Mapping, Tuple
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, question
-from opensvc_hb.cli.hbmgr.history.events import NoEntry, have_written
+from opensvc_hb.cli.hbmgr.history.events import NoEntry, have_written, since_option
 from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import report
 from opensvc_hb.cli.hbmgr.report.page import page_text
-from opensvc_hb.cli.hbmgr.times import since_of
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.history import UP
 from opensvc_hb.daemon.journal import read_entries, wall_s
@@ -28,10 +27,7 @@ def show_report(options: argparse.Namespace, place: Root) -> ExitCode:
     if options.format != "json" and sys.stdout.isatty():
         raise WrongInvocation("report: it is a page for a browser: hbmgr report >page.html")
     now = datetime.now().astimezone()
-    try:
-        since = since_of(options.since, now)
-    except ValueError as error:
-        raise WrongInvocation(f"report --since: {error}") from None
+    since = since_option("report", options.since, now)
     status: Mapping[str, Any] = {}
     try:
         status = question(place, {"request": "status"})["status"]

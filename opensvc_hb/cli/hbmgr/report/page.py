@@ -150,7 +150,7 @@ class _Page:
 
     def _run(self, run: Run) -> str:
         nodes, node = self._report.nodes, run.node
-        begin_s, end_s = run.begin.at_s, run.end.at_s if run.end else self._report.end_s
+        begin_s, end_s = run.begin.at_s, self._end_s(run)
         colour = nodes.index(node) % _COLOURS if node in nodes else 0
         told = f"{_said(node)}, {self._when(begin_s)} to {self._when(end_s)}"
         label = _said(node) if (end_s - begin_s) / self._length_s * _BAR_LETTERS > len(node) else ""
@@ -231,11 +231,7 @@ class _Page:
             f"<td>{_said(one.service)}</td><td>{_said(one.text)}</td><td>{_said(one.reason)}</td></tr>"
             for at_s, one in orders
         ]
-        told = (
-            self._table(("when", "on", "service", "what, by whom", "why"), rows)
-            if rows
-            else ("<p>Nobody.</p>",)
-        )
+        told = self._table(("when", "on", "service", "what, by whom", "why"), rows) or ("<p>Nobody.</p>",)
         return ("<h2>Who acted by hand</h2>", *told)
 
     def _table(self, heads: Sequence[str], rows: Sequence[str]) -> Iterable[str]:
