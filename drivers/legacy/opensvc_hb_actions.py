@@ -1,7 +1,7 @@
 """What does each action of the OpenSVC agents 1.5 to 1.8 and 2.1 mean for a service of the heartbeat?
 
-One table serves all agents. An action that is not in it is refused. `resHbOpenHA.py` loads this file, with
-Python 2.6, 2.7 or 3, and carries the meaning out. docs/agents.md shows the table.
+One table serves all agents. An action that is not in it is refused. `opensvc_hb_orders.py`, with
+Python 2.6, 2.7 or 3, carries the meaning out. docs/agents.md shows the table.
 """
 
 AGENT = "agent"  # the agent does it, by its own rules: the action neither starts nor stops the service

@@ -1,6 +1,6 @@
 """Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's action.
 
-The agent has no heartbeat resource, so four of its modules are patched in memory as it loads them; none of
+The agent has no heartbeat resource, so five of its modules are patched in memory as it loads them; none of
 its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
 imports this module at startup and does nothing for other programs. If the agent has changed and a patch does
 not fit, one line reports that, the agent stays as it is, and [hb#N] is ignored.
@@ -62,7 +62,11 @@ def with_orders(module):
         # Other kinds of objects have hb sections, too: the cluster's are the agent's own heartbeats.
         if os.environ.get(CALLER) or self.kind != "svc":
             return act(self, verb, options)
-        return passed_on(self, verb, options, lambda: act(self, verb, options))
+
+        def by_agent(instead=None):
+            return act(self, instead or verb, dict(options or {}, local=True) if instead else options)
+
+        return passed_on(self, verb, options, by_agent)
 
     module.BaseSvc.action = action
 
@@ -85,9 +89,44 @@ def with_reasons(module):
     module.Freezer.node_freeze = node_freeze
 
 
+def with_checks(module):
+    """Patch `core.node.node`: check the commands that reach a service without one of its actions."""
+    act, create = module.Node.action, module.Node.create_service
+
+    def action(self, verb, options=None):
+        is_ours = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
+        return 1 if is_ours and refuses(verb, "leave_node", verb == "drain") else act(self, verb, options)
+
+    def create_service(self, paths, options):
+        # `deploy` and `create` replace the file first; without a source, by an empty one.
+        if paths and (options.provision or not (options.config or options.template)):
+            from utilities.naming import split_path, svc_pathcf
+
+            path = self.create_path(paths, options.namespace)
+            name, namespace, kind = split_path(path)
+            if kind == "svc" and os.path.exists(svc_pathcf(path)):
+                if refuses("create", "must_be_off", name + "@" + namespace if namespace else name):
+                    return 1
+        return create(self, paths, options)
+
+    module.Node.action, module.Node.create_service = action, create_service
+
+
+def refuses(verb, check, argument):
+    """Call a check of `opensvc_hb_orders`, which other commands need not import; print why it fails."""
+    import opensvc_hb_orders as orders
+
+    try:
+        getattr(orders, check)(argument)
+    except orders.DaemonError as error:
+        sys.stderr.write("%s is refused: %s\n" % (verb.replace("_", " "), error))
+        return True
+    return False
+
+
 def passed_on(service, verb, options, by_agent):
     """Do what an operator's action means for the heartbeat; return the exit status."""
-    from resHbOpenHA import act, actions, options_of
+    from opensvc_hb_orders import act, actions, options_of
 
     chosen = options_of(service, (options,), {})
     if verb == "stop" and chosen.get("node") == "*":  # one node after the other would chase the service
@@ -99,16 +138,19 @@ def passed_on(service, verb, options, by_agent):
     heartbeats = [each for each in service.get_resources("hb") if not each.disabled]
     if not heartbeats:
         return by_agent()
+    chosen["svcname"] = heartbeats[0].in_namespace(service.name)
     if verb == "shutdown":
         flag = service.freezer.node_flag
         chosen["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
     status = act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent)
     # After one "shutdown failed" the agent's daemon would wait for ever at each later shutdown.
+    # It reports no failure to the person anyway: `with_checks` does.
     return 0 if verb == "shutdown" and os.environ.get("OSVC_ACTION_ORIGIN") == "daemon" else status
 
 
 COMPLETED = {
     "core.freezer": with_reasons,
+    "core.node.node": with_checks,
     "core.objects.svcdict": with_heartbeat,
     "core.objects.builder": with_resources,
     "core.objects.svc": with_orders,

@@ -95,28 +95,45 @@ def restart_resource(
     log = loader.log(service.name)
     log.info(f"restart resource {rid}. try number {attempt}")
     options = Options(cluster=True, rids=(rid,), stop_within_s=RESTART_STOP_S)
-    # A program may run although its check says down. Other resources cannot exist twice, and the stop of a
-    # file system would kill the applications on it.
     member = next((member for member in service.members if member.rid == rid), None)
     if member is None:
         log.error(f"no resource {rid} in this service")
         return 1
     if member.group == "ip":  # no start brings a link back, and a switch may be restarting
         _comes_true(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
-    for verb in ("stop", "start") if member.group in ("app", "container") else ("start",):
-        status = run_action(loader, service, verb, options, may_begin=may_begin)
+
+    def act(verb: str) -> int:
+        return run_action(loader, service, verb, options, may_begin=may_begin)
+
+    def is_up() -> bool:
+        member.resource.messages.clear()
+        return member.resource.status() is Status.UP
+
+    status = restart_until_up(rid, act, is_up, member.ready_limit_s, log, sleep)
+    if status == 0:
+        log.info(f"monitored resource {rid} restarted. abording TOC.")
+    return status
+
+
+def restart_until_up(
+    rid: str,
+    act: Callable[[str], int],
+    is_up: Callable[[], bool],
+    limit_s: float,
+    log: ServiceLog,
+    sleep: Callable[[float], None] = time.sleep,
+) -> int:
+    """Restart a resource with any agent, and poll until it is up: no event says that a program is ready."""
+    # A program may run although its check says down. Other resources cannot exist twice, and the stop of a
+    # file system would kill the applications on it.
+    for verb in ("stop", "start") if rid.startswith(("app", "container")) else ("start",):
+        status = act(verb)
         if status != 0:
             return status
-    if not _comes_true(lambda: _is_up(member), member.ready_limit_s, sleep):
+    if not _comes_true(is_up, limit_s, sleep):
         log.error(f"resource {rid} was started and is not up")
         return 1
-    log.info(f"monitored resource {rid} restarted. abording TOC.")
     return 0
-
-
-def _is_up(member: ServiceResource) -> bool:
-    member.resource.messages.clear()
-    return member.resource.status() is Status.UP
 
 
 def _comes_true(condition: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:

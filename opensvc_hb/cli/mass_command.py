@@ -103,6 +103,8 @@ def _main(name: str, line: CommandLine) -> int:
         return int(ExitCode.FAILED)
     loader = Loader(paths.root(), paths.node_name())
     chosen, status = chosen_services(loader, name, line.has("cluster"))
+    if line.action == "shutdown" and line.has("cron"):  # a halt: the daemon stops its own services
+        chosen = [svcname for svcname in chosen if not loader.service(svcname).of_group("hb")]
     if not chosen and status == ExitCode.DONE and not line.has("cron"):
         sys.stderr.write(f"{name}: {NONE[name]}\n")
     if line.has("parallel") and not line.has("format"):

@@ -1,18 +1,38 @@
-"""What must an agent's own screen say about the heartbeat of one service? Pure."""
+"""What must an agent's own screen say about the heartbeat of one service, and where may it run? Pure."""
 
 from __future__ import annotations
 
 from typing import Iterator
 
 from opensvc_hb.core import lease
+from opensvc_hb.core.fencing import is_kept_there
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState
+from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.states import RUNNING, State
-from opensvc_hb.core.takeover_candidates import why_nobody
+from opensvc_hb.core.takeover_candidates import may_tell_soon, why_nobody
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.target_sync import FAILED, is_bound
 
 _UNDER_WAY = (RUNNING - FAILED) | {State.START_READY}
+
+
+def may_run_on(state: NodeState, instance: Instance) -> Iterator[str]:
+    """Yield each node that is not known to keep a service stopped."""
+    name = instance.service
+    if not instance.verified or instance.state is not State.FROZEN_STOP:
+        yield state.config.node
+    is_off = instance.wish is not None and instance.wish.word is TargetState.OFF
+    for peer in rivals(state, instance):
+        entry = peer.table.get(name)
+        if peer.liveness is not Liveness.ALIVE:  # it learns the target when it returns
+            is_stopped = is_off and peer.is_gone and not is_kept_there(state, peer, name)
+        elif entry is None:  # it has no such file, unless it is still probing the service
+            is_stopped = not may_tell_soon(state.config, peer, state.last_at)
+        else:
+            is_stopped = entry.state is State.FROZEN_STOP
+        if not is_stopped:
+            yield peer.node
 
 
 def warnings_of(state: NodeState, instance: Instance) -> Iterator[str]:

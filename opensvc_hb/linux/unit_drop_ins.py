@@ -29,7 +29,7 @@ _HEAD = "# Made by opensvc-hb for the service "
 _ROLES = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
 _TEXT = """\
 {head}{svcname}, which {role}: the cluster alone starts it.
-# By hand: hbmgr on {svcname}; where its daemon does not run: svcmgr -s {svcname} --cluster start
+# By hand: hbmgr on {svcname}; without its daemon: the OpenSVC agent's own start, see docs/agents.md
 # These lines go when the service's file names the unit no more{unless}.
 [Unit]
 Before={behind}

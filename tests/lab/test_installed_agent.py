@@ -55,6 +55,10 @@ def _wait_shown(lab, **wanted):
     )
 
 
+def _assert_refused(result, advice):
+    assert (result.status, advice in " ".join((result.out + result.err).split())) == (1, True), result
+
+
 def _picture(node):
     """Return what the last look of agent 2.1 at the service saw of the heartbeat."""
     try:
@@ -85,7 +89,7 @@ def test_a_service_in_an_installed_agent(lab):
     n1.agent("web", "thaw", *here).check()
     lab.wait_state("n1", "web", "STOPPED")
 
-    assert n2.agent("web", "resync").status != 0, "what the heartbeat does not do is refused"
+    _assert_refused(n2.agent("web", "resync"), "type stop, then sync resync, then start")
 
     # a person's word is for both nodes, wherever it is said
     n1.agent("web", "stop").check()
@@ -126,6 +130,8 @@ def test_commands_work_on_either_node(lab):
         (n2, "switch --to n2", "n2"),
         (n2, "switch --to n2", "n2"),
         (n1, "switch --to n2", "n2"),
+        (n2, "restart", "n2"),
+        (n1, "restart", "n2"),
         (n1, "switch", "n1"),
         (n2, "restart", "n1"),
     ]
@@ -140,7 +146,7 @@ def test_commands_work_on_either_node(lab):
     for node, words, place in steps:
         result = node.agent("web", *words.split())
         assert (result.status, _runs_on(lab)) == (0, [place]), f"{node.name}: {words}: {result}"
-    assert n1.agent("web", "provision").status != 0
+    _assert_refused(n1.agent("web", "provision"), "first type hbmgr off web")
     assert (len(_runs_on(lab)), lab.overlaps("web")) == (1, [])
 
 

@@ -11,6 +11,7 @@ from test_daemon_alarms import pair, told
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.agent.status.looking import look_at
+from opensvc_hb.cli import mass_command
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.alarms.services import standby_alarms
@@ -62,3 +63,17 @@ def test_a_standby_script_is_an_alarm_until_the_boot_has_started_it(tmp_path):
         assert (alarm in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
     assert (boot(site), site.journal) == (0, [])
     assert standby_alarms("svc", look_at(site.loader, "svc")) == ()
+
+
+def test_a_halt_stops_the_services_without_a_heartbeat(tmp_path, monkeypatch):
+    """The daemon has stopped its own services by then, so no refusal is logged for them."""
+    site = Site(tmp_path)
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    monkeypatch.setenv("OSVC_NODENAME", site.node)
+    monkeypatch.setattr(mass_command, "Loader", lambda *_: site.loader)
+    site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
+    site.service("web", f"{BASE}{FS.replace('fs#1', 'fs#2')}[hb#0]\ntype = OpenHA\n")
+    assert (boot(site), site.journal) == (0, ["start fs#1"])
+    (words,) = (line.split()[1:] for line in UNIT.read_text().splitlines() if line.startswith("ExecStop="))
+    words.remove("--parallel")
+    assert (mass_command.main(words, "allservices"), site.journal) == (0, ["stop fs#1"])

@@ -5,6 +5,7 @@ import threading
 
 from waiting import LIMIT_S, wait_for
 
+from opensvc_hb.daemon.configuration import watch as watch_module
 from opensvc_hb.daemon.configuration.watch import DirectoryWatch, look_of
 from opensvc_hb.paths import Root
 
@@ -74,3 +75,15 @@ def test_a_namespace_that_is_made_later_is_watched(tmp_path):
     (root.etc / "namespaces/test/svc/web.conf").write_text("[DEFAULT]")
     assert f"{root.service_stem('web@test')}.conf" in {path for path, *_ in changes.get(timeout=LIMIT_S)}
     watch.close()
+
+
+def test_a_directory_that_cannot_be_watched_is_logged(tmp_path, monkeypatch, caplog):
+    """The kernel limits the number of watches. A directory that is gone needs none."""
+    monkeypatch.setattr(watch_module, "_MASK", 0)  # the kernel refuses that, too
+    begun = threading.Event()
+    watch = DirectoryWatch((), lambda: None, begun.set, lambda: (tmp_path, tmp_path / "gone"))
+    watch.start()
+    assert begun.wait(LIMIT_S)
+    watch.close()
+    (line,) = caplog.messages
+    assert line.endswith(f"type hbmgr reload after each: {tmp_path}: Invalid argument")

@@ -18,19 +18,22 @@ from opensvc_hb.agent.adapter import NodeAdapter
 from opensvc_hb.agent.command import TimedOutError
 from opensvc_hb.agent.foreign_script import ScriptEnd
 from opensvc_hb.agent.installed import commands
-from opensvc_hb.agent.installed.adapter import PING_S, AgentGone, InstalledAdapter
+from opensvc_hb.agent.installed.adapter import InstalledAdapter
 from opensvc_hb.agent.installed.commands import NoStatus, read_status
 from opensvc_hb.agent.installed.sections import refused_by_its_editor
+from opensvc_hb.agent.installed.services import PING_S, AgentGone
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.core.states import Avail
+from opensvc_hb.core.states import Avail, ProbeStatus
 from opensvc_hb.daemon.alarms.alarm_input import Notices
 from opensvc_hb.daemon.alarms.node import ailing
 from opensvc_hb.daemon.node_agent import NodeAgent
 from opensvc_hb.installed_agent import find_agent
+from opensvc_hb.linux import started_mark
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.locks import lock_now
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
+from opensvc_hb.runner.monitoring_wire import reports_of
 
 WEB = """[DEFAULT]
 nodes = n1 N2
@@ -374,3 +377,40 @@ def test_the_status_of_every_agent_is_read():
     assert read_status("web", newest)["resources"]["app#1"]["log"] == "info: x\nwarn: y\n"
     with pytest.raises(NoStatus, match="web: the agent did not tell its status: web: service does not exist"):
         read_status("web", "", "web: service does not exist\n")
+
+
+def _monitored(tmp_path):
+    site = Site(tmp_path, "2.1")
+    site.write()
+    path = site.root.etc / "web.conf"
+    path.write_text(path.read_text().replace("[ip#1]\n", "[ip#1]\nmonitor = true\n"))
+    site.status = {"ip#1": "up"}
+    return site
+
+
+def test_the_probe_after_a_start_reports_the_monitored_resources(tmp_path):
+    """The daemon takes its document for a status. A resource that is missing there would be an alarm."""
+    document = _monitored(tmp_path).adapter.examine("web", was_started=True).document
+    assert [(each.rid, each.answer) for each in reports_of(document)] == [("ip#1", ProbeStatus.UP)]
+
+
+def test_an_adopted_service_is_marked_as_started(tmp_path):
+    """While the daemon is down, our driver keeps the agent's `boot` from stopping a marked service."""
+    site = _monitored(tmp_path)
+    site.root.run.mkdir(parents=True, exist_ok=True)
+    assert site.adapter.verify("web").avail is Avail.UP
+    assert started_mark.is_marked(site.root, "web")
+
+
+@pytest.mark.parametrize(("rid", "verbs"), [("ip#1", ["start"]), ("app#1", ["stop", "start"])])
+def test_a_resource_is_restarted_through_the_agent(tmp_path, monkeypatch, rid, verbs):
+    """Only a program stops first. The agent's status decides on the result."""
+    monkeypatch.setattr("opensvc_hb.agent.installed.adapter.READY_S", 0.0)
+    site = _monitored(tmp_path)
+    site.status = {rid: "up"}
+    assert site.adapter.restart("web", rid, "1/1") == 0
+    assert site.calls == [["web", verb, "--local", "--rid", rid] for verb in verbs]
+    assert site.adapter.restart("web", rid, "1/1", may_begin=lambda: False) == 1
+    assert len(site.calls) == len(verbs)
+    site.status = {rid: "down"}
+    assert site.adapter.restart("web", rid, "1/1") == 1

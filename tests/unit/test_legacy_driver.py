@@ -53,7 +53,7 @@ class Daemon:
         self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
         self.orders = []
         self.wish, self.warnings, self.changes = None, [], 0
-        self.verbs = {"on", "off", "start", "stop", "switch", "freeze-start", "freeze-stop", "unfreeze"}
+        self.verbs = set("on off hold start stop switch freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
         self._listener.listen(16)
@@ -83,12 +83,14 @@ class Daemon:
         if request.get("request") == "changed":
             self.changes += 1
             return {"ok": True}
-        if self.state in ("STARTS_UP", "STRANGER"):
+        if self.state in ("STARTS_UP", "STRANGER") or request.get("service", "web") != "web":
             return {"ok": False, "code": 8 if self.state == "STARTS_UP" else 3, "error": self.state}
         if request.get("request") == "instances":
             return {"ok": True, "instances": {"web": one}}
         if request.get("request") == "instance":
-            return {"ok": True, "nodes": {os.uname().nodename.lower(): self.state, "n2": self.peer}, **one}
+            nodes = {os.uname().nodename.lower(): self.state, "n2": self.peer}
+            places = [node for node, state in nodes.items() if state != "FROZEN_STOP"]
+            return {"ok": True, "nodes": nodes, "may_run_on": places, **one}
         if request.get("verb") not in self.verbs:
             return {"ok": False, "code": 2, "error": "unknown verb"}
         self.orders.append(
@@ -108,13 +110,12 @@ class Node:
             next(self.tree.glob("*/*/lib")) if version == "1.5" else self.tree / "usr/share/opensvc/lib"
         )
         self.program = self.library / ("early.py" if version == "1.5" else "svcmgr.py")
-        driver = DRIVER.read_text()
-        assert SHORT_LIMIT in driver
-        # the daemon of these tests is a thread of a busy process
-        driver = driver.replace(SHORT_LIMIT, f"\nANSWER_S = {LIMIT_S}\n")
+        assert SHORT_LIMIT in DRIVER.with_name("opensvc_hb_daemon.py").read_text()
         (self.library / DRIVER.name).rename(self.library / f"{DRIVER.name}{KEPT}")
-        (self.library / DRIVER.name).write_text(re.sub(r'"/(etc|usr)/', rf'"{top}/\1/', driver))
-        shutil.copy(ACTIONS, self.library)
+        for path in DRIVER.parent.glob("*.py"):
+            # the daemon of these tests is a thread of a busy process
+            text = path.read_text().replace(SHORT_LIMIT, f"\nANSWER_S = {LIMIT_S}\n")
+            (self.library / path.name).write_text(re.sub(r'"/(etc|usr)/', rf'"{top}/\1/', text))
         self.etc, self.var = top / "etc", top / "var"
         paths = self.library / "rcGlobalEnv.py"
         text = paths.read_text().replace('"/etc/opensvc"', repr(str(self.etc)))
@@ -173,7 +174,7 @@ def test_what_a_person_orders_reaches_the_daemon(tmp_path, version, python):
     daemon.state = "STARTED"
     assert node.svcmgr("switch", "--to", "n2")[0] == 0
     assert node.svcmgr("restart")[0] == 0
-    assert daemon.orders == ["off", "on", "switch n2", "off", "on"]
+    assert daemon.orders == ["off", "on", "switch n2", "hold", "on"]
     assert node.svcmgr("--cluster", "start")[0] == 0
     assert node.svcmgr("stopfs")[0] == 1
     assert len(daemon.orders) == 5
@@ -227,19 +228,31 @@ def test_a_refused_stop_leaves_nothing_and_a_thaw_thaws(tmp_path, python):
     assert node.svcmgr("thaw")[0] == 0, "the agent's own flag goes"
 
 
+@pytest.mark.patient
+def test_a_patch_that_does_not_fit_the_agent_is_shown(tmp_path):
+    """Otherwise a person's commands would lose their meaning in silence."""
+    node = Node(tmp_path, "1.8", sys.executable)
+    Daemon(node.socket)
+    fixed = "    action = property(lambda self: self._action)\n\n    def _action(self"
+    node.program.write_text(node.program.read_text().replace("    def action(self", fixed))
+    status, output = node.svcmgr("print", "status")
+    assert (status, "hb#0            .... warn" in output) == (0, True)
+    assert "warn: our driver does not fit this agent, so use hbmgr: AttributeError" in output
+
+
 SCENE = """
 import sys, time
 sys.path.insert(0, sys.argv[1])
 import resHbOpenHA as driver
-driver.ANSWER_S = float(sys.argv[2])
+driver.daemon.ANSWER_S = float(sys.argv[2])
 class Service(object):
     svcname = "web"
 one = driver.Hb("hb#0")
 one.svc = Service
 began = time.time()
 for _ in range(20):
-    driver.seen("web")
-print("%d %s %s" % (10 * (time.time() - began), driver.seen("web")[0], one.need_stonith()))
+    driver.daemon.seen("web")
+print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], one.need_stonith()))
 """
 
 
@@ -302,15 +315,32 @@ def test_the_agents_own_driver_serves_openha_before_the_migration_and_after_the_
 
 
 OM = """
-import sys, opensvc_hb_hook, resHbOpenHA
-import core.objects.svc as svc
-resHbOpenHA.ANSWER_S = 60
+import sys, opensvc_hb_hook, opensvc_hb_daemon
+opensvc_hb_daemon.ANSWER_S = 60
+import core.objects.svc as svc, core.node.node as node
+if sys.argv[1] == "node":
+    sys.exit(node.Node().action(sys.argv[2]))
+if sys.argv[2] in ("create", "deploy"):
+    node.Options.provision, node.Options.config = sys.argv[2] == "deploy", "config" in sys.argv
+    sys.exit(node.Node().create_service(sys.argv[1:2], node.Options))
 svc.VAR = "."
 svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}}
 svc.Svc.__getattr__ = lambda self, name: lambda: print("by the agent") or 0
 svc.Svc._act = lambda self, verb: print("by the agent") or 0
 options = dict(word.partition("=")[::2] if "=" in word else (word, True) for word in sys.argv[3:])
 sys.exit(svc.Svc(sys.argv[1], options).action(sys.argv[2]))
+"""
+NODE = """
+import sys
+sys.modules["utilities.naming"] = sys.modules[__name__]
+split_path = lambda path: (path, None, "svc")
+svc_pathcf = lambda path: "." if path == "web" else "no such file"
+class Options(object):
+    server = node = namespace = template = None
+class Node(object):
+    options = Options
+    create_path = lambda self, paths, namespace: paths[0]
+    action = create_service = lambda *words: print("by the agent")
 """
 HERE = os.uname().nodename.lower()
 
@@ -329,7 +359,10 @@ HERE = os.uname().nodename.lower()
         ("STOPPED", "web start local", "start"),
         ("FROZEN_STOP STARTED", "web start local", "refused"),
         ("STOPPED", "web start disable_rollback", "refused"),
-        ("STOPPED", "web restart", "off, on"),
+        ("STARTED", "web restart", "hold, on, agent"),
+        ("STOPPED STARTED", "web restart", "freeze-stop, off, on, unfreeze"),
+        ("FROZEN_STOP STARTED", "web restart", "off, on"),
+        ("FROZEN_STOP FROZEN_STOP", "web restart", "off, on"),
         ("STOPPED", "web restart local", ""),
         ("STOPPED", "web takeover", f"switch {HERE}"),
         ("STOPPED", "web switch", f"switch {HERE}"),
@@ -345,7 +378,26 @@ HERE = os.uname().nodename.lower()
         ("STOPPED", "web unprovision", "refused"),
         pytest.param("STARTS_UP", "web unprovision", "refused", id="the daemon is starting"),
         pytest.param("STRANGER", "web provision", "agent, changed", id="the daemon has no such service"),
-        ("FROZEN_STOP", "web delete", "agent, changed"),
+        ("FROZEN_STOP FROZEN_STOP", "web delete", "agent, changed"),
+        ("FROZEN_STOP UNKNOWN", "web delete", "refused"),
+        ("STARTED", "web deploy config", "refused"),
+        ("STARTED", "web create", "refused"),
+        ("STARTED", "web create config", "agent"),
+        ("FROZEN_STOP FROZEN_STOP", "web deploy", "agent"),
+        ("DOWN", "new deploy", "agent"),
+        ("DOWN", "web boot marked", ""),
+        ("STARTS_UP", "web boot marked", ""),
+        ("UNKNOWN", "web boot marked", ""),
+        ("DOWN", "web boot", "agent"),
+        ("DOWN", "web shutdown local marked", "refused"),
+        ("DOWN", "web shutdown local marked halting", "agent"),
+        ("DOWN", "web shutdown local", "agent"),
+        ("STARTED", "node daemon_shutdown marked", "switch force, agent"),
+        ("STARTED UNKNOWN", "node daemon_shutdown marked", "switch force, refused"),
+        ("STRANGER", "node daemon_shutdown marked", "agent"),
+        ("DOWN", "node daemon_shutdown marked halting", "agent"),
+        ("DOWN", "node drain marked", "refused"),
+        ("STARTED UNKNOWN", "node drain marked", "agent"),
         ("STARTED", "web boot", ""),
         ("STARTED", "web toc local", ""),
         ("STARTED", "web pg_kill", "refused"),
@@ -362,8 +414,22 @@ def test_what_an_action_of_agent_2_1_leads_to(tmp_path, state, typed, result):
     if "drained" in typed:
         (tmp_path / "node").mkdir()
         (tmp_path / "node/frozen").touch()
-    environment = {**os.environ, "PYTHONPATH": f"{tree}:{DRIVER.parent}", "OPENSVC_HB_SOCKET": daemon.path}
-    argv = [sys.executable, "-c", OM, *typed.split()]
+    if "marked" in typed:
+        (tmp_path / "web.started").write_text("this boot\n")
+    if state == "DOWN":
+        Path(daemon.path).unlink()
+    (tmp_path / "systemctl").write_text(
+        f"#!/bin/sh\necho {'stopping' if 'halting' in typed else 'running'}\n"
+    )
+    (tmp_path / "systemctl").chmod(0o755)
+    (tree / "core/node").mkdir()
+    (tree / "core/node/node.py").write_text(NODE)
+    environment = {
+        "PATH": tmp_path,
+        "PYTHONPATH": f"{tree}:{DRIVER.parent}",
+        "OPENSVC_HB_SOCKET": daemon.path,
+    }
+    argv = [sys.executable, "-B", "-c", OM, *typed.split()]
     ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)
     assert "Traceback" not in ended.stderr, ended.stderr
     more = {"agent": "by the agent" in ended.stdout, "changed": daemon.changes, "refused": ended.returncode}

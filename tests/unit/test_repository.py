@@ -126,7 +126,7 @@ def test_drivers_import_the_resource_interface_and_nothing_else_of_ours():
         f"{_name(path)} imports {name}"
         for path in _sources("drivers")
         for name in _imports(path)
-        if name.startswith("opensvc_hb") and not _within(name, allowed)
+        if _within(name, ["opensvc_hb"]) and not _within(name, allowed)
     ]
     assert wrong == []
 
@@ -174,7 +174,7 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/cli/hbmgr/drill.py": "when a service moved",
     "opensvc_hb/links/datagram.py": "the kernel stamps datagrams by it; an age is believed up to 20 ms",
     "opensvc_hb/links/openha_host.py": "the sender's clock in the C program's structure: the format wants it",
-    "drivers/legacy/resHbOpenHA.py": "Python 2 has no other clock; a wrong wait costs half a second",
+    "drivers/legacy/opensvc_hb_daemon.py": "Python 2 has no other clock; a wrong wait costs half a second",
     "drivers/resource/fs/ext4.py": "a file system has the date of its last check",
     "drivers/resource/sync/_rsync.py": "its stamps are dates, in the agents' format",
 }

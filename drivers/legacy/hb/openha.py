@@ -1,14 +1,11 @@
-"""[hb#N] type = OpenHA in OpenSVC agent 2.1, which finds it by `opensvc_hb_hook.py`.
-
-The status and the requests to the daemon are in `resHbOpenHA.py`, the driver for older agents.
-"""
+"""[hb#N] type = OpenHA in OpenSVC agent 2.1, which finds it by `opensvc_hb_hook.py`."""
 
 import os
 
 import core.status
 from core.objects.svcdict import KEYS
 from core.resource import Resource
-from resHbOpenHA import DAEMON, forget_old_status, seen
+from opensvc_hb_daemon import DAEMON, forget_old_status, seen
 
 DRIVER_GROUP = "hb"
 DRIVER_BASENAME = "openha"
@@ -44,15 +41,16 @@ class HbOpenha(Resource):
     @property
     def hb_name(self):
         """The service's name in the heartbeat; outside the root namespace it ends with `@NAMESPACE`."""
-        name, namespace = self.name or self.svc.name, self.svc.namespace
+        return self.in_namespace(self.name or self.svc.name)
+
+    def in_namespace(self, name):
+        """Return a name with the service's namespace, as the daemon writes it."""
+        namespace = self.svc.namespace
         return "%s@%s" % (name, namespace) if namespace and namespace != "root" else name
 
     def on_add(self):
         """Drop an outdated cached status; the agent calls this while it builds the service."""
-        try:
-            forget_old_status(os.path.join(self.svc.var_d, "status.json"), self.rid, self.hb_name)
-        except Exception:  # the service works without this
-            pass
+        forget_old_status(os.path.join(self.svc.var_d, "status.json"), self.rid, self.hb_name)
 
     def status(self, **kwargs):
         """Return the current status, bypassing the agent's cache, which may be outdated."""

@@ -1,4 +1,4 @@
-"""The installed OpenSVC agent, for the heartbeat daemon's runner: declares, starts, stops, tells the status.
+"""The installed OpenSVC agent, for the heartbeat daemon's runner: starts, stops, tells the status.
 
 It calls the installed agent, and touches no resource itself. What a start or stop came to is read from the
 agent's refreshed status, never from an exit status. The daemon watches the monitored resources by that
@@ -11,71 +11,48 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import functools
 import os
 import sys
-import time
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Callable, Dict, Iterator, List, Sequence, Tuple
 
-from opensvc_hb import service_history
 from opensvc_hb.agent.command import TimedOutError
 from opensvc_hb.agent.command import run as run_tool
 from opensvc_hb.agent.declared import (
-    Declaration,
-    Declarations,
-    declared,
-    file_mark,
-    limit_s,
     setting,
-    written_at,
 )
-from opensvc_hb.agent.drivers import FAULTS, fault_text
 from opensvc_hb.agent.foreign_script import ScriptEnd, run_program
-from opensvc_hb.agent.holdings import LOOK_UP_S, within_limit
 from opensvc_hb.agent.installed import commands
-from opensvc_hb.agent.installed.sections import applications_of, holdings_of, monitoring_of, value_of
+from opensvc_hb.agent.installed.sections import monitoring_of, value_of
+from opensvc_hb.agent.installed.services import STATUS_S, AgentGone, InstalledServices
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.marking import marked
 from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.agent.resource_monitor import run_prepare
-from opensvc_hb.agent.service_file.names import cluster_nodes, is_service_name, list_services, service_file
+from opensvc_hb.agent.resource_monitor import restart_until_up, run_prepare
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.sections import WORDS
 from opensvc_hb.agent.unsectioned import Unsectioned
 from opensvc_hb.core.health import ProbeResult, health_of, named, parts_of
 from opensvc_hb.core.states import Avail
-from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.ini import DEFAULT, Configuration, read
-from opensvc_hb.installed_agent import SLOW, Family, InstalledAgent, find_agent
+from opensvc_hb.errors import HbError
+from opensvc_hb.ini import DEFAULT
+from opensvc_hb.installed_agent import SLOW, Family, InstalledAgent
 from opensvc_hb.linux import former_holdings, run_file, started_mark
-from opensvc_hb.linux.belongings import Belongings
 from opensvc_hb.linux.external_manager import MOMENTS_S
 from opensvc_hb.linux.locks import is_held_by_ours, lock_now
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.ownership import NOT_LOOKED_UP, WHOLE_SCRIPT, Holding, HoldingKind
+from opensvc_hb.ownership import HoldingKind
 from opensvc_hb.paths import Root
 
-PING_S = 4.0  # agents look for so long, 3.1 s as measured, whether anybody has an address before they take it
 READY_S = 30.0  # behind the end of a start a resource has so long to be up
-STATUS_S = 50.0  # an agent that hangs is told before the runner gives up, after 60 s
 LAUNCHER_S = 8.0
 LAUNCHER_STOP_S = 60.0  # for the containers that a script's own stop has left
-# Only a stop that succeeds proves that the agent has ended a service.
-_THROUGH_AGENT = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
 _KEPT = (HoldingKind.ADDRESS, HoldingKind.MOUNT_POINT, HoldingKind.VOLUME_GROUP)
-DISKS_BEFORE_TWO = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
 NOT_RUNNING = (1, 3)  # exit statuses of a launcher's `status` that say down
 
 RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptEnd]  # as `run_program`
 
 
-class AgentGone(HbError):
-    """The agent that drove this node's services is no longer installed."""
-
-
-class InstalledAdapter:
+class InstalledAdapter(InstalledServices):
     """The installed agent, for the daemon of one node; `run` is for actions, `ask` for questions."""
 
     is_kept = False  # see `EmbeddedAgent`
@@ -88,176 +65,9 @@ class InstalledAdapter:
         run: RunProgram = run_program,
         ask: Callable[..., CommandResult] = run_tool,
     ) -> None:
-        self._root = root
-        self._node = node
-        self._agent = agent
+        super().__init__(root, node, agent, ask)
         self._run = run
-        self._ask = ask
         self._complaints: List[str] = []  # what the last action said of errors
-
-    # -- which services ------------------------------------------------------------------
-
-    def declare(self, look_up_s: float = LOOK_UP_S) -> Declarations:
-        """Return this node's heartbeat services; on AgentGone the daemon keeps its known services."""
-        self._must_be_there()
-        found: Dict[str, Declaration] = {}
-        errors: List[str] = []
-        if self._agent.etc.resolve() != self._root.etc.resolve():
-            what = f"has its services in {self._agent.etc}, where this daemon does not look"
-            errors.append(f"{self._agent.name} {what}: make {self._root.etc} a link to it")
-        # of two files with one name in the heartbeat the one that has run goes on
-        ran = {one.svcname for one in service_history.read(self._root).values()}
-        for svcname in sorted(self._services(), key=lambda svcname: svcname not in ran):
-            try:
-                reading = self._reading(svcname)
-                one = declared(reading)
-                if one is None:
-                    continue
-                self._must_be_alone(reading)
-                _, at, namespace = svcname.partition("@")
-                one = replace(one, name=one.name.removesuffix(at + namespace) + at + namespace)
-            except HbError as error:
-                errors.extend(error.each_line())
-                continue
-            except FAULTS as error:  # one file must hide no other service
-                errors.append(f"{svcname}: its file cannot be read: {fault_text(error)}")
-                continue
-            if one.name in found:
-                other = found[one.name].svcname
-                errors.append(f"{svcname}: its hb name {one.name} is already {other}'s")
-                continue
-            unread = self._unread(reading) or one.obstacle
-            errors.extend(filter(None, (unread, self._started_at_boot(reading), *self._ignored(reading))))
-            found[one.name] = replace(self._measured(one, reading), obstacle=unread)
-            try:
-                found[one.name] = replace(found[one.name], monitoring=monitoring_of(reading))
-            except ConfigurationError as error:
-                errors.append(f"{error}; no resource of {svcname} is watched")
-        tasks = {name: functools.partial(self.look_up, one.svcname) for name, one in found.items()}
-        for name, each in within_limit(tasks, look_up_s).items():
-            found[name] = replace(found[name], holds=each.holdings)
-        return Declarations(tuple(sorted(found.values(), key=lambda one: one.svcname)), tuple(errors))
-
-    def _services(self) -> List[str]:
-        """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
-        files = self._root.etc.glob("namespaces/*/svc/*.conf") if self._agent.family is Family.TWO else ()
-        names = [(path.stem, path.parents[1].name) for path in sorted(files)]
-        return [*list_services(self._root), *("@".join(it) for it in names if all(map(is_service_name, it)))]
-
-    def declare_as(self, svcname: str, name: str, nodes: Tuple[str, ...]) -> Declaration:
-        """Return the declaration of a service whose name and nodes come from the `services` file."""
-        reading = self._reading(svcname)
-        limits_s = [limit_s(reading, keyword) for keyword in ("start_timeout", "stop_timeout")]
-        return self._measured(
-            Declaration(
-                name,
-                svcname,
-                nodes,
-                limits_s[0],
-                limits_s[1],
-                file=file_mark(reading),
-                file_at=written_at(reading),
-            ),
-            reading,
-        )
-
-    def _must_be_there(self) -> None:
-        now = find_agent(self._root.top)
-        if now is None or not self._agent.command.exists():
-            what = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
-        elif now.library != self._agent.library:  # its package restarts this daemon when it is ready
-            what = f"was replaced by {now.name}: hbmgr agent install"
-        else:
-            return
-        raise AgentGone(f"{self._agent.name} {what}")
-
-    def _reading(self, svcname: str) -> ResolvedConfig:
-        """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
-        is_plain = "@" not in svcname
-        path = (
-            service_file(self._root, svcname)
-            if is_plain
-            else Path(f"{self._root.service_stem(svcname)}.conf")
-        )
-        file = read(path, words=WORDS)
-        entry = file.lookup(DEFAULT, "nodes")
-        if entry is None or not set("{*$") & set(entry.value):
-            return ResolvedConfig(file, svcname, self._node, cluster_nodes(self._root))
-        argv = commands.evaluated(self._agent, svcname, DEFAULT, "nodes")
-        answer = self._ask(argv, STATUS_S, {commands.CALLER: "1"})
-        words = answer.stdout.replace("[", " ").replace("]", " ").replace(",", " ").replace("'", " ")
-        sections = {name: dict(entries) for name, entries in file.sections.items()}
-        sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(words.split()))
-        file = Configuration(file.path, sections, file.section_lines, file.notices)
-        return ResolvedConfig(file, svcname, self._node)
-
-    def _unread(self, reading: ResolvedConfig) -> str:
-        """Return why the agent does not know a service whose file we can read; "" if it knows it."""
-        path, ending = Path(reading.file.path), commands.ending(self._agent)
-        link = path.with_name(reading.svcname)
-        if path.suffix != ending:
-            what = f"reads {reading.svcname}{ending} alone: mv {path} {link}{ending}"
-        elif self._agent.family is Family.ONE and not link.exists():
-            what = f"knows a service by its link alone: ln -s {self._agent.command} {link}"
-        else:
-            return ""
-        return str(ConfigurationError(str(path), 0, "", f"{self._agent.name} {what}"))
-
-    def _must_be_alone(self, reading: ResolvedConfig) -> None:
-        file = reading.file
-        entry = file.lookup(DEFAULT, "orchestrate")
-        if self._agent.family is Family.TWO and entry is not None and entry.value.strip().lower() != "no":
-            what = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
-            raise ConfigurationError(file.path, entry.line, f"{DEFAULT}.orchestrate", what)
-
-    def _started_at_boot(self, reading: ResolvedConfig) -> str:
-        """Return an error if agent 1.5 starts a service at boot in spite of the heartbeat."""
-        entry = reading.file.lookup(DEFAULT, "autostart_node")
-        if entry is None or not entry.value.strip() or not commands.is_first(self._agent):
-            return ""
-        what = f"{self._agent.name} starts it at boot, though another node may have it: remove this line"
-        return str(ConfigurationError(reading.file.path, entry.line, f"{DEFAULT}.autostart_node", what))
-
-    def _ignored(self, reading: ResolvedConfig) -> Iterator[str]:
-        """Report disk sections in the older syntax, which agent 2.1 ignores when it starts the service."""
-        for section, line in reading.file.section_lines.items():
-            family, _, number = section.partition("#")
-            kind = DISKS_BEFORE_TWO.get(family)
-            if self._agent.family is Family.TWO and kind:
-                what = f"{self._agent.name} ignores it: write [disk#{number}] and type = {kind}"
-                yield str(ConfigurationError(reading.file.path, line, section, what))
-
-    def _measured(self, one: Declaration, reading: ResolvedConfig) -> Declaration:
-        """Add the service's holdings to a declaration, and time for address checks to its start limit."""
-        names = (name for _, each in applications_of(reading) for name in each.units)
-        units = (Holding(HoldingKind.UNIT, name) for name in names)
-        holds = tuple(dict.fromkeys((*_THROUGH_AGENT, NOT_LOOKED_UP, *units, *holdings_of(reading))))
-        addresses = sum(section.partition("#")[0] == "ip" for section in reading.file.sections)
-        return replace(one, holds=holds, start_limit_s=one.start_limit_s + PING_S * addresses)
-
-    def look_up(self, svcname: str) -> Unsectioned:
-        """Return what a service holds, with the values that only the agent can resolve; raises HbError."""
-
-        def evaluated(path: str, section: str, keyword: str) -> str:
-            argv = commands.evaluated(self._agent, path, section, keyword)
-            answer = self._ask(argv, STATUS_S, {commands.CALLER: "1"})
-            return answer.stdout.strip() if answer.status == 0 else ""
-
-        try:
-            reading = self._reading(svcname)
-        except HbError:  # reported elsewhere; the agent may read it
-            return Unsectioned((*_THROUGH_AGENT, NOT_LOOKED_UP), {})
-        former = former_holdings.read(str(self._root.run), svcname)  # the agent no longer stops these
-        in_file = dict.fromkeys((*_THROUGH_AGENT, *holdings_of(reading, evaluated), *former))
-        return Unsectioned.of(tuple(in_file), self._applications(svcname))
-
-    def _applications(self, svcname: str) -> Dict[str, Belongings]:
-        ask = functools.partial(self._ask, environment={})
-        try:
-            reading = self._reading(svcname)
-        except HbError:  # reported elsewhere
-            return {}
-        return {rid: Belongings(each, str(self._root.run), ask) for rid, each in applications_of(reading)}
 
     # -- start and stop ------------------------------------------------------------------
 
@@ -357,21 +167,19 @@ class InstalledAdapter:
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int:
-        """Start a resource again, and wait until it is up; a program may still run, so it stops first."""
-        log = ServiceLog(svcname)
-        for verb in ("stop", "start") if rid.startswith(("app#", "container#")) else ("start",):
-            if self._agent.is_frozen(svcname) or not may_begin() or self._act(svcname, verb, rid) != 0:
-                return 1
-        until = boottime() + READY_S
+        """Restart a resource; return 0 only if the agent shows it up in time."""
+
+        def act(verb: str) -> int:
+            return 1 if self._agent.is_frozen(svcname) or not may_begin() else self._act(svcname, verb, rid)
+
+        def is_up() -> bool:
+            return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
+
         try:
-            while self._status(svcname)["resources"].get(rid, {}).get("status") != "up":
-                if boottime() >= until:
-                    raise ActionError(f"resource {rid} was started and is not up")
-                time.sleep(1.0)
+            return restart_until_up(rid, act, is_up, READY_S, ServiceLog(svcname))
         except HbError as error:
-            log.error(str(error))
+            ServiceLog(svcname).error(str(error))
             return 1
-        return 0
 
     def prepare(self, svcname: str) -> int:
         """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
@@ -398,6 +206,8 @@ class InstalledAdapter:
         look = self._look(svcname, is_marked)
         for each in self._applications(svcname).values() if look.avail is not Avail.DOWN else ():
             each.adopt(svcname)
+        if look.avail is Avail.UP:  # also if adopted: our driver reads the mark while the daemon is down
+            started_mark.set_mark(self._root, svcname)
         if look.avail is Avail.DOWN and os.access(self._unproven(svcname), os.F_OK):
             return ProbeResult(Avail.MIXED, "no stop through the agent has succeeded since the lease ended")
         if look.avail is not Avail.DOWN or not is_marked:

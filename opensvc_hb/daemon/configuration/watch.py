@@ -27,7 +27,7 @@ _IN_MOVED = 0x40 | 0x80
 _IN_CREATE = 0x100
 _IN_DELETE = 0x200
 _MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
-_IN_CLOEXEC = os.O_CLOEXEC
+_UNNOTICED = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
 
 
 # By path, size and time the services' files, as they were at a moment.
@@ -79,12 +79,11 @@ class DirectoryWatch:
 
     def _tell_changes(self) -> None:
         """Call `changed` after each burst of changes, until closed."""
-        try:
-            descriptor = self._open()
-        except OSError as error:
-            log.warning("changes of services are not noticed by themselves, use SIGHUP: %s", error)
+        descriptor = int(ctypes.CDLL(None, use_errno=True).inotify_init1(os.O_CLOEXEC))
+        if descriptor < 0:
+            log.warning(_UNNOTICED, os.strerror(ctypes.get_errno()))
             return
-        self._watch_more(descriptor)
+        self._watch_all(descriptor)
         self._begun()
         poll = select.poll()
         poll.register(descriptor, select.POLLIN)
@@ -99,25 +98,16 @@ class DirectoryWatch:
                 pending = True
             elif pending:
                 pending = False
-                self._watch_more(descriptor)
+                self._watch_all(descriptor)
                 self._changed()
         os.close(descriptor)
         os.close(self._wake_reader)
 
-    def _watch_more(self, descriptor: int) -> None:
-        for directory in self._more():  # the kernel ignores one that is watched already, or gone
-            ctypes.CDLL(None).inotify_add_watch(descriptor, os.fsencode(directory), _MASK)
-
-    def _open(self) -> int:
+    def _watch_all(self, descriptor: int) -> None:
         libc = ctypes.CDLL(None, use_errno=True)
-        descriptor = int(libc.inotify_init1(_IN_CLOEXEC))
-        if descriptor < 0:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        for directory in self._directories:
-            if not directory.is_dir():
-                continue
-            if libc.inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0:
-                error = ctypes.get_errno()
-                os.close(descriptor)
-                raise OSError(error, os.strerror(error), str(directory))
-        return descriptor
+        for directory in (
+            *self._directories,
+            *self._more(),
+        ):  # a second watch changes nothing
+            if libc.inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
+                log.warning(_UNNOTICED, f"{directory}: {os.strerror(ctypes.get_errno())}")

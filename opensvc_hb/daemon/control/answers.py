@@ -31,6 +31,7 @@ from opensvc_hb.daemon.control.report import (
 )
 from opensvc_hb.daemon.control.rights import ROOT_ALONE, Rights
 from opensvc_hb.daemon.inbox import Asked, Inbox, JournalDue
+from opensvc_hb.daemon.instance_warnings import may_run_on
 from opensvc_hb.daemon.journal import wall_text
 from opensvc_hb.daemon.statuses import FreshStatus
 from opensvc_hb.errors import ExitCode
@@ -150,7 +151,8 @@ class Answers:
         instance = _instance_named(state, request)
         service = state.config.services[instance.service]
         nodes = {node: shown_state(state, instance, node).name for node in service.nodes}
-        return {"ok": True, "nodes": nodes, **instance_document(state, instance)}
+        places = list(may_run_on(state, instance))
+        return {"ok": True, "nodes": nodes, "may_run_on": places, **instance_document(state, instance)}
 
     def _ran(self, state: NodeState, request: Mapping[str, object]) -> Dict[str, Any]:
         """Answer `{"request": "ran", "service": S}`; see `Sources.ran_elsewhere`."""

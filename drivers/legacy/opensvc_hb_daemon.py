@@ -1,0 +1,138 @@
+"""What does the heartbeat daemon answer to our driver in an OpenSVC agent, and how is that shown as [hb#N]?
+
+Runs in the agent's processes, with Python 2.6, 2.7 or 3.
+"""
+
+import errno
+import json
+import os
+import socket
+import time
+
+SOCKET = os.environ.get("OPENSVC_HB_SOCKET") or "/run/opensvc/hb.sock"
+PROTOCOL = 1
+USAGE = 2
+"""The code with which the daemon answers an unknown request."""
+NO_SUCH_SERVICE = 3
+
+ANSWER_S = 0.5
+"""How long a status waits for the daemon."""
+ORDER_S = 3600.0
+"""How long an order waits: for the end of the actions that it causes, which have limits of their own."""
+BELIEVED_S = 1.0
+"""How long the daemon's answer is cached."""
+SILENT_S = 30.0
+"""A daemon that did not answer in time is not asked again for so long: it costs half a second once."""
+
+NOT_RUNNING = "open-ha daemons are not running"
+UNDETERMINED = "unable to determine cluster service state"
+
+
+class DaemonError(Exception):
+    """The daemon cannot be asked, or refuses; the text is for people."""
+
+
+class DaemonSlow(DaemonError):
+    """The daemon did not answer in time, and may still carry out the request."""
+
+
+class UnknownVerb(DaemonError):
+    """This release of the daemon has no such verb."""
+
+
+class Daemon(object):
+    """The daemon of this node, asked once for all the services that this process looks at."""
+
+    def __init__(self):
+        self.slow_at = None
+        self.asked_at = None
+        self.instances = {}
+
+    def ask(self, request, wait_s):
+        """Return the answer to one request; raise DaemonError when there is none."""
+        deadline = time.time() + wait_s
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            connection.settimeout(ANSWER_S)
+            connection.connect(SOCKET)
+            connection.sendall((json.dumps(dict(request, version=PROTOCOL)) + "\n").encode("utf-8"))
+            answer = b""
+            while not answer.endswith(b"\n"):
+                connection.settimeout(max(0.01, min(wait_s, deadline - time.time())))
+                part = connection.recv(65536)
+                if not part:
+                    raise DaemonError(NOT_RUNNING)
+                answer += part
+            return json.loads(answer.decode("utf-8"))
+        except socket.timeout:
+            raise DaemonSlow("the heartbeat daemon did not answer within %g s" % wait_s)
+        except socket.error as error:
+            if error.errno == errno.EAGAIN:  # too many ask at once
+                raise DaemonSlow("the heartbeat daemon is busy")
+            raise DaemonError(NOT_RUNNING)
+        except ValueError:
+            raise DaemonError(UNDETERMINED)
+        finally:
+            connection.close()
+
+    def instance(self, name):
+        """Return the daemon's cached record of a service here; None if the service is unknown."""
+        now = time.time()
+        if self.slow_at is not None and abs(now - self.slow_at) < SILENT_S:
+            raise DaemonSlow("the heartbeat daemon does not answer")
+        if self.asked_at is None or abs(now - self.asked_at) > BELIEVED_S:
+            try:
+                answer = self.ask({"request": "instances"}, ANSWER_S)
+            except DaemonSlow:
+                self.slow_at = time.time()
+                raise
+            self.instances = answer.get("instances") or {}
+            self.asked_at = time.time()
+        return self.instances.get(name)
+
+    def instance_now(self, name):
+        """Return the daemon's current information on a service."""
+        answer = self.ask({"request": "instance", "service": name}, ANSWER_S)
+        return answer if answer.get("ok") else None
+
+    def order(self, verb, name, reason, **more):
+        """Give the daemon an order and wait for its end; raise DaemonError if it fails."""
+        request = dict(more, request="command", verb=verb, services=[name], reason=reason)
+        answer = self.ask(request, ORDER_S)
+        self.asked_at = None
+        if not answer.get("ok"):
+            refused = UnknownVerb if answer.get("code") == USAGE else DaemonError
+            raise refused(answer.get("error") or answer.get("text") or "refused by the heartbeat daemon")
+        return answer.get("text") or ""
+
+
+DAEMON = Daemon()
+
+
+def seen(name, ask=DAEMON.instance):
+    """Return the status of a service in the heartbeat: up, down or warn, and its messages as (level, text)."""
+    try:
+        instance = ask(name) or {}
+    except DaemonError as error:
+        return "warn", [("warn", str(error))]
+    notes = [("info", str(note)) for note in instance.get("notes") or []]
+    notes += [("warn", str(warning)) for warning in instance.get("warnings") or []]
+    state = str(instance.get("state") or "unknown").lower()
+    if state in ("started", "stopped"):
+        return ("up" if state == "started" else "down"), notes
+    text = "cluster service status is %s" % state
+    return "warn", notes + [("warn", UNDETERMINED if state == "unknown" else text)]
+
+
+def forget_old_status(picture, rid, name):
+    """Delete the agent's cached status of a service if it shows another heartbeat state."""
+    try:
+        with open(picture) as file:
+            shown = json.load(file)["resources"][rid]
+        word, texts = seen(name)
+        log = shown.get("log") or ""
+        lines = log if isinstance(log, list) else log.splitlines()
+        if (shown.get("status"), lines) != (word, ["%s: %s" % each for each in texts]):
+            os.unlink(picture)
+    except (IOError, OSError, ValueError, KeyError, TypeError):  # there is none, or the agent is writing it
+        pass

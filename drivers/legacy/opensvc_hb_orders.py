@@ -1,0 +1,236 @@
+"""How is a person's action in an OpenSVC agent carried out for a service of the heartbeat?
+
+`opensvc_hb_actions.py` says what the action means. Runs in the agent's processes, with Python 2.6, 2.7 or 3.
+"""
+
+import glob
+import os
+import subprocess
+
+import opensvc_hb_actions as actions
+from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, SOCKET, UNDETERMINED
+from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
+
+STARTED = os.path.dirname(SOCKET) + "/%s.started"
+"""The daemon's flag of a service that runs here: see `linux/started_mark.py`."""
+RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
+IDLE = ("STOPPED", "FROZEN_STOP")
+FROZEN = ("FROZEN_STOP", "FROZEN_START")
+BOTH_NODES = {"start": "on", "stop": "off"}
+"""Verbs that apply to the service on any node; an older daemon does not know them."""
+
+
+def act(name, action, options, log, by_agent):
+    """Do what a person's action means for the service `name`; return the exit status.
+
+    `options` has the agent's options by their names, and `svcname`. `by_agent` lets the agent do the
+    action; with a verb, the agent does that on this node, as if the daemon had called it.
+    """
+    meaning, instead = actions.meaning_of(action, options)
+    if meaning == actions.MONITOR:
+        if action == "toc":
+            log.info("the heartbeat's monitor decides on %s: see hbmgr events %s" % (name, name))
+        return 0
+    try:
+        if meaning == actions.REFUSED:
+            raise DaemonError("%s is managed by a heartbeat: %s" % (name, instead.format(name)))
+        if meaning == actions.PART and action in ("start", "restart") and runs_elsewhere(name):
+            log.warning("%s runs on %s: what you start here runs twice" % (name, runs_elsewhere(name)))
+        elif meaning == actions.WHEN_OFF:
+            must_be_off(name)
+        elif meaning == actions.WHEN_IDLE and runs_here(options["svcname"]):
+            log.info("%s runs here already" % name)
+            return 0
+        elif meaning == actions.ORDER and not give_order(name, action, options, log, by_agent):
+            return 0
+    except DaemonError as error:
+        log.error("%s: %s" % (action, error))
+        return 1
+    try:
+        return by_agent()
+    finally:
+        if meaning != actions.AGENT:
+            report_change(name)
+
+
+def give_order(name, action, options, log, by_agent):
+    """Have the daemon do an action; tell whether the agent has a part of its own to do afterwards."""
+    here, reason = os.uname()[1].lower(), "svcmgr %s" % action
+    to = here if action == "takeover" else options.get("to") or options.get("destination_node") or ""
+    is_local = bool(options.get("local"))
+    if action == "shutdown" and is_local:
+        try:
+            if runs_here(options["svcname"]):
+                log.info(shut_down(name, reason, options.get("is_drained")))
+        except DaemonError:
+            if not is_halting():
+                raise
+            by_agent("stop")
+    elif action == "start" and is_local and runs_elsewhere(name):
+        raise DaemonError("%s runs on %s: to bring it here, type takeover" % (name, runs_elsewhere(name)))
+    elif action in ("switch", "takeover", "move"):
+        if action == "move" and not to:
+            raise DaemonError("name the node: move --to NODE")
+        log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else here)))
+    elif is_local and action in ("stop", "restart") and known(name).get("state") in IDLE:
+        log.info("%s does not run here: nothing was done" % name)
+    elif action == "restart":
+        log.info(restart(name, reason, by_agent))
+    else:
+        log.info(carry_out("stop" if action == "shutdown" else action, name, is_local))
+    return action in ("freeze", "thaw", "shutdown")  # its own flag; standby resources
+
+
+def restart(name, reason, by_agent):
+    """Stop a service and start it on the same node; `off` and `on` alone would prefer the primary node."""
+    state, node = known(name).get("state"), runs_elsewhere(name)
+    if state == "STARTED":
+        DAEMON.order("hold", name, reason)
+        try:
+            if by_agent("stop"):
+                raise DaemonError("the stop of %s has failed" % name)
+        finally:
+            text = DAEMON.order("on", name, reason)  # starts here what is down
+        return text
+    steps_back = node and state == "STOPPED"
+    if steps_back:
+        DAEMON.order("freeze-stop", name, reason)
+    try:
+        carry_out("stop", name)
+        text = carry_out("start", name)
+    finally:
+        if steps_back:
+            DAEMON.order("unfreeze", name, reason)
+    if node and runs_elsewhere(name) != node:  # a third node was first
+        return DAEMON.order("switch", name, reason, to=node)
+    return text
+
+
+def is_halting():
+    """Tell whether the node halts: then the agent stops whatever our daemon has left running."""
+    try:
+        asked = subprocess.Popen(["systemctl", "is-system-running"], stdout=subprocess.PIPE)
+    except OSError:  # no systemd
+        return os.environ.get("RUNLEVEL") in ("0", "6")
+    return asked.communicate()[0].strip() == b"stopping"
+
+
+def leave_node(is_drain):
+    """Prepare a shutdown or a drain of the agent's daemon, which reports success even if a service stays."""
+    for mark in [] if is_halting() else sorted(glob.glob(STARTED % "*")):
+        name = os.path.splitext(os.path.basename(mark))[0]
+        if runs_here(name):
+            DAEMON.instance_now(name)  # without the daemon nothing is handed over
+            if not is_drain:
+                shut_down(name, "om daemon shutdown", False)
+
+
+def shut_down(name, reason, is_drained):
+    """Hand a service over; a drained node stops it even if no other node can take it."""
+    try:  # only `force` lets the daemon stop a service on a frozen node
+        return DAEMON.order("switch", name, reason, force=True)
+    except DaemonError:
+        if not is_drained:  # the daemon would start it here again
+            raise
+        return DAEMON.order("stop", name, reason, force=True)
+
+
+def runs_elsewhere(name):
+    """Return another node that runs a service; "" if the daemon knows none, or does not answer."""
+    try:
+        nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
+    except DaemonError:
+        return ""
+    return next((node for node in nodes if node != os.uname()[1].lower() and nodes[node] in RUNS_HERE), "")
+
+
+def known(name):
+    """Return the daemon's record of a service here; raise DaemonError if it has none."""
+    instance = DAEMON.instance(name)
+    if instance is None:
+        raise DaemonError("the heartbeat daemon does not know %s: hbmgr check says why" % name)
+    return instance
+
+
+def runs_here(svcname):
+    """Tell whether a service runs on this node; if the daemon is down or cannot tell, its flag counts."""
+    try:
+        answer = DAEMON.ask({"request": "instance", "service": svcname}, ANSWER_S)
+        state = "" if answer.get("code") == NO_SUCH_SERVICE else answer.get("state", "UNKNOWN")
+    except DaemonSlow:
+        raise
+    except DaemonError:
+        state = "UNKNOWN"
+    if state != "UNKNOWN" or not os.path.exists(STARTED % svcname):
+        return state in RUNS_HERE
+    with open(STARTED % svcname) as mark:
+        return not mark.read().startswith(("ended", "stopped"))  # by the guardian
+
+
+def must_be_off(name):
+    """Raise DaemonError unless the daemon knows that every node keeps a service stopped."""
+    instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
+    if instance.get("code") == NO_SUCH_SERVICE:  # it was just created, or is not the heartbeat's
+        return
+    if not instance.get("ok"):
+        raise DaemonError("%s (%s): type the command again later" % (UNDETERMINED, instance.get("error")))
+    nodes = instance.get("may_run_on", instance.get("nodes"))  # during an upgrade the daemon may be older
+    if nodes:
+        what = "%s may run or start on %s" % (name, " and ".join(nodes))
+        raise DaemonError("%s: first type hbmgr off %s, which must succeed" % (what, name))
+
+
+def report_change(name):
+    """Ask the daemon to look at a service that the agent has changed."""
+    try:
+        DAEMON.ask({"request": "changed", "service": name}, ANSWER_S)
+    except DaemonError:  # a daemon looks at its start, and every minute
+        pass
+
+
+def carry_out(wish, name, is_local=False):
+    """Give the daemon the orders for start, stop, freeze or thaw; return the daemon's answer."""
+    instance = known(name)
+    state = str(instance.get("state"))
+    kept = (instance.get("wish") or {}).get("word")
+    reason = "svcmgr %s" % wish
+    if wish in ("freeze", "thaw") and kept in ("off", "held"):
+        if wish == "thaw" and state in FROZEN:
+            try:
+                DAEMON.order("unfreeze", name, reason)
+            except DaemonError:  # only that target has frozen it here
+                pass
+        return "%s is to be %s in the heartbeat until somebody starts it" % (name, kept)
+    if wish == "stop" and kept != "held":
+        nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
+        frozen = sorted(node for node in nodes if nodes[node] == "FROZEN_START")
+        if frozen:  # the daemon would keep the order, and stop it at the thaw
+            raise DaemonError("%s is frozen on %s, and was not stopped: thaw it first" % (name, frozen[0]))
+    if wish in BOTH_NODES and not is_local:
+        try:
+            return DAEMON.order(BOTH_NODES[wish], name, reason)
+        except UnknownVerb:
+            pass  # what follows speaks of this node alone
+    verbs = {"stop": ["freeze-stop"], "thaw": ["unfreeze"]}.get(wish, [wish])
+    if wish == "freeze":
+        verbs = ["freeze-start" if state in RUNS_HERE else "freeze-stop"]
+    elif wish == "start" and state == "FROZEN_STOP":
+        verbs = ["unfreeze", "start"]
+    texts = [DAEMON.order(verb, name, reason) for verb in verbs]
+    if wish == "stop" and is_local:
+        return "%s; this node takes it again after: hbmgr unfreeze %s" % (texts[-1], name)
+    if wish == "thaw":  # the agent removes its own flag later, so the daemon still sees it
+        return "%s: the heartbeat decides again" % name
+    return texts[-1]
+
+
+def options_of(service, args, kwargs):
+    """Return the options that are set for an action; each agent keeps them in other places."""
+    options = {}
+    own = dict((name, vars(service).get(name)) for name in ("cluster", "destination_node"))
+    for place in (own, getattr(service, "options", None), kwargs) + args[:1]:
+        found = place if isinstance(place, dict) else getattr(place, "__dict__", {})
+        options.update((name.replace("parm_", ""), value) for name, value in found.items() if value)
+    if args and isinstance(args[0], list) and args[0]:  # before 1.8 the first argument is the rids
+        options["rid"] = args[0]
+    return options

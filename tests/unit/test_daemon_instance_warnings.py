@@ -1,0 +1,62 @@
+"""What the daemon tells our driver in an OpenSVC agent: the lines of hb#0, and where a service may run."""
+
+from dataclasses import replace
+
+import pytest
+from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
+
+from opensvc_hb.core.node_state import Lease, Liveness
+from opensvc_hb.core.states import State
+from opensvc_hb.core.target import TargetOrder, TargetState
+from opensvc_hb.daemon.instance_warnings import may_run_on, warnings_of
+
+OFF = TargetOrder(TargetState.OFF, 1, "deb1")
+NOWHERE = "svc1 runs on no node that is heard: see hbmgr status"
+
+
+def pair(own, theirs, wish=None, links=("net",), **of_peer):
+    config, instance = make_config(links=links), make_instance(own, wish=wish)
+    peer = make_peer(config, [] if theirs is None else [make_entry(theirs)], **of_peer)
+    return make_node(config, [instance], peer), instance
+
+
+@pytest.mark.parametrize(("until", "is_lost"), [(NOW + 1, False), (NOW - 1, True), (None, False)])
+def test_a_lost_lease_is_a_line(until, is_lost):
+    """A new daemon does not know its lease yet."""
+    state, instance = pair(State.STOPPED, State.STARTED, links=("net", "dio"))
+    lines = list(warnings_of(replace(state, lease=Lease(until)), instance))
+    assert lines == ["this node has lost its lease, and may run nothing: see hbmgr status"] * is_lost
+
+
+@pytest.mark.parametrize(
+    ("theirs", "wish", "liveness", "lines"),
+    [
+        (State.STARTED, None, Liveness.ALIVE, []),
+        (State.STARTING, None, Liveness.ALIVE, []),
+        (State.START_FAILED, None, Liveness.ALIVE, [NOWHERE]),
+        (State.FROZEN_STOP, OFF, Liveness.ALIVE, []),
+        (State.STARTED, None, Liveness.UNKNOWN, ["deb2 is silent", NOWHERE]),
+    ],
+)
+def test_a_service_that_should_run_and_runs_nowhere_is_a_line(theirs, wish, liveness, lines):
+    """The last report of a silent node does not count."""
+    assert list(warnings_of(*pair(State.FROZEN_STOP, theirs, wish, liveness=liveness))) == lines
+
+
+@pytest.mark.parametrize(
+    ("theirs", "wish", "of_peer", "nodes"),
+    [
+        (State.FROZEN_STOP, None, {}, []),
+        (State.STOPPED, None, {}, ["deb2"]),
+        (State.STOP_FAILED, OFF, {}, ["deb2"]),
+        (State.FROZEN_STOP, OFF, {"liveness": Liveness.UNKNOWN}, ["deb2"]),
+        (State.STARTED, None, {"liveness": Liveness.UNKNOWN, "confirmed_dead": True}, ["deb2"]),
+        (State.STARTED, OFF, {"liveness": Liveness.UNKNOWN, "confirmed_dead": True}, []),
+        pytest.param(None, None, {"config_digest": b"another "}, [], id="it has no such file"),
+        pytest.param(None, None, {"config_digest": b"same    "}, ["deb2"], id="it is still probing"),
+    ],
+)
+def test_a_service_may_run_on_each_node_that_is_not_known_to_keep_it_stopped(theirs, wish, of_peer, nodes):
+    """The driver then refuses `delete` and `provision`."""
+    assert list(may_run_on(*pair(State.FROZEN_STOP, theirs, wish, **of_peer))) == nodes
+    assert list(may_run_on(*pair(State.STOPPED, theirs, wish, **of_peer))) == ["deb1", *nodes]
