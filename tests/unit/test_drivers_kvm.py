@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from driver_loader import Recorder, context, converted, driver
 
-from opensvc_hb.agent.resource import PersonNeededError, Status
+from opensvc_hb.agent.resource import CommandResult, PersonNeededError, Status
 from opensvc_hb.linux import external_manager
+from opensvc_hb.linux.processes import boottime
 
 VIRSH = "virsh --connect qemu:///system"
 GONE = (1, "", "error: failed to connect to the hypervisor\n")
@@ -134,6 +135,74 @@ def test_what_the_firmware_keeps_goes_to_the_other_node(machine, tmp_path, nvram
     for path in paths:
         path.mkdir(parents=True)
     assert machine().dangers() == ()
+
+
+class Guest:
+    """A machine with UEFI variables; `sent` has their content at each transfer to the other node."""
+
+    def __init__(self, top):
+        self.top, self.state, self.sent, self.failure = top, "shut off (shutdown)", [], ""
+        self.variables = top / "VARS.fd"
+        self.variables.write_text("old")
+        (top / "etc/libvirt/qemu/svc1.xml").write_text("<domain><nvram>/VARS.fd</nvram></domain>")
+
+    def run(self, argv, _limit_s):
+        if argv[0] == "rsync":
+            assert argv[-2:] == [str(self.variables), "deb2:/"]
+            self.sent.append(self.variables.read_text())
+            return CommandResult(argv, 255 if self.failure else 0, "", self.failure)
+        if argv[3] == "shutdown":
+            self.variables.write_text("last")
+        self.state = {"start": "running (booted)", "shutdown": "shut off (shutdown)"}.get(argv[3], self.state)
+        return CommandResult(argv, 0, self.state, "")
+
+    def resource(self, is_urgent=False):
+        kind = type("Kvm", (driver("container.kvm"),), {"top": self.top})
+        lent = context(self.top, Recorder(), run=self.run, default=lambda _: None)
+        made = kind("container#1", converted(kind, type="kvm"), lent)
+        made.stop_by = None if is_urgent else boottime() + 60
+        return made
+
+
+@pytest.mark.usefixtures("machine")
+def test_firmware_state_is_sent_when_it_has_changed_and_after_the_stop(tmp_path):
+    """The other node boots with it. A node that did not run the machine sends nothing."""
+    guest = Guest(tmp_path)
+    guest.resource().start()
+    for content in ("old", "old", "new", "new"):
+        guest.variables.write_text(content)
+        guest.resource().remind()
+    guest.resource().stop()
+    guest.variables.write_text("stale")
+    guest.resource().remind()
+    guest.resource().stop()
+    assert guest.sent == ["old", "new", "last"]
+
+
+@pytest.mark.usefixtures("machine")
+def test_firmware_state_that_cannot_be_sent_is_an_alarm_and_fails_no_stop(tmp_path):
+    """The other node may be down."""
+    guest = Guest(tmp_path)
+    guest.resource().start()
+    for failure in ("no route", "", "no route"):
+        guest.failure = failure
+        guest.resource().remind()
+        assert [text.endswith(": no route") for text in guest.resource().dangers()] == [True] * bool(failure)
+        guest.variables.write_text(f"after {guest.failure}")
+    guest.resource().stop()
+    assert (guest.sent[-1], guest.resource().dangers()) == ("last", ())
+
+
+@pytest.mark.usefixtures("machine")
+@pytest.mark.parametrize("why", ["urgent", "migrated"])
+def test_a_node_that_may_have_lost_the_machine_sends_no_firmware_state(tmp_path, why):
+    """The other node may have newer state, and an isolated node must not wait for ssh."""
+    guest = Guest(tmp_path)
+    guest.resource().start()
+    guest.state = "shut off (migrated)" if why == "migrated" else guest.state
+    guest.resource(is_urgent=why == "urgent").stop()
+    guest.resource().stop()
+    assert guest.sent == []
 
 
 def test_another_definition_and_a_start_at_the_boot_are_alarms(machine, tmp_path):

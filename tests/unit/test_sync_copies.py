@@ -26,6 +26,7 @@ pytestmark = [
 REPOSITORY = Path(__file__).resolve().parents[2]
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 NEW = "[fs#4]\ntype = fake\nfile = FILE:d\n"
+KEPT = "var/lib/opensvc/replaced/svc.sync.1"
 POSTSYNC = "INFO SVC exec 'svcmgr -s svc --waitlock 3600 postsync' on node n2"
 
 SSH = """#!/bin/sh
@@ -139,7 +140,7 @@ def test_the_services_files_reach_the_other_node_and_both_sides_know(pair):
     for site in (pair.n1, pair.n2):
         for node in ("n1", "n2"):
             text = (site.root.var / "sync" / node / "svc!sync#i0").read_text()
-            assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}\n", text)
+            assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} [+-]\d{4}\n", text)
         assert "sync#i0 .... up" in pair.status(site)
     assert (pair.n1.root.var / "last_sync_svc_sync#i0").exists()
 
@@ -315,12 +316,13 @@ def test_data_is_copied_with_its_triggers_around_it(pair):
     """Patterns, exclusions, deletions; a line with the numbers."""
     data(pair)
     code, lines = pair.sync()
-    top = pair.n1.top
+    top, (kept,) = pair.n1.top, (pair.n2.top / KEPT).iterdir()
     assert (code, lines) == (
         0,
         [
             "INFO SVC.SYNC#1 exec trigger /bin/touch",
-            f"INFO SVC.SYNC#1 {top}/data {top}/list* sent to n2:{top}/../n2/copy: 2 files, 2 bytes",
+            f"INFO SVC.SYNC#1 {top}/data {top}/list* sent to n2:{top}/../n2/copy: 2 files, 2 bytes; "
+            f"1 of 1 old files kept in {kept}",
             "INFO SVC.SYNC#1 exec trigger /bin/touch",
             POSTSYNC,
         ],
@@ -330,6 +332,41 @@ def test_data_is_copied_with_its_triggers_around_it(pair):
     assert (top / "before").exists()
     assert (top / "after").exists()
     assert f"sync#1 .... up rsync {top}/data, {top}/list* to nodes" in pair.status(pair.n1)
+
+
+def test_what_a_copy_of_data_deletes_or_replaces_is_kept_within_a_limit(pair):
+    """After a takeover only the returned node has its last files. They outlast those of later copies."""
+    data(pair, "keep_replaced = 1\n")
+    there, home = pair.n2.top / "copy/data", pair.n2.top / KEPT
+    for name, size in {"one": 2, "-t \xe4\udcff": 600_000, "older": 600_000, "huge": 2_000_000}.items():
+        (there / name).write_bytes(b"x" * size)
+    os.utime(there / "older", (1, 1))
+    for name in ("1-after-start", "2"):
+        (home / name).mkdir(parents=True)
+        (home / name / "file").write_bytes(b"x" * 300_000)
+    (home / "0-after-start/expired").mkdir(parents=True)
+    os.utime(home / "0-after-start", (1, 1))
+    started = pair.n1.top / "run/opensvc/svc.started"
+    started.parent.mkdir(parents=True, exist_ok=True)
+    started.touch()
+    code, lines = pair.sync()
+    earlier, new = sorted(home.iterdir())
+    assert (code, earlier.name, new.name[-12:]) == (0, "1-after-start", "-after-start")
+    assert f"3 of 5 old files kept in {new}" in lines[1]
+    assert sorted(path.name for path in (new / "data").iterdir()) == ["-t \xe4\udcff", "old", "one"]
+    assert ((new / "data/one").read_text(), os.listdir(there)) == ("xx", ["one"])
+
+
+def test_a_copy_deletes_nothing_that_cannot_be_kept(pair):
+    """Unless keep_replaced is 0."""
+    data(pair)
+    (pair.n2.top / KEPT).parent.mkdir(parents=True)
+    (pair.n2.top / KEPT).touch()
+    code, lines = pair.sync()
+    assert (code, (pair.n2.top / "copy/data/old").exists()) == (1, True)
+    assert "cannot be kept (keep_replaced)" in lines[1]
+    pair.n1.service("svc", BASE + FS + DATA + "keep_replaced = 0\n")
+    assert (pair.sync()[0], (pair.n2.top / "copy/data/old").exists()) == (0, False)
 
 
 def test_a_tag_that_no_resource_has_is_refused(pair):

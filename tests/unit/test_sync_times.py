@@ -65,12 +65,19 @@ def test_a_copy_is_late_after_its_delay_or_when_it_was_never_sent():
 
 
 def test_a_stamp_is_a_date_with_microseconds():
-    """As the agents write it; what is no date is no stamp."""
+    """As the agents write it, and its zone; what is no date is no stamp."""
     sent_s = at(f"{MONDAY} 11:48") + 0.595249
     text = schedule.stamp_text(sent_s)
-    assert (len(text), text[:17], text[19]) == (27, f"{MONDAY} 11:48:", ".")
+    assert (len(text), text[:17], text[19]) == (33, f"{MONDAY} 11:48:", ".")
     assert schedule.stamp_time(text) == int(sent_s)
+    assert schedule.stamp_time(text[:26]) == int(sent_s), "as an earlier release wrote it"
     assert schedule.stamp_time("yesterday") is None
+
+
+def test_a_stamp_means_the_same_in_each_time_zone():
+    """The nodes may have different zones, and one hour occurs twice when summer time ends."""
+    assert schedule.stamp_time("1970-01-02 01:00:00.000000 +0100\n") == 86400
+    assert schedule.stamp_time("1970-01-01 19:00:00.000000 -0500\n") == 86400
 
 
 @pytest.mark.parametrize(

@@ -39,13 +39,15 @@ from opensvc_hb.linux.external_manager import (
     ReportedState,
 )
 from opensvc_hb.linux.machine_files import disk_files, firmware_files, machine_processes
-from opensvc_hb.linux.processes import Process
+from opensvc_hb.linux.processes import Process, boottime
 
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import absence
+from ._firmware import FirmwareCopies
 
 ASK_LIMIT_S = 4.0
 ORDER_LIMIT_S = 60.0
+SEND_LIMIT_S = 10.0  # for the firmware files, to all nodes
 # As `virsh domstate` says them.
 _STATES = {
     **dict.fromkeys(("running", "idle", "blocked", "paused", "pmsuspended", "in shutdown"), ReportedState.UP),
@@ -192,6 +194,10 @@ class KvmMachine(ExternallyManagedResource):
         """The path of the copy of the machine's definition that is sent to the other nodes."""
         return Path(self.context.var) / f"{self.context.svcname}.{self.thing.name}.xml"
 
+    @functools.cached_property
+    def _copies(self) -> FirmwareCopies:
+        return FirmwareCopies(self.thing.name, self.context)
+
     def prepare(self) -> None:
         """Check that the machine may start, define it if it is unknown, and disable its autostart."""
         machine = self.thing
@@ -217,12 +223,33 @@ class KvmMachine(ExternallyManagedResource):
         """Start the machine, and save a copy of its definition."""
         super().start()
         self.thing.note(is_here=True)
+        self._copies.begin()
         self._keep_copy()
 
     def holds(self) -> Tuple[Holding, ...]:
         return (Holding(HoldingKind.MACHINE, self.thing.name),)
 
+    def remind(self) -> None:
+        """Send the firmware files if the running machine has changed them."""
+        until = boottime() + SEND_LIMIT_S
+        self._copies.send(self._firmware(), until, lambda: self.thing.ask().says is ReportedState.UP)
+
+    def before_stop(self) -> None:
+        if self.thing.processes():
+            with contextlib.suppress(OSError):
+                self._copies.begin()
+
     def ended(self) -> None:
+        """Send the firmware's last state, unless the stop is urgent; a failure does not fail the stop."""
+        if self.stop_by is not None and not self.thing.may_have_moved:
+            try:
+                until = min(self.stop_by, boottime() + 2 * SEND_LIMIT_S)
+                self._copies.send(self._firmware(), until, self._copies.note.exists)
+            except OSError as error:
+                self.context.warning(f"the UEFI and TPM state of {self.thing.name} was not sent: {error}")
+            for text in self._copies.failures():
+                self.context.warning(text)
+        self._copies.note.unlink(missing_ok=True)
         self.thing.note(is_here=False)
 
     def files_to_push(self) -> Tuple[str, ...]:
@@ -257,7 +284,7 @@ class KvmMachine(ExternallyManagedResource):
 
     def dangers(self) -> Tuple[str, ...]:
         """Report libvirt's autostart, missing firmware files, and an outdated definition."""
-        return tuple(self._dangers())
+        return (*self._dangers(), *self._copies.failures())
 
     def _dangers(self) -> Iterator[str]:
         machine = self.thing

@@ -15,6 +15,7 @@ from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncRe
 
 FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
 KINDS = ("nodes", "drpnodes")
+KEPT = "var/lib/opensvc/replaced"  # below the root of the other node: its files that a copy has replaced
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
@@ -78,9 +79,11 @@ class RsyncCopy(SyncResource):
 
     def _is_late(self, node: str) -> bool:
         """Tell whether the node's copy is missing or older than `sync_max_delay` minutes."""
+        return synchronize.is_late(self._sent_s(node), self.wall_clock(), self.options["sync_max_delay"])
+
+    def _sent_s(self, node: str) -> Optional[float]:
         name = synchronize.stamp_name(self.context.svcname, self.rid)
-        sent_s = _stamp_in(f"{self.context.var}/sync/{node}/{name}")
-        return synchronize.is_late(sent_s, self.wall_clock(), self.options["sync_max_delay"])
+        return _stamp_in(f"{self.context.var}/sync/{node}/{name}")
 
     # -- when -----------------------------------------------------------------------------
 

@@ -1,13 +1,17 @@
 """Data of a service copied to the nodes that do not run it: [sync#N].
 
 Only the node on which the service is up sends, to the nodes of `target`, one copy of `src` into `dst`; what
-is no longer in `src` is deleted there. `snap`, a copy of a snapshot, is refused.
+is no longer in `src` is deleted there, after `_replaced` has kept it.
+`snap`, a copy of a snapshot, is refused.
 """
 
 from __future__ import annotations
 
+import contextlib
 import glob
-from typing import List, Tuple
+import time
+from pathlib import Path
+from typing import List, Sequence, Tuple
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -24,7 +28,8 @@ from opensvc_hb.agent.resource import (
     synchronize,
 )
 
-from ._rsync import KINDS, VANISHED, RsyncCopy, said_of
+from ._replaced import AFTER_START, keep
+from ._rsync import KEPT, KINDS, VANISHED, RsyncCopy, said_of
 
 LABEL_SOURCES_MAX = 300  # characters of the sources that the label shows
 
@@ -61,6 +66,13 @@ def kibibytes(text: str) -> int:
     value = integer(text)
     if value <= 0:
         raise ValueError(f"'{text}' is not a positive number of KiB a second")
+    return value
+
+
+def mebibytes(text: str) -> int:
+    value = integer(text)
+    if value < 0:
+        raise ValueError(f"'{text}' is not a number of MiB")
     return value
 
 
@@ -113,6 +125,13 @@ class Rsync(RsyncCopy):
             convert=kibibytes,
             kind=Kind.NUMBER,
         ),
+        scoped(
+            "keep_replaced",
+            "MiB that the other node keeps of the files that copies delete or replace; 0 for nothing.",
+            convert=mebibytes,
+            default=1024,
+            kind=Kind.NUMBER,
+        ),
         scoped("timeout", "Seconds for the transfer to one node.", convert=seconds, default=86400.0),
         Keyword(
             "schedule",
@@ -159,11 +178,26 @@ class Rsync(RsyncCopy):
         sources = self._sources()
         if options["dstfs"]:
             self._must_be_mounted(peer, options["dstfs"])
+        kept = self._keep_replaced(peer, more, sources) if options["keep_replaced"] else ""
         result = self.rsync(more, sources, f"{peer.node}:{options['dst']}")
         numbers = said_of(result)
         if result.status == VANISHED:
             numbers += " (some went away meanwhile)"
-        return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {numbers}"
+        return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {numbers}{kept}"
+
+    def _keep_replaced(self, peer: Peer, more: Sequence[str], sources: Sequence[str]) -> str:
+        context, dst = self.context, self.options["dst"]
+        words = [word for word in more if word not in ("-q", "--quiet")]
+        dry = self.rsync(
+            [*words, "--dry-run", "--existing", "--out-format=%i %n"], sources, f"{peer.node}:{dst}"
+        )
+        name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.wall_clock()))
+        with contextlib.suppress(OSError):
+            started_s = Path(f"{context.runtime}/{context.svcname}.started").stat().st_mtime
+            name += AFTER_START if (self._sent_s(peer.node) or 0.0) < started_s else ""
+        home = f"{peer.top.rstrip('/')}/{KEPT}/{context.svcname}.{self.rid.replace('#', '.')}"
+        places = (dst, home, name, str(1024 * self.options["keep_replaced"]))
+        return keep(context, peer.node, dry.stdout, places, self.transfer_limit_s)
 
     def _sources(self) -> List[str]:
         found: List[str] = []

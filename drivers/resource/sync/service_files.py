@@ -26,7 +26,7 @@ from opensvc_hb.agent.resource import (
     synchronize,
 )
 
-from ._rsync import RsyncCopy
+from ._rsync import KEPT, RsyncCopy
 
 FOLDERS = (".dir", ".d")
 # What belongs to a service in `etc/opensvc`, where it is there.
@@ -46,9 +46,6 @@ SYSTEM_FILES = (
     "/etc/netplan",
     "/etc/systemd/network",
 )
-
-# Below the root of the other node: its files that a copy has replaced, each with the time of that.
-KEPT = "var/lib/opensvc/replaced"
 
 RELATIVE = ("-R", "--no-implied-dirs", "--exclude=*.core")
 

@@ -142,6 +142,9 @@ class _Copies:
     def do(self, action: str) -> int:
         kinds = KINDS_OF_ACTION[action]
         evaluate(self.loader, self.service)  # each sync is told whether the service is up here
+        for member in self.service.of_group("container"):
+            if not (self.options.dry_run or member.disable):
+                member.resource.remind()  # a machine's firmware files do not wait for the schedule
         wanted = [
             member
             for member in self._selected()

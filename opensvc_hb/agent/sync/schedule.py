@@ -15,7 +15,7 @@ from typing import Any, List, NamedTuple, Optional, Sequence, Tuple
 from opensvc_hb.agent.service_file.keywords import Keyword, scoped
 from opensvc_hb.values import Kind, number_of
 
-STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # a stamp's time; a dot and six digits of microseconds follow
+STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # a stamp's time; a dot, six digits of microseconds and the zone follow
 
 # How a refusal begins that is none to worry about: a copy was sent a moment ago.
 TOO_SOON = "skip sync: too soon"
@@ -67,15 +67,21 @@ def is_late(sent_s: Optional[float], now_s: float, delay_min: float) -> bool:
 
 
 def stamp_text(at_s: float) -> str:
-    """Return the content of a stamp file: the local time, in the agents' format."""
-    microseconds = int(at_s % 1 * 1e6)
-    return f"{time.strftime(STAMP_FORMAT, time.localtime(at_s))}.{microseconds:06d}\n"
+    """Return the content of a stamp file: the local time in the agents' format, and its zone."""
+    return time.strftime(f"{STAMP_FORMAT}.{int(at_s % 1 * 1e6):06d} %z\n", time.localtime(at_s))
 
 
 def stamp_time(text: str) -> Optional[float]:
-    """Read a stamp, to the second; None if it is malformed."""
+    """Read a stamp, to the second; None if it is malformed. Without a zone it is in local time."""
+    moment, _, rest = text.partition(".")
+    zone = "".join(rest.split()[1:])
     try:
-        return time.mktime(time.strptime(text.partition(".")[0].strip(), STAMP_FORMAT))
+        read = time.strptime(moment.strip() + zone, STAMP_FORMAT + "%z" * bool(zone))
+        if not zone:
+            return time.mktime(read)
+        from calendar import timegm  # strptime has loaded it
+
+        return timegm(read) - read.tm_gmtoff
     except (ValueError, OverflowError):
         return None
 

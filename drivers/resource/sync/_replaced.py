@@ -1,0 +1,53 @@
+"""How is a file kept that a copy is about to delete or replace? The other node copies it aside first.
+
+Rsync's own backup has no limit, and would fill /var there. Runs in: a child process of a sync action.
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from typing import Sequence
+
+from opensvc_hb.agent.resource import ActionError, ResourceContext, remote
+
+DAYS = 30
+AFTER_START = "-after-start"  # the first copy since a start: it may replace what only the other node had
+_CHANGED = re.compile(rb"^(?:\*deleting +|[<ch][fLDSd]\S+ )(.*[^/\n])/?$", re.MULTILINE)  # rsync's `%i %n`
+_ESCAPED = re.compile(rb"\\#(?!012)([0-3][0-7]{2})")
+# Reads names, and prints how many of these files exist and how many are kept. A file costs 4 KiB more.
+_SCRIPT = rf"""set -e; dst=$1 home=$2 new=$2/$3 limit=$4
+test -e "$dst" || exit 0
+(umask 077; mkdir -p "$new"); list=$(mktemp); trap 'rm -f "$list"' EXIT
+if test -d "$dst"; then cd "$dst"; cat; else cd "$(dirname "$dst")"; basename "$dst"; fi >"$list"
+found=$(xargs -r -d '\n' stat -c '%Y %s %A %n' -- <"$list" 2>/dev/null | awk '$3 !~ /^d/' | sort -rn)
+printf '%s\n' "$found" | awk -v left="$limit" 'NF && $2 / 1024 + 4 <= left {{
+    left -= $2 / 1024 + 4; sub(/^[^ ]+ [^ ]+ [^ ]+ /, ""); print }}' >"$list"
+xargs -r -d '\n' cp --archive --reflink=auto --parents -t "$new" -- <"$list"
+cd "$home"; find . -mindepth 1 -maxdepth 1 \( -mtime +{DAYS - 1} -o -empty \) -exec rm -rf {{}} +
+for each in $(ls -r | grep -e {AFTER_START}; ls -r | grep -v -e {AFTER_START}); do
+    size=$(find "$each" ! -type d -printf '%s\n' | awk '{{ n += $1 / 1024 + 4 }} END {{ printf "%d", n }}')
+    if test "$size" -le "$limit"; then limit=$((limit - size)); else rm -rf "./$each"; fi
+done
+echo kept "$(find "$new" ! -type d -printf . 2>/dev/null | wc -c)" of "$(printf %s "$found" | grep -c .)"
+"""
+
+
+def keep(context: ResourceContext, node: str, changes: str, places: Sequence[str], limit_s: float) -> str:
+    """Keep the files that a dry run has listed, and return a message; raises ActionError.
+
+    `places` are the copy's directory, the directory of all that is kept, a name in it, and the limit in KiB.
+    """
+    names = _CHANGED.findall(changes.encode())
+    if not names:
+        return ""
+    with tempfile.NamedTemporaryFile() as listed:
+        listed.write(_ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), b"\n".join(names)) + b"\n")
+        listed.flush()
+        ssh = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _SCRIPT, "keep", *places))
+        done = context.run(["sh", "-c", 'exec "$@" <"$0"', listed.name, *ssh], limit_s)
+    if done.status != 0:
+        why = remote.reason_of(done.stderr, done.stdout, done.status)
+        raise ActionError(f"the files that the copy would replace cannot be kept (keep_replaced): {why}")
+    counts = re.search(r"^kept (\d+) of ([1-9]\d*)$", done.stdout, re.MULTILINE)
+    return f"; {counts[1]} of {counts[2]} old files kept in {places[1]}/{places[2]}" if counts else ""
