@@ -43,10 +43,8 @@ def find_strays(members: Sequence[ServiceResource], was_killed: bool = False) ->
     If the guardian has killed the service, a script that reports "up" needs a stop to remove its lock file.
     """
     above = [member for member in members if member.group in ABOVE]
-    if was_killed and not stands_on_data(members):
-        return tuple(member for member in above if _runs(member))
-    if not above or not stands_on_data(members):
-        return ()
+    if not stands_on_data(members):
+        return tuple(filter(_runs, above)) if was_killed else ()
     running = tuple(member for member in above if _runs(member))
     if running and all(_is_up(member) for member in members if _is_ground(member)):
         return ()  # somebody has brought up one after the other by hand

@@ -16,6 +16,10 @@ from typing import Callable, NoReturn, Optional
 from opensvc_hb.errors import ExitCode, HbError
 
 
+def say(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+
+
 def os_error_text(error: OSError) -> str:
     """Return the text of an OSError; an error without a file name is reported as an output error."""
     reason = error.strerror or str(error)

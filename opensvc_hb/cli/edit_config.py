@@ -19,6 +19,7 @@ from opensvc_hb.agent.service_file.change import (
     read_text,
     replace_text,
 )
+from opensvc_hb.cli.command_end import say
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.outputs import own_folder
@@ -30,9 +31,6 @@ LAST_RESORT = "vi"
 
 class BadEditorError(HbError):
     """The variable that names the editor cannot be split into words."""
-
-    def __init__(self, name: str, text: str, reason: str) -> None:
-        super().__init__(f"{name}: '{text}' cannot be split into words: {reason}")
 
 
 def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], int]]:
@@ -49,7 +47,9 @@ def editor_of(environment: Mapping[str, str]) -> List[str]:
         try:
             words = shlex.split(text)
         except ValueError as error:
-            raise BadEditorError(name, text, str(error).lower()) from None
+            raise BadEditorError(
+                f"{name}: '{text}' cannot be split into words: {str(error).lower()}"
+            ) from None
         if words:
             return words
     return [LAST_RESORT]
@@ -80,29 +80,29 @@ def _until_right(loader: Loader, svcname: str, before: FileText, copy: Path, edi
         try:
             status = subprocess.call([*editor, str(copy)])
         except OSError as error:
-            _say(f"{editor[0]}: {error.strerror}: set EDITOR to the editor that you want")
+            say(f"{editor[0]}: {error.strerror}: set EDITOR to the editor that you want")
             status = 127
         if status != 0:
-            _say(f"{before.path}: left as it is: the editor failed (exit status {status})")
+            say(f"{before.path}: left as it is: the editor failed (exit status {status})")
             return _end(copy, before.text)
         try:
             text = read(copy).text
         except FileNotFoundError:
-            _say(f"{before.path}: left as it is: the editor has removed the text")
+            say(f"{before.path}: left as it is: the editor has removed the text")
         except ConfigurationError as error:
-            _say(str(error))
+            say(str(error))
         else:
             try:
                 changed = replace_text(loader, svcname, before, text)
             except ChangedMeanwhileError as error:
-                _say(str(error))
+                say(str(error))
                 return _end(copy, before.text)
             except RefusedTextError as error:
-                _say(str(error))
+                say(str(error))
             else:
                 copy.unlink()
                 if not changed:
-                    _say(f"{before.path}: not changed")
+                    say(f"{before.path}: not changed")
                 return int(ExitCode.DONE)
         if not _wants_to_edit_again():
             return _end(copy, before.text, is_wanted=not _has_terminal())
@@ -114,7 +114,7 @@ def _copy(loader: Loader, svcname: str, before: FileText) -> Path:
     folder = loader.root.outputs
     told = own_folder(folder)
     if told:
-        _say(told)
+        say(told)
 
     descriptor, name = tempfile.mkstemp(prefix=f"{svcname}.", suffix=before.path.suffix, dir=folder)
     with os.fdopen(descriptor, "wb") as file:
@@ -125,7 +125,7 @@ def _copy(loader: Loader, svcname: str, before: FileText) -> Path:
 def _end(copy: Path, original: str, is_wanted: bool = True) -> int:
     """Keep the edited copy and print its path; return the exit code of a failure."""
     if is_wanted and copy.exists() and copy.read_bytes() != TextFile(original).to_bytes(original):
-        _say(f"your text is kept in {copy}")
+        say(f"your text is kept in {copy}")
     else:
         copy.unlink(missing_ok=True)
     return int(ExitCode.FAILED)
@@ -146,7 +146,3 @@ def _wants_to_edit_again() -> bool:
         if answer.strip().lower() in ("e", "edit"):
             return True
     return False
-
-
-def _say(text: str) -> None:
-    sys.stderr.write(f"{text}\n")

@@ -50,21 +50,15 @@ class Handover:
             log.info(frozen.REFUSAL)
             return int(ExitCode.FAILED)
         driven = _is_driven(service)
-        if self.destination is not None:
-            problem = self._wrong_destination(service, driven)
-            if problem:
-                log.error(problem)
-                return int(ExitCode.FAILED)
-        if driven:
+        problem = "" if self.destination is None else self._wrong_destination(service, driven)
+        if driven and not problem:
             return self._ask(svcname, "switch")
-        problem = safety_net.objection(service, "switch", self.options.cluster)
-        if not problem and self.destination is None:
-            problem = NO_DESTINATION
-        if problem:
-            log.error(problem)
+        problem = problem or safety_net.objection(service, "switch", self.options.cluster)
+        if problem or self.destination is None:
+            log.error(problem or NO_DESTINATION)
             return int(ExitCode.FAILED)
         stopped = run_action(self.loader, service, "stop", self.options, self.progress)
-        return stopped or self._start_there(service, str(self.destination))
+        return stopped or self._start_there(service, self.destination)
 
     def freezestop(self, svcname: str) -> int:
         """Stop and freeze a service on this node through the daemon; return an exit code."""

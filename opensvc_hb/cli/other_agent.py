@@ -11,7 +11,7 @@ import os
 from typing import Callable, Sequence
 
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.installed_agent import Choice, Driver, choose
+from opensvc_hb.installed_agent import Driver, choose
 from opensvc_hb.ownership import AT_ONCE_MARK
 from opensvc_hb.paths import Root
 
@@ -21,16 +21,13 @@ class OtherAgentDrives(HbError):
 
     exit_code = ExitCode.REFUSED
 
-    def __init__(self, choice: Choice) -> None:
-        use = f": use {choice.driving.command}" if choice.driving is not None else " (hbmgr agent)"
-        super().__init__(f"this command acts on no service here: {choice.why}{use}")
-
 
 def must_be_ours(root: Root) -> None:
     """Raise OtherAgentDrives if another agent drives the services."""
     choice = choose(root)
     if choice.driver is not Driver.EMBEDDED:
-        raise OtherAgentDrives(choice)
+        use = f": use {choice.driving.command}" if choice.driving is not None else " (hbmgr agent)"
+        raise OtherAgentDrives(f"this command acts on no service here: {choice.why}{use}")
 
 
 def passes_on(root: Root, action: str, cluster: bool) -> bool:

@@ -15,6 +15,7 @@ from typing import NoReturn
 
 from opensvc_hb import paths
 from opensvc_hb.agent.command import run
+from opensvc_hb.cli.command_end import say
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import external_manager, unit_groups
 from opensvc_hb.linux.belongings import Application, Belongings
@@ -37,11 +38,11 @@ def main() -> NoReturn:
         if verb == "status":
             sys.exit(_status(unit))
         if verb not in ("start", "stop"):
-            _say(f"usage: {place} start|stop|status")
+            say(f"usage: {place} start|stop|status")
             sys.exit(USAGE)
         (_start if verb == "start" else _stop)(unit, _service(place))
     except (HbError, OSError, ValueError) as error:
-        _say(str(error))
+        say(str(error))
         sys.exit(1)
     sys.exit(0)
 
@@ -55,35 +56,32 @@ def _service(place: Path) -> str:
 def _status(unit: Unit) -> int:
     answer, left = external_manager.settled(unit), unit.processes()
     if answer.why:
-        _say(answer.why)
+        say(answer.why)
     if answer.says is ReportedState.DOWN and left:
-        _say(f"{external_manager.named(left)} is left of it")
-    manager = at_work() if answer.says is ReportedState.DOWN and unit.was_stopped and _may_run(unit) else ""
+        say(f"{external_manager.named(left)} is left of it")
+    was_stopped = unit.was_stopped and unit_groups.is_permitted(str(paths.root().run), unit.name)
+    manager = at_work() if answer.says is ReportedState.DOWN and was_stopped else ""
     if manager:
-        _say(f"somebody has stopped it while {manager} is at work: that is no failure")
+        say(f"somebody has stopped it while {manager} is at work: that is no failure")
     if answer.says is ReportedState.DOWN:
         return UNSURE if left or manager else DOWN
     try:
         crashed = _crashed(unit)
     except HbError as error:
-        _say(str(error))
+        say(str(error))
         return UNSURE
     if crashed:
-        _say(crashed)
+        say(crashed)
     return DOWN if crashed else UP if answer.says is ReportedState.UP else UNSURE
-
-
-def _may_run(unit: Unit) -> bool:
-    return unit_groups.is_permitted(str(paths.root().run), unit.name)
 
 
 def _start(unit: Unit, svcname: str) -> None:
     found, belongings = unit.must_be_loadable(), _belongings(unit)
     belongings.prepare(svcname, found, is_guarded=paths.root().top == Path("/"))
     if _crashed(unit):
-        external_manager.stop(unit, boottime() + STOP_LIMIT_S, _say)
+        external_manager.stop(unit, boottime() + STOP_LIMIT_S, say)
     if unit.ask().says is not ReportedState.UP:
-        external_manager.start(unit, START_LIMIT_S, _say)
+        external_manager.start(unit, START_LIMIT_S, say)
     belongings.protect(svcname)
 
 
@@ -103,11 +101,7 @@ def _stop(unit: Unit, _svcname: str) -> None:
     at_once, belongings = bool(os.environ.get(AT_ONCE_MARK)), _belongings(unit)
     until = boottime() + (external_manager.MOMENTS_S if at_once else STOP_LIMIT_S)
     was_up = unit.ask().says is not ReportedState.DOWN
-    external_manager.stop(unit, until, _say)
-    belongings.stop(until, _say)
+    external_manager.stop(unit, until, say)
+    belongings.stop(until, say)
     if was_up or at_once:
         belongings.must_have_ended(unit, at_once, tuple)
-
-
-def _say(text: str) -> None:
-    sys.stderr.write(f"{text}\n")

@@ -45,9 +45,6 @@ class AlreadyRunning(HbError):
 class LockError(HbError):
     """The lock's file could not be made or locked."""
 
-    def __init__(self, path: Path, error: OSError) -> None:
-        super().__init__(f"{path}: cannot be locked: {error.strerror or error}")
-
 
 class BootUnknownError(HbError):
     """The kernel does not say which boot this is (no /proc, or a foreign one)."""
@@ -101,7 +98,7 @@ def take_lock(path: Path, place: Optional[Path] = None) -> DaemonLock:
         if taken is None:
             raise AlreadyRunning(_pid_in(path), place or path)
     except OSError as error:
-        raise LockError(path, error) from error
+        raise LockError(f"{path}: cannot be locked: {error.strerror or error}") from error
     # The pid is for people: a full disk must not keep the daemon from starting.
     with contextlib.suppress(OSError):
         os.ftruncate(taken[0], 0)

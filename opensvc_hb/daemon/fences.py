@@ -115,10 +115,9 @@ class Fences:
         self._is_due = True
         self._is_closed = False
         self._leashes: Dict[int, Leash] = {}  # of the questions of core that are out, by token
-        self._thread = threading.Thread(target=self._look_at_all, name="fences", daemon=True)
 
     def start(self) -> None:
-        self._thread.start()
+        threading.Thread(target=self._look_at_all, name="fences", daemon=True).start()
 
     def use(self, devices: Sequence[Device]) -> None:
         with self._changed:

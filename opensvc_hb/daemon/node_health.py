@@ -47,10 +47,9 @@ class NodeHealth:
         self._cards = b""
         self._told = self._seen = ""
         self._closing = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="node-health", daemon=True)
 
     def start(self) -> None:
-        self._thread.start()
+        threading.Thread(target=self._run, name="node-health", daemon=True).start()
 
     def close(self) -> None:
         self._closing.set()

@@ -20,9 +20,12 @@ _FIRST_PASS_STEP_S = 1.0  # the first groups come no further apart than this: a 
 class _Group:
     """Services that are checked together. `heard_at`: the time of the last result, or of the start."""
 
+    began_at: float
+
     heard_at: float
 
 
+@dataclass(eq=False)
 class StatusSchedule:
     """Which services are evaluated when, and which of them together.
 
@@ -35,25 +38,20 @@ class StatusSchedule:
     Pure: times come as arguments, seconds of one clock.
     """
 
-    def __init__(
-        self,
-        interval_s: float,  # each service is evaluated once in this time
-        parallel: int = PARALLEL,  # how many groups may be evaluated at once
-        # quick services of one group; of others there are `SLOW_GROUP_MAX` at most
-        group_max: int = GROUP_MAX,
-        # the same for those that are watched; never more than `interval_s`
-        watch_interval_s: float = MONITOR_INTERVAL_S,
-    ) -> None:
-        self._interval_s = interval_s
-        self._watch_interval_s = min(watch_interval_s, interval_s)
+    interval_s: float  # each service is evaluated once in this time
+    parallel: int = PARALLEL  # how many groups may be evaluated at once
+    # quick services of one group; of others there are `SLOW_GROUP_MAX` at most
+    group_max: int = GROUP_MAX
+    # the same for those that are watched; never more than `interval_s`
+    watch_interval_s: float = MONITOR_INTERVAL_S
+
+    def __post_init__(self) -> None:
+        self.watch_interval_s = min(self.watch_interval_s, self.interval_s)
         self._watched: FrozenSet[str] = frozenset()
-        self._parallel = parallel
-        self._group_max = group_max
         self._base = 0.0
         self._slots: Dict[str, float] = {}
         self._due: Dict[str, float] = {}
-        self._running: Dict[str, float] = {}
-        self._groups: Dict[str, _Group] = {}
+        self._running: Dict[str, _Group] = {}
         self._quick: Set[str] = set()
         self._doubtful: Set[str] = set()  # quick ones that were slow the last time
         self._urgent: Set[str] = set()
@@ -67,12 +65,12 @@ class StatusSchedule:
         if names == sorted(self._slots):
             return
         self._base = now
-        groups = -(-len(names) // self._group_max)
-        step = self._interval_s / max(1, groups)
+        groups = -(-len(names) // self.group_max)
+        step = self.interval_s / max(1, groups)
         self._slots = {name: number * groups // len(names) * step for number, name in enumerate(names)}
         new = [name for name in names if name not in self._due]
         first_step = min(_FIRST_PASS_STEP_S, step)
-        first_group = min(self._group_max, SLOW_GROUP_MAX)
+        first_group = min(self.group_max, SLOW_GROUP_MAX)
         soon = {name: now + number // first_group * first_step for number, name in enumerate(new)}
         self._due = {name: self._due.get(name, soon.get(name, now)) for name in names}
         for some in (self._in_action, self._urgent, self._alone, self._quick, self._doubtful):
@@ -119,10 +117,9 @@ class StatusSchedule:
         waiting = sorted([(due, name) for name, due in self._due.items() if name not in taken_up])
         first = waiting[0][1]
         taken = [first] if first in self._alone else self._group(waiting, now)
-        group = _Group(now)
+        group = _Group(now, now)
         for name in taken:
-            self._running[name] = now
-            self._groups[name] = group
+            self._running[name] = group
             self._due[name] = self._next_slot(name, max(now, self._due[name]))
             self._urgent.discard(name)
         return tuple(taken)
@@ -134,13 +131,13 @@ class StatusSchedule:
         if first in self._urgent:
             fitting = [name for name in fitting if name in self._urgent]
         fitting = [name for name in fitting if (name in self._quick) is is_quick]
-        return fitting[: self._group_max if is_quick else min(self._group_max, SLOW_GROUP_MAX)]
+        return fitting[: self.group_max if is_quick else min(self.group_max, SLOW_GROUP_MAX)]
 
     def ended(self, svcname: str, now: float, again_alone: bool = False) -> Optional[float]:
         """Record the end of a check; return its start time, or None if its result is invalid."""
         # `again_alone`: it came to nothing, perhaps for another of its group: it is evaluated next, alone.
-        began = self._running.pop(svcname)
-        self._note_pace(svcname, now, was_evaluated=not again_alone)
+        group = self._running.pop(svcname)
+        self._note_pace(svcname, group, now, was_evaluated=not again_alone)
         if svcname not in self._slots:
             self._spoilt.discard(svcname)
             return None
@@ -152,13 +149,12 @@ class StatusSchedule:
             self._spoilt.discard(svcname)
             self._hasten(svcname, now)
             return None
-        return began
+        return group.began_at
 
-    def _note_pace(self, svcname: str, now: float, was_evaluated: bool) -> None:
+    def _note_pace(self, svcname: str, group: _Group, now: float, was_evaluated: bool) -> None:
         """Record whether the check of a service was quick, which decides how checks are grouped."""
         # Who was quick is slow where it was so twice in a row: once may be the node's fault, or that of
         # others which were told of together with it.
-        group = self._groups.pop(svcname)
         took_s, group.heard_at = now - group.heard_at, now
         if took_s <= QUICK_S and was_evaluated:
             self._quick.add(svcname)
@@ -170,7 +166,7 @@ class StatusSchedule:
 
     def next_at(self) -> Optional[float]:
         """Return when the next check is due; None if no check can begin until an event occurs."""
-        if len(set(self._groups.values())) >= self._parallel:
+        if len(set(self._running.values())) >= self.parallel:
             return None
         taken_up = self._taken_up()
         return min([due for name, due in self._due.items() if name not in taken_up], default=None)
@@ -182,7 +178,7 @@ class StatusSchedule:
     def _next_slot(self, svcname: str, now: float) -> float:
         """Return the time of the service's next regular check; missed checks are skipped."""
         is_watched = svcname in self._watched
-        interval_s = self._watch_interval_s if is_watched else self._interval_s
+        interval_s = self.watch_interval_s if is_watched else self.interval_s
         first = self._base + (0.0 if is_watched else self._slots[svcname])
         if first > now:
             return first

@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Optional, Protocol
+from typing import Callable, Optional, Union
 
 from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.scope import enter_scope, move_to_scope, under_systemd
@@ -27,19 +27,10 @@ _TRIES = 5
 _MYSELF = b"0"  # as the kernel has it in `cgroup.procs`: the process that writes
 
 
-class Groups(Protocol):
-    """Moves this worker into a service's control group, or directly from one service's to the next."""
-
-    @property
-    def lets_go(self) -> bool: ...  # whether `leave` can succeed after `enter`
-    def enter(self, svcname: str) -> str: ...  # returns "", or why it is not there
-    def leave(self) -> bool: ...  # tells whether it is in no service's
-
-
 class ServiceGroups:
     """Groups below `home`, that of the runner; `number` tells them from another runner's."""
 
-    lets_go = True
+    lets_go = True  # whether `leave` can succeed after `enter`
 
     def __init__(
         self, home: Path, number: int, make: Callable[[Path], None] = lambda group: group.mkdir(exist_ok=True)
@@ -49,6 +40,7 @@ class ServiceGroups:
         self._make = make
 
     def enter(self, svcname: str) -> str:
+        """Move this worker into a service's group; return "", or why it is not there."""
         group = self._home / f"opensvc-{scope_part(svcname)}-{self._number}.scope"
         problem = ""
         for _ in range(_TRIES):
@@ -63,6 +55,7 @@ class ServiceGroups:
         return problem
 
     def leave(self) -> bool:
+        """Leave a service's group; tell whether this worker is in no service's."""
         try:
             self._move(self._home)
         except OSError:
@@ -96,6 +89,10 @@ class ScopeForEach:
     def leave(self) -> bool:
         """Tell whether the worker never entered a scope; it cannot leave one, which bears its pid."""
         return self._is_out
+
+
+# Moves this worker into a service's control group, or directly from one service's to the next.
+Groups = Union[ServiceGroups, ScopeForEach]
 
 
 def groups_of_services(

@@ -1,5 +1,6 @@
 """The store's copies: what is encoded is decoded, and any bytes give a copy or a reason."""
 
+from contextlib import closing
 from dataclasses import replace
 
 from hypothesis import HealthCheck, given, settings
@@ -80,7 +81,7 @@ def test_the_last_record_written_is_the_one_read(tmp_path_factory, records):
     """Of several records written, the last one is read by the next daemon."""
     path = tmp_path_factory.mktemp("store") / "store"
     for stored in records:
-        with Store.open(path, 10) as store:
+        with closing(Store.open(path, 10)) as store:
             store.write(stored)
-    with Store.open(path, 10) as store:
+    with closing(Store.open(path, 10)) as store:
         assert store.read() == records[-1]

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import textwrap
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -65,13 +66,13 @@ def path(tmp_path):
 
 
 def reread(path):
-    with Store.open(path, 2, sync=no_sync) as store:
+    with closing(Store.open(path, 2, sync=no_sync)) as store:
         return store.read()
 
 
 def test_a_node_without_a_file_begins_with_an_empty_record(path):
     """A node without a file begins with an empty record, and says that it is fresh."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert store.fresh
         assert store.damaged is None
         assert store.read() == Stored()
@@ -81,7 +82,7 @@ def test_a_node_without_a_file_begins_with_an_empty_record(path):
 
 def test_every_block_of_the_file_is_there_before_the_first_write(path):
     """Every block of the file exists on the disk before the first write."""
-    with Store.open(path, 100):
+    with closing(Store.open(path, 100)):
         status = path.stat()
     assert status.st_size == 2 * copy_bytes_for(100)
     assert status.st_blocks * 512 >= status.st_size
@@ -90,7 +91,7 @@ def test_every_block_of_the_file_is_there_before_the_first_write(path):
 def test_what_was_written_is_read_by_the_next_daemon(path):
     """What was written is read by the next daemon, in whichever of the copies it is."""
     for incarnation in range(1, 6):
-        with Store.open(path, 2) as store:
+        with closing(Store.open(path, 2)) as store:
             assert store.read().incarnation == incarnation - 1
             assert store.fresh == (incarnation == 1)
             store.write(record(incarnation))
@@ -100,7 +101,7 @@ def test_what_was_written_is_read_by_the_next_daemon(path):
 
 def test_a_write_keeps_the_file_and_its_size(path):
     """A write happens in place: same inode, same size."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         before = path.stat()
         for incarnation in range(10):
             store.write(record(incarnation))
@@ -111,7 +112,7 @@ def test_a_write_keeps_the_file_and_its_size(path):
 @pytest.mark.parametrize("writes", [1, 2, 3])
 def test_a_write_torn_at_any_byte_leaves_the_record_before_it(path, writes):
     """A write torn at any byte leaves the record before it; only the whole write counts."""
-    with Store.open(path, 2, sync=no_sync) as store:
+    with closing(Store.open(path, 2, sync=no_sync)) as store:
         for incarnation in range(1, writes + 1):
             store.write(record(incarnation))
         before = path.read_bytes()
@@ -128,7 +129,7 @@ def test_a_write_torn_at_any_byte_leaves_the_record_before_it(path, writes):
 def test_blocks_of_a_write_that_reach_the_disk_in_any_order_leave_a_whole_record(path):
     """A power cut that keeps any selection of a write's 512-byte sectors leaves one whole record."""
     many = 40
-    with Store.open(path, many, sync=no_sync) as store:
+    with closing(Store.open(path, many, sync=no_sync)) as store:
         for incarnation in (1, 2):
             store.write(record(incarnation, many, reason=f"reason {incarnation}"))
         before = path.read_bytes()
@@ -157,22 +158,22 @@ def test_a_copy_with_any_byte_changed_does_not_count():
 
 def test_a_store_without_a_readable_copy_says_so_and_works_on(path):
     """A store with no readable copy reports the damage, gives an empty record and can be written."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         store.write(record(1))
     path.write_bytes(b"\xff" * path.stat().st_size)
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert "no copy can be read" in store.damaged
         assert not store.fresh
         assert store.read() == Stored()
         store.write(record(2))
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert store.damaged is None
         assert store.read() == record(2)
 
 
 def test_a_copy_of_another_version_never_wins_over_ours_later(path):
     """A copy in another version's format is damage, and is gone behind our first write."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         for incarnation in range(1, 4):
             store.write(record(incarnation))
     data = bytearray(path.read_bytes())
@@ -180,7 +181,7 @@ def test_a_copy_of_another_version_never_wins_over_ours_later(path):
     for start in (0, half):
         struct.pack_into(">I", data, start + 8, 2)
     path.write_bytes(data)
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert "format 2" in store.damaged
         store.write(record(9))
     assert data[: HEADER.size] not in path.read_bytes()
@@ -190,16 +191,16 @@ def test_a_copy_of_another_version_never_wins_over_ours_later(path):
 @pytest.mark.parametrize("size", [1, 100, 5000, copy_bytes_for(2), copy_bytes_for(2) + 100])
 def test_a_file_cut_short_is_damage_and_is_made_whole(path, size):
     """A file cut short is reported, what is left of it is used, and the file is made whole."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         store.write(record(2))
     os.truncate(path, size)
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert store.damaged is not None
         assert store.read().incarnation in (0, 1, 2)
         store.write(record(3))
     assert path.stat().st_size == 2 * copy_bytes_for(2)
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert store.damaged is None
         assert store.read() == record(3)
 
@@ -208,7 +209,7 @@ def test_an_empty_file_is_no_damage(path):
     """An empty file counts as none."""
     path.parent.mkdir()
     path.write_bytes(b"")
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         assert store.fresh
         assert store.damaged is None
         store.write(record(1))
@@ -223,7 +224,7 @@ def test_a_write_that_fails_leaves_the_record_before_it_and_can_be_repeated(path
         if failing[0]:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    with Store.open(path, 2, sync=sync) as store:
+    with closing(Store.open(path, 2, sync=sync)) as store:
         store.write(record(1))
         store.write(record(2))
         safe = store.read()
@@ -243,7 +244,7 @@ def test_a_write_that_fails_leaves_the_record_before_it_and_can_be_repeated(path
 
 def test_room_grows_with_the_services_and_keeps_the_record(path):
     """Reserving room for more services keeps what is stored, and never shrinks the file."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         store.reserve(1000)
         size = path.stat().st_size
@@ -270,7 +271,7 @@ def test_twice_the_services_fit_whatever_their_names_and_reasons(path):
         },
         peers={"deb2": StoredPeer(2**63, 1.5, tuple(names))},
     )
-    with Store.open(path, count) as store:
+    with closing(Store.open(path, count)) as store:
         store.write(stored)
     read = reread(path)
     assert list(read.instances) == names
@@ -281,7 +282,7 @@ def test_twice_the_services_fit_whatever_their_names_and_reasons(path):
 
 def test_more_than_fits_is_refused_and_nothing_is_lost(path):
     """A record that cannot fit is refused with what to do, and the one before it stays."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         with pytest.raises(StoreError, match="do not fit"):
             store.write(record(2, services=5000, reason=""))
@@ -291,7 +292,7 @@ def test_more_than_fits_is_refused_and_nothing_is_lost(path):
 
 def test_a_store_whose_file_was_removed_makes_it_again(path):
     """A file removed, or replaced, under a running daemon is made again with what the daemon knows."""
-    with Store.open(path, 2) as store:
+    with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         path.unlink()
         store.write(record(2))
@@ -338,7 +339,7 @@ def test_a_daemon_killed_at_any_moment_loses_nothing_it_announced(path):
             announced += [int(line) for line in writer.stdout.read().splitlines()]
         assert announced == list(range(announced[0], announced[-1] + 1))
         assert announced[0] in (last + 1, last + 2)
-        with Store.open(path, 50) as store:
+        with closing(Store.open(path, 50)) as store:
             assert store.damaged is None
             last = store.read().incarnation
             assert last in (announced[-1], announced[-1] + 1)
@@ -348,6 +349,7 @@ def test_a_daemon_killed_at_any_moment_loses_nothing_it_announced(path):
 FULL_DISK = """
     import errno, os, sys
     from pathlib import Path
+    from contextlib import closing
     from opensvc_hb.core.events import Stored
     from opensvc_hb.daemon.store.store_file import Store, StoreError
 
@@ -366,7 +368,7 @@ FULL_DISK = """
         raise AssertionError("there was room")
     store.write(Stored(incarnation=201))
     store.close()
-    with Store.open(path, 3000) as again:
+    with closing(Store.open(path, 3000)) as again:
         assert again.read().incarnation == 201
         again.write(Stored(incarnation=202))
     assert Store.open(path, 2).read().incarnation == 202

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -345,10 +346,10 @@ def test_what_an_earlier_daemon_of_ours_knew_is_forgotten(field):
         "busybox": StoredInstance(State.STOPPED, 6, 1, 8),
     }
     place = field.root.var / STORE_NAME
-    with Store.open(place, 2) as store:
+    with closing(Store.open(place, 2)) as store:
         store.write(Stored(9, before, peers))
     field.do()
-    with Store.open(place, 2) as store:
+    with closing(Store.open(place, 2)) as store:
         known = store.read()
     assert (known.incarnation, known.peers) == (9, peers)
     assert known.instances == {

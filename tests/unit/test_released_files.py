@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -66,7 +67,7 @@ def test_the_journal_of_the_release_is_shown(answer):
 def test_the_store_of_the_release_is_opened(tmp_path):
     """Nothing is damaged, and what was frozen is frozen for the same reason."""
     shutil.copy(FILES / "hb.store", tmp_path)
-    with Store.open(tmp_path / "hb.store", 1) as store:
+    with closing(Store.open(tmp_path / "hb.store", 1)) as store:
         web = store.read().instances["web"]
         assert (store.fresh, store.damaged) == (False, None)
     assert (web.state, web.frozen_by, web.frozen_reason) == (State.FROZEN_START, "root", "n2 is dead")

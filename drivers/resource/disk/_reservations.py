@@ -129,14 +129,14 @@ def knows_our_type(text: str) -> bool:
     return f"{OUR_TYPE_TEXT}: 0" not in lines or "type mask valid(tmv): 0" in lines
 
 
+@dataclass(frozen=True)
 class Reservations:
     """The commands on disks, in the name of this node."""
 
-    def __init__(self, context: ResourceContext, key: int, names: Mapping[int, str], abort: bool) -> None:
-        self.context = context
-        self.key = key
-        self.names = names  # nodes by key, to tell whose a key is
-        self.abort = abort  # preempt-abort rather than preempt: what the other node has under way is dropped
+    context: ResourceContext
+    key: int
+    names: Mapping[int, str]  # nodes by key, to tell whose a key is
+    abort: bool  # preempt-abort rather than preempt: what the other node has under way is dropped
 
     def owner(self, key: int) -> str:
         return f"{self.names.get(key, 'an unknown node')} (key {key_text(key)})"

@@ -10,7 +10,7 @@ import errno
 import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterable, List, Optional, Set, Tuple
+from typing import Callable, Iterable, Iterator, List, Set, Tuple
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
@@ -39,13 +39,7 @@ def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
     disks: Set[ScsiDisk] = set()
     others: Set[str] = set()
     waiting = [os.path.basename(os.path.realpath(device)) for device in devices]  # noqa: PTH119 - a name
-    seen: Set[str] = set()
-    while waiting:
-        name = waiting.pop()
-        folder = _folder(name, sys_path)
-        if folder is None or name in seen:
-            continue
-        seen.add(name)
+    for name, folder in _each_once(waiting, sys_path):
         uuid = text_of(folder / "dm/uuid")
         if (folder / "partition").exists():
             waiting.append(folder.parent.name)
@@ -64,14 +58,8 @@ def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
 def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> Tuple[str, ...]:
     """Return the topmost devices above a disk that are in use, by a mount or an exclusive open."""
     waiting = [disk.name]
-    seen: Set[str] = set()
     found: List[str] = []
-    while waiting:
-        name = waiting.pop()
-        folder = _folder(name, sys_path)
-        if folder is None or name in seen:
-            continue
-        seen.add(name)
+    for name, folder in _each_once(waiting, sys_path):
         above = [*names_in(folder / "holders"), *_partitions(folder)]
         waiting.extend(above)
         if not above and is_claimed(f"/dev/{name}"):
@@ -88,9 +76,15 @@ def is_claimed(device: str) -> bool:
     return False
 
 
-def _folder(name: str, sys_path: Path) -> Optional[Path]:
-    link = sys_path / "class/block" / name
-    return link.resolve() if name and link.exists() else None
+def _each_once(waiting: List[str], sys_path: Path) -> Iterator[Tuple[str, Path]]:
+    """Yield the name and the sysfs folder of each waiting device that exists; the caller may add more."""
+    seen: Set[str] = set()
+    while waiting:
+        name = waiting.pop()
+        link = sys_path / "class/block" / name
+        if name and name not in seen and link.exists():
+            seen.add(name)
+            yield name, link.resolve()
 
 
 def _bus(folder: Path) -> str:

@@ -373,7 +373,7 @@ class ServiceBuilder:
 
     def _value(self, section: str, keyword: Keyword) -> Any:
         entry = self.reading.entry(section, keyword)
-        if entry is None or (keyword.required and not self._says_something(entry, keyword)):
+        if entry is None or (keyword.required and not meant(entry.value, kind_of(keyword)).text):
             if keyword.required and not self._is_spared(section, keyword):
                 line = entry.line if entry else self.file.section_lines[section]
                 what = keyword.missing.format(section=section)
@@ -388,9 +388,6 @@ class ServiceBuilder:
         """Tell whether another keyword of the section replaces a required one."""
         spares = (entry for entry in self.file.entries(section) if entry.keyword in keyword.unless)
         return any("/" in meant(entry.value, Kind.CALL).text for entry in spares)
-
-    def _says_something(self, entry: Entry, keyword: Keyword) -> bool:
-        return bool(entry.value and meant(entry.value, kind_of(keyword)).text)
 
     def _convert(self, keyword: Keyword, entry: Entry, quiet: bool = False) -> Any:
         try:

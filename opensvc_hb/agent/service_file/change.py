@@ -45,15 +45,9 @@ class RefusedTextError(HbError):
 class ChangedMeanwhileError(HbError):
     """Somebody else changed the file since it was read."""
 
-    def __init__(self, path: Path) -> None:
-        super().__init__(f"{path}: was changed by somebody else meanwhile, left as it is")
-
 
 class ServiceExistsError(HbError):
     """A service cannot be created because its file already exists."""
-
-    def __init__(self, path: Path) -> None:
-        super().__init__(f"{path}: exists already; change it with: svcmgr edit config, set, unset")
 
 
 class BadNameError(HbError):
@@ -116,7 +110,9 @@ def replace_text(loader: Loader, svcname: str, before: FileText, text: str) -> b
 
     def edit(now: str) -> str:
         if now != before.text:
-            raise ChangedMeanwhileError(before.path)
+            raise ChangedMeanwhileError(
+                f"{before.path}: was changed by somebody else meanwhile, left as it is"
+            )
         return text
 
     return change_file(loader, svcname, edit)
@@ -142,7 +138,9 @@ def must_be_new(loader: Loader, svcname: str) -> None:
         raise BadNameError(svcname)
     for path in (loader.root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES):
         if path.exists() or path.is_symlink():
-            raise ServiceExistsError(path)
+            raise ServiceExistsError(
+                f"{path}: exists already; change it with: svcmgr edit config, set, unset"
+            )
 
 
 def mode_for(text: str, path: Path, mode: int) -> int:

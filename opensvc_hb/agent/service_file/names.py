@@ -31,9 +31,6 @@ COMMAND_NAMES = frozenset({"svcmgr", "svcmgr.py", "__main__.py", "__main__"})
 class NoSuchServiceError(HbError):
     """A service was named that has no file."""
 
-    def __init__(self, svcname: str) -> None:
-        super().__init__(f"{svcname}: service does not exist")
-
 
 class CalledAs(NamedTuple):
     """The meaning of the command's name: a service, whether --cluster is implied, and an action or ""."""
@@ -112,7 +109,7 @@ def service_file(root: Root, svcname: str) -> Path:
         if links:
             raise _leads_nowhere(links[0])
     if not present:
-        raise NoSuchServiceError(svcname)
+        raise NoSuchServiceError(f"{svcname}: service does not exist")
     if not is_service_name(svcname):
         raise ConfigurationError(printable(str(present[0])), 0, "", _cannot_name(svcname))
     if len(present) > 1:

@@ -20,17 +20,9 @@ RESERVATIONS = "disk.scsireserv"
 class NotManagedHereError(HbError):
     """This node is not one of the service's nodes."""
 
-    def __init__(self, svcname: str) -> None:
-        super().__init__(f"service {svcname} not managed here")
-
 
 class NotAllowedHereError(HbError):
     """A service that is not for production, on a production node."""
-
-    def __init__(self, svcname: str, service_type: str) -> None:
-        super().__init__(
-            f"service {svcname} type {service_type} is not allowed to run on this node (host mode PRD)"
-        )
 
 
 class ServiceResource(NamedTuple):

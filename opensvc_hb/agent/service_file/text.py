@@ -39,9 +39,6 @@ class MissingKeyError(HbError):
 class UnwritableError(HbError):
     """A key, value or section name cannot be written in the file's syntax."""
 
-    def __init__(self, what: str) -> None:
-        super().__init__(f"{what} cannot be written into a service's file")
-
 
 @dataclass(frozen=True)
 class _Line:
@@ -168,5 +165,6 @@ def _checked(
         says = {}
     if says != wanted:
         section, key = next(iter(changed), ("", ""))
-        raise UnwritableError(f"'[{section}] {key} = {changed[section, key]}'" if changed else "the rest")
+        what = f"'[{section}] {key} = {changed[section, key]}'" if changed else "the rest"
+        raise UnwritableError(f"{what} cannot be written into a service's file")
     return after

@@ -74,7 +74,7 @@ def _of_tries(state: NodeState, instance: Instance, now: float) -> str:
     """Return the alarm text for a failed start: its cause, the attempts so far, and the next retry."""
     failure, name = instance.failure, instance.service
     assert failure is not None, "it is tried again"
-    cause = cause_of(instance.detail, state.config.services[name].svcname) if instance.detail else ""
+    cause = cause_of(instance.detail, state.config.services[name].svcname)
     what = f"its start failed here{f' ({cause})' if cause else ''}"
     times = "1 time" if failure.count == 1 else f"{failure.count} times"
     blocked = held_back_by(state, instance, now)
@@ -86,7 +86,7 @@ def _of_tries(state: NodeState, instance: Instance, now: float) -> str:
 def _of_before(state: NodeState, instance: Instance) -> str:
     """Return the alarm text for a service that failed to start here, and now runs on another node."""
     name = instance.service
-    cause = cause_of(instance.detail, state.config.services[name].svcname) if instance.detail else ""
+    cause = cause_of(instance.detail, state.config.services[name].svcname)
     what = f"its last start here failed{f' ({cause})' if cause else ''}, and is tried again when it is needed"
     return TextWithCommand(f"{what}; if that is fixed:", f"hbmgr retry {name}")
 

@@ -76,11 +76,6 @@ def _suffix(root: Root, svcname: str) -> str:
 class LostProtectionError(HbError):
     """The files are valid, but would remove protection, so an operator must confirm the change."""
 
-    def __init__(self, lost: Tuple[str, ...]) -> None:
-        self.lost = lost
-        what = f"/etc/opensvc/hb/: {'; '.join(lost)}"
-        super().__init__(f"{what}; to take it anyway: hbmgr reload --force")
-
 
 class RefusedFenceError(HbError):
     """A fence agent is missing, or rejects its settings in hb.conf; detected now, not at a takeover."""
@@ -210,7 +205,8 @@ class Configuration:
         without_key = self.who_lacks(files.keyring.sealing.mark)
         lost = losses(before.config, loaded.config, before.files.keyring, files.keyring, without_key)
         if lost and not is_final:
-            self._refuse(LostProtectionError(lost), lost)
+            what = f"/etc/opensvc/hb/: {'; '.join(lost)}; to take it anyway: hbmgr reload --force"
+            self._refuse(LostProtectionError(what), lost)
             return
         loaded = replace(loaded, waiting=waiting_for_restart(files.settings, self._at_start), seen=seen)
         if only_services and before.refused:

@@ -70,17 +70,13 @@ class Settings:
 
 
 # Keywords that a running daemon does not take up: threads and the socket are made by them.
-READ_AT_START: Mapping[str, Callable[[Settings], object]] = {
-    "status_interval": lambda settings: settings.status_interval_s,
-    "monitor_interval": lambda settings: settings.monitor_interval_s,
-    "max_parallel": lambda settings: settings.max_parallel,
-    "agent": lambda settings: settings.agent,
-}
+READ_AT_START = ("status_interval_s", "monitor_interval_s", "max_parallel", "agent")
 
 
 def waiting_for_restart(now: Settings, at_start: Settings) -> Tuple[str, ...]:
     """Return the changed keywords that take effect only when the daemon restarts."""
-    return tuple(word for word, value in READ_AT_START.items() if value(now) != value(at_start))
+    changed = (name for name in READ_AT_START if getattr(now, name) != getattr(at_start, name))
+    return tuple(name.removesuffix("_s") for name in changed)
 
 
 def _seconds(low: float, high: float) -> Callable[[str], float]:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, List, Optional
 
@@ -37,42 +38,37 @@ def look(path: Path, spare: Path) -> Stored:
     return max(copies, key=lambda copy: copy.generation).stored if copies else Stored()
 
 
+@dataclass(eq=False)
 class SpareStore:
     """The store of one daemon, and its spare."""
 
-    def __init__(
-        self,
-        path: Path,  # the store's file
-        spare: Path,  # that in /run
-        services: int,  # how many are configured now
-        clock: Callable[[], float] = time.monotonic,
-        sync: Callable[[int], None] = os.fdatasync,  # see `Store.open`
-    ) -> None:
-        self.path = path
+    path: Path  # the store's file
+    spare: Path  # that in /run
+    services: int  # how many are configured now
+    clock: Callable[[], float] = time.monotonic
+    sync: Callable[[int], None] = os.fdatasync  # see `Store.open`
+
+    def __post_init__(self) -> None:
         # None, or why the record read is empty, or may be old. One line, for an alarm.
         self.damaged: Optional[str] = None
-        self._spare = spare
-        self._services = services
-        self._clock = clock
-        self._sync = sync
         self._retry_at = 0.0
         self._disk: Optional[Store] = None
         self._stored = Stored()
         self._on_disk: List[Stored] = []  # a power cut brings back one of these
         self._generation = 0
-        self._has_spare = spare.exists()
-        is_forgotten = not path.exists()
+        self._has_spare = self.spare.exists()
+        is_forgotten = not self.path.exists()
         self.spared = self._open()  # why the disk does not take what is stored, "" when it does
         if self._disk is not None:
             self.damaged, self._stored = self._disk.damaged, self._disk.read()
             self._generation = self._disk.generation
             self._on_disk = [self._stored]
             if is_forgotten:  # who removes the store wants that
-                spare.unlink(missing_ok=True)
+                self.spare.unlink(missing_ok=True)
         else:
-            log.error("%s: %s; states are kept in %s meanwhile", path, self.spared, spare)
+            log.error("%s: %s; states are kept in %s meanwhile", self.path, self.spared, self.spare)
             self._read_only()
-        found = decode_copy(bytes_of(spare))
+        found = decode_copy(bytes_of(self.spare))
         if isinstance(found, Copy) and found.generation >= self._generation:
             self._stored, self._generation = found.stored, found.generation
 
@@ -85,15 +81,15 @@ class SpareStore:
         # Raises StoreError: it may not be announced.
         covered = all(is_covered(kept, stored) for kept in self._on_disk)
         problem = self.spared
-        if not covered or not problem or self._clock() >= self._retry_at:
+        if not covered or not problem or self.clock() >= self._retry_at:
             problem = self._write_to_disk(stored)
         if problem:
             self._write_spare(stored)
         elif self._has_spare:
-            self._spare.unlink(missing_ok=True)
+            self.spare.unlink(missing_ok=True)
             self._has_spare = False
         if bool(problem) != bool(self.spared):
-            what = f"{problem}; states are kept in {self._spare} meanwhile" if problem else "written again"
+            what = f"{problem}; states are kept in {self.spare} meanwhile" if problem else "written again"
             log.error("%s: %s", self.path, what)
         self.spared = problem
         if problem and not covered:
@@ -102,7 +98,7 @@ class SpareStore:
 
     def reserve(self, services: int) -> None:
         """Enlarge the store for this many services; raises StoreError if that fails."""
-        self._services = services
+        self.services = services
         if self._disk is not None:
             self._disk.reserve(services)
 
@@ -114,14 +110,14 @@ class SpareStore:
     def _open(self) -> str:
         """Open the store on the disk; return the error text, "" on success."""
         try:
-            self._disk = Store.open(self.path, self._services, self._sync)
+            self._disk = Store.open(self.path, self.services, self.sync)
         except StoreError as error:
             return error.what
         return ""
 
     def _write_to_disk(self, stored: Stored) -> str:
         """Write a record to the disk; return the error text, "" on success."""
-        self._retry_at = self._clock() + RETRY_S
+        self._retry_at = self.clock() + RETRY_S
         if self._disk is None:
             problem = self._open()
             if self._disk is None:
@@ -154,6 +150,6 @@ class SpareStore:
         assert encoded is not None, "a copy is as large as it must be"
         self._has_spare = True
         try:
-            replace_file(self._spare, encoded)
+            replace_file(self.spare, encoded)
         except WriteError as error:
-            raise StoreError(self._spare, f"cannot be written either: {error.error.strerror}") from error
+            raise StoreError(self.spare, f"cannot be written either: {error.error.strerror}") from error

@@ -127,12 +127,6 @@ class Store:
             os.close(self._descriptor)
             self._descriptor = -1
 
-    def __enter__(self) -> Store:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
     def _prepare(self, capacity_services: int) -> None:
         """Open or create the file; repair it if it is damaged, and enlarge it if needed and possible."""
         content = self._read_file()

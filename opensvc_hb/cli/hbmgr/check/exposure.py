@@ -12,7 +12,6 @@ from typing import Iterator, List, Sequence, Tuple
 
 from opensvc_hb.agent.writable_programs import who_can_change, who_can_read
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.fencing.device import Device
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import ServiceLine, services_path
 
@@ -70,13 +69,9 @@ def _secrets(settings: Settings) -> Iterator[Tuple[str, str]]:
     for device in settings.fences:
         if device.secrets and device.line:
             yield f"{device.place}: {device.section}.{device.secrets[0]}", device.path
-        yield from _named(device)
+        for option, value in device.options:
+            if _OF_A_SECRET.search(option) and Path(value).is_file():
+                yield f"{device.place}: {device.section}.{option}", value
     for keyword, path in (("key", settings.etcd.key), ("password_file", settings.etcd.password_file)):
         if path:
             yield f"hb.conf: etcd.{keyword}", path
-
-
-def _named(device: Device) -> Iterator[Tuple[str, str]]:
-    for option, value in device.options:
-        if _OF_A_SECRET.search(option) and Path(value).is_file():
-            yield f"{device.place}: {device.section}.{option}", value
