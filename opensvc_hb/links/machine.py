@@ -118,7 +118,7 @@ class _Check:
 
     def is_for_another(self, link: Link, links: Sequence[Link]) -> bool:
         """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
-        own = {address for addresses in self._machine.interfaces.values() for address in addresses}
+        own = {address for addresses in self.machine.interfaces.values() for address in addresses}
         if link.type is not LinkType.UNICAST or link.address in own or len({it.node for it in links}) < 3:
             return False
         return any(other.node == link.node and other.address in own for other in links)
