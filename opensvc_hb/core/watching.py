@@ -82,9 +82,11 @@ def answered(
     if answer is ProbeStatus.DOWN and known.answer is ProbeStatus.UPGRADING:
         answer = ProbeStatus.STOPPED
     answer = ProbeStatus.DOWN if answer is ProbeStatus.STOPPED and known.downs_count else answer
-    # A network manager removes an address while its link is away. That is no failure once the link is back.
-    if answer is ProbeStatus.DOWN and UNREACHED in known.detail and UNREACHED not in detail:
-        answer = ProbeStatus.STOPPED
+    # Once a link is back, the waits for it do not count as restarts. If a network manager has removed the
+    # address meanwhile, that is no failure.
+    if UNREACHED in known.detail and UNREACHED not in detail and answer is not ProbeStatus.UNKNOWN:
+        known = replace(known, restarts=())
+        answer = ProbeStatus.STOPPED if answer is ProbeStatus.DOWN else answer
     is_down = answer in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
     downs = known.downs_count + 1 if is_down else 0
     spent = is_down and (is_spent or known.is_spent)

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shutil
+import sys
+from pathlib import Path
 
 import pytest
 import released
 from lab_config import ProbeService
+from ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -64,7 +67,7 @@ def test_a_switch_goes_to_the_next_node_or_to_the_one_named(trio):
 
 @pytest.mark.parametrize("was_upgraded", [False, True], ids=["today's", "upgraded"])
 def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_upgraded):
-    """As docs/more-nodes.md has it: the files everywhere, a reload, its daemon, then the service's file.
+    """By hand: the files everywhere, a reload, its daemon, then the service's file.
 
     Two nodes of a release become today's before, one after the other, and the service runs on.
     """
@@ -107,6 +110,40 @@ def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_u
     assert [span.node for span in lab.spans("web")] == ["n1"], "nothing has moved, nor begun anew"
     n1.kill()
     lab.wait(lambda: runs_on(lab, "web") == ["n3"], "the next one of the list has it")
+    assert lab.overlaps() == [], lab.report()
+
+
+def test_setup_joins_a_third_node_and_a_service_switches_there(lab_of_three):
+    """As docs/more-nodes.md has it. The join neither stops nor moves the service."""
+    lab = lab_of_three
+    for node in lab.nodes:
+        node.machine.environment["PATH"] = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin:/sbin:/bin"
+    ssh = SshNodes(lab)
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    n1, n2, n3 = lab.nodes
+    for node in lab.nodes:
+        ssh.start(node)
+    for path in ("hb/nodes", "hb/monitor", "hb/key", "web.env"):
+        (n3.root / "etc/opensvc" / path).unlink(missing_ok=True)
+    for node in (n1, n2):
+        for name in ("nodes", "monitor"):
+            lines = (node.root / "etc/opensvc/hb" / name).read_text().splitlines(keepends=True)
+            node.write(f"etc/opensvc/hb/{name}", "".join(line for line in lines if not line.startswith("n3")))
+        node.start_daemon()
+    lab.wait(
+        lambda: n1.states("web") == n2.states("web") == {"n1": "FROZEN_STOP", "n2": "FROZEN_STOP"}, "known"
+    )
+    n1.hbmgr("on", "web").check()
+    assert "now start the daemon on n3" in n1.hbmgr("setup", "n3").check().out
+    n3.start_daemon()
+    assert "hear each other on every path" in n1.hbmgr("setup", "n3").check().out
+    n1.svcmgr("-s", "web", "set", "--param", "DEFAULT.nodes", "--value", "n1 n2 n3").check()
+    n1.svcmgr("-s", "web", "syncnodes", "--force").check()
+    lab.wait(lambda: "n3" in n1.states("web"), "n1 knows that n3 may run web")
+    n1.hbmgr("on", "web").check()
+    lab.wait(lambda: n1.states("web")["n3"] == "STOPPED", "n3 can take it")
+    n1.hbmgr("switch", "web", "--to", "n3").check()
+    assert sorted(span.node for span in lab.spans("web")) == ["n1", "n3"]
     assert lab.overlaps() == [], lab.report()
 
 

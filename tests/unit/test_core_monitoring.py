@@ -589,3 +589,13 @@ def test_a_link_that_returns_on_the_other_node_is_probed_here_before_a_move():
     assert (actions(effects), len(only(effects, fx.LookAgain))) == ([], 1)
     assert actions(step(state, report(UP), NOW)[1]) == []
     assert actions(step(state, NO_LINK, NOW)[1]) == [ActionVerb.STOP]
+
+
+def test_a_link_that_comes_back_each_time_uses_up_no_restart():
+    """A switch that restarts takes the link away several times."""
+    state = running_node(watched_config(restarts=1))
+    for now in (NOW, NOW + 1.2):
+        state, effects = step(state, NO_LINK, now)
+        assert actions(effects) == [ActionVerb.RESTART]
+        state, _ = finish(state, now=now + 0.1)
+        state, _ = tell(state, UP, now=now + 0.15)
