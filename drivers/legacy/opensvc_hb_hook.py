@@ -45,6 +45,9 @@ def with_resources(module):
                 module.add_resource(service, "hb", section)
         resources = list(service.resources_by_id.values())
         if any(each.rid.startswith("hb#") and not each.disabled for each in resources):
+            from opensvc_hb_orders import let_programs_wait
+
+            let_programs_wait(service)
             for each in resources:  # our daemon restarts them; the agent's must not do so as well
                 if not each.is_standby:
                     each.nb_restart = 0
@@ -119,7 +122,7 @@ def refuses(verb, check, argument):
     try:
         getattr(orders, check)(argument)
     except orders.DaemonError as error:
-        sys.stderr.write("%s is refused: %s\n" % (verb.replace("_", " "), error))
+        sys.stderr.write(orders.refusal(verb, error) + "\n")
         return True
     return False
 

@@ -8,7 +8,7 @@ import os
 import subprocess
 
 import opensvc_hb_actions as actions
-from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, SOCKET, UNDETERMINED
+from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, NOT_RUNNING, SOCKET, UNDETERMINED
 from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
 
 STARTED = os.path.dirname(SOCKET) + "/%s.started"
@@ -44,13 +44,18 @@ def act(name, action, options, log, by_agent):
         elif meaning == actions.ORDER and not give_order(name, action, options, log, by_agent):
             return 0
     except DaemonError as error:
-        log.error("%s: %s" % (action, error))
+        log.error(refusal(action, error))
         return 1
     try:
         return by_agent()
     finally:
         if meaning != actions.AGENT:
             report_change(name)
+
+
+def refusal(action, error):
+    """Return the line that tells a person why an action has failed."""
+    return "%s: %s%s" % (action, error, ": systemctl start opensvc-hb" if str(error) == NOT_RUNNING else "")
 
 
 def give_order(name, action, options, log, by_agent):
@@ -222,6 +227,17 @@ def carry_out(wish, name, is_local=False):
     if wish == "thaw":  # the agent removes its own flag later, so the daemon still sees it
         return "%s: the heartbeat decides again" % name
     return texts[-1]
+
+
+def let_programs_wait(service):
+    """Patch the [app#N] of agents 1.8 and 2.1, which skip a start or stop while a status has their lock."""
+
+    def waiting(lock):
+        return lambda action=None: lock(action, timeout=5 if action in ("start", "stop") else 0)
+
+    for rid, resource in getattr(service, "resources_by_id", {}).items():
+        if rid.startswith("app#") and hasattr(resource, "lock"):
+            resource.lock = waiting(type(resource).lock.__get__(resource))
 
 
 def options_of(service, args, kwargs):

@@ -37,7 +37,7 @@ def load(name, path):
     return module
 
 
-_, daemon, orders = (
+actions, daemon, orders = (
     load(name, "%s/%s.py" % (os.path.dirname(os.path.realpath(LINK)), name))
     for name in ("opensvc_hb_actions", "opensvc_hb_daemon", "opensvc_hb_orders")
 )
@@ -137,14 +137,16 @@ class Hb(resHb.Hb):
         service, by_agent = self.svc, self.svc.action
 
         def action(verb, *args, **kwargs):
+            orders.let_programs_wait(service)
             options = orders.options_of(service, args, kwargs)
-            is_ours = options.get("cluster") and verb not in ("resource_monitor", "toc")
+            meaning = actions.meaning_of(verb, options)[0]
+            is_ours = options.get("cluster") and meaning not in (actions.MONITOR, actions.WHEN_OFF)
             # The agent calls `freeze` and `thaw` below, and refuses to move what it has frozen.
             if is_ours or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):
                 return by_agent(verb, *args, **kwargs)
 
             def do(instead=None):
-                if instead:  # each agent has its own place for --cluster
+                if instead or meaning == actions.WHEN_OFF:  # the agent wants --cluster, each in its own place
                     service.cluster = service.options.cluster = True
                     if args and isinstance(args[0], dict):
                         args[0]["cluster"] = True

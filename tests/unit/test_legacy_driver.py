@@ -184,6 +184,20 @@ def test_what_a_person_orders_reaches_the_daemon(tmp_path, version, python):
 
 
 @pytest.mark.patient
+@pytest.mark.parametrize("version", ["1.5", "1.8"])
+def test_provision_needs_a_stopped_service_and_no_option(tmp_path, version):
+    """The agent alone wants --cluster, which must not take the action past our check."""
+    node = Node(tmp_path, version, sys.executable)
+    status, output = node.svcmgr("provision")
+    assert (status, "not running: systemctl start opensvc-hb" in output) == (1, True)
+    daemon = Daemon(node.socket)
+    status, output = node.svcmgr("--cluster", "provision")
+    assert (status, "first type hbmgr off web" in output) == (1, True)
+    daemon.state = daemon.peer = "FROZEN_STOP"
+    assert node.svcmgr("provision")[0] == 0
+
+
+@pytest.mark.patient
 def test_a_daemon_without_wishes_is_asked_for_this_node(tmp_path, python):
     """As during an upgrade: the driver may be newer than the daemon that runs."""
     node = Node(tmp_path, "1.8", python)
@@ -447,6 +461,25 @@ def test_each_action_and_option_of_the_agents_has_a_meaning(version):
         meaning, instead = table["meaning_of"](action, {})
         assert instead != table["UNKNOWN"], action
         assert meaning in (table["AGENT"], table["PART"]) or f"`{action}" in manual, action
+
+
+LOCKED = """
+import sys, opensvc_hb_orders
+class App(object):
+    def lock(self, action=None, timeout=0, delay=1):
+        sys.stdout.write("%s %d, " % (action, timeout))
+class Service(object):
+    resources_by_id = {"app#1": App(), "app#2": object()}
+for action in ("status", "stop", "start"):
+    opensvc_hb_orders.let_programs_wait(Service)
+    Service.resources_by_id["app#1"].lock(action)
+"""
+
+
+def test_a_start_or_stop_of_a_program_waits_for_a_status(python):
+    """The monitor asks for many. An agent that met one skipped the program, and unmounted its file system."""
+    said = subprocess.check_output([python, "-B", "-c", LOCKED], cwd=DRIVER.parent, text=True)
+    assert said == "status 0, stop 5, start 5, "
 
 
 NAMED = """
