@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from waiting import wait_for
@@ -20,6 +21,7 @@ from opensvc_hb.cli.hbmgr.setup.plan import Address, SeenDisk, disks_of_both, wa
 from opensvc_hb.cli.hbmgr.setup.run import Setup
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.installed_agent import Family, InstalledAgent
 from opensvc_hb.links.slot import BLOCK_BYTES
 from opensvc_hb.paths import Root
 
@@ -389,14 +391,15 @@ def test_a_rebuilt_node_gets_the_settings_and_its_services(rebuilt, source):
 
 
 def test_beside_an_installed_agent_a_rebuilt_node_gets_the_links_of_that_agent(rebuilt, monkeypatch):
-    """They are made there, by the function that `hbmgr add` uses."""
-    made = []
-    monkeypatch.setattr(services, "choose", lambda _place: type("Choice", (), {"driving": "agent"}))
-    monkeypatch.setattr(
-        services, "make_links", lambda agent, new: made.append((agent, new.file.path, new.node))
+    """Agent 1.5 knows a service by a link to its own command, and an application by numbered links."""
+    place = rebuilt.roots["n2"]
+    agent = InstalledAgent(
+        Family.ONE, "1.5", place.top, place.etc, place.var, place.top, place.top / "svcmgr"
     )
+    monkeypatch.setattr(services, "choose", lambda _place: SimpleNamespace(driving=agent))
     rebuilt.set_up()
-    assert made == [("agent", str(rebuilt.roots["n2"].etc / "web.env"), "n2")]
+    assert (place.etc / "web").readlink() == (place.etc / "web.cluster").readlink() == agent.command
+    assert os.access(place.etc / "web.d/S10web.service", os.X_OK)
 
 
 def test_a_failure_leaves_a_rebuilt_node_as_it_was(rebuilt):
