@@ -12,7 +12,7 @@ import contextlib
 import logging
 import queue
 import threading
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Sequence, Tuple
 
@@ -55,6 +55,7 @@ class _Document:
     report: ResourcesReported  # what the monitor is told of it
     alarms: Tuple[str, ...] = ()  # what it wants somebody to look at
     holds: Optional[List[str]] = None  # what belongs to the service now; None if that is unknown
+    warnings: Tuple[str, ...] = ()  # lines for the status that are no alarms
 
     def unpacked(self) -> Mapping[str, Any]:
         return read_status(f"{self.says}\n{self.made}")
@@ -124,6 +125,9 @@ class Statuses:
         documents = self._snapshot.values()
         return {known.report.service: known.alarms for known in documents if known.alarms}
 
+    def warnings(self) -> List[str]:
+        return sorted(line for known in self._snapshot.values() for line in known.warnings)
+
     def close(self) -> None:
         """Stop the thread; running checks continue until their timeout, and their results are ignored."""
         self._deeds.put(None)
@@ -183,16 +187,20 @@ class Statuses:
             self.log.info("%s is evaluated again", answer.svcname)
         before, (says, _, made) = self._documents.get(answer.svcname), answer.text.partition("\n")
         if before is not None and (before.says, before.report.service) == (says, name):  # mostly, for months
-            says, report, alarms, holds = before.says, before.report, before.alarms, before.holds
+            known = replace(before, made=made, began_at=began - answer.age_s)
         else:
             document = read_status(answer.text)
-            report, alarms, holds = report_of(name, document), alarms_of(document), document.get("holds")
-            alarms += standby_alarms(answer.svcname, document)
-        self._documents[answer.svcname] = _Document(says, made, began - answer.age_s, report, alarms, holds)
-        if holds is not None:
-            self.on_holdings(answer.svcname, holds)
+            known = _Document(
+                *(says, made, began - answer.age_s, report_of(name, document)),
+                alarms=(*alarms_of(document), *standby_alarms(answer.svcname, document)),
+                holds=document.get("holds"),
+                warnings=tuple(document.get("warnings", ())),
+            )
+        self._documents[answer.svcname] = known
+        if known.holds is not None:
+            self.on_holdings(answer.svcname, known.holds)
         self._to_publish = True
-        self._to_tell.append(report)
+        self._to_tell.append(known.report)
 
     def _see_whether_blind(self) -> None:
         reasons = [self._failing.get(svcname, "") for svcname in self._names]

@@ -38,6 +38,9 @@ class Container:
     labels: Mapping[str, str] = field(default_factory=dict)  # as people and `docker` gave them
     # {place in it: name} of volumes that were made for it alone
     own_volumes: Mapping[str, str] = field(default_factory=dict)
+    written: Mapping[str, str] = field(
+        default_factory=dict
+    )  # {place in it: path on the node} of writable mounts
     command: Tuple[str, ...] = ()  # the arguments after the image, or the image's own
     stop_signal: str = "SIGTERM"
     finished_at: float = 0.0  # when it last ended, by the wall clock
@@ -202,6 +205,7 @@ def container_of(told: Mapping[str, Any]) -> Container:
             for mount in told.get("Mounts") or ()
             if mount.get("Type") == "volume" and _VOLUME_OF_ONE.fullmatch(mount.get("Name") or "")
         },
+        written={it["Destination"]: it["Source"] for it in told.get("Mounts") or () if it.get("RW")},
         command=tuple(config.get("Cmd") or ()),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         finished_at=_time_of(str(state.get("FinishedAt") or "")),

@@ -13,6 +13,7 @@ that reads the services' files; the process of a start.
 from __future__ import annotations
 
 import contextlib
+import os
 from pathlib import Path
 from typing import Callable, Dict, Mapping, Optional, Sequence
 
@@ -40,6 +41,12 @@ _OF_SERVICE = {
     HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\n",
     HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\n",
 }
+# Left by `hbmgr remove`, until a service has the unit again.
+_NEEDS_MOUNTS = """\
+# Made by hbmgr remove: the data of this unit are on a shared disk. Without that disk the unit would start
+# on an empty or outdated directory. Delete this file if you have put the data on the node's own disk.
+[Unit]
+"""
 
 
 def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[HoldingKind]:
@@ -58,6 +65,19 @@ class DropIns:
 
     def path_of(self, unit: str) -> Path:
         return self._place / f"{unit}.d" / NAME
+
+    def mounts_path(self, unit: str) -> Path:
+        return self.path_of(unit).with_name("opensvc-hb-data.conf")
+
+    def require_mounts(self, units: Sequence[str], mount_points: Sequence[str]) -> None:
+        """Let the units of a service that is being removed start only while its data are mounted."""
+        points = [each.replace("%", "%%") for each in mount_points]
+        lines = (f'RequiresMountsFor="{each}"\nConditionPathIsMountPoint={each}\n' for each in points)
+        data = os.fsencode(_NEEDS_MOUNTS + "".join(lines))
+        for path in map(self.mounts_path, units):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            replace_file(path, data, 0o644)
+        self.reload()
 
     def here(self) -> Dict[str, str]:
         """Map each unit that has our drop-in to its service; "" if the drop-in names none."""
@@ -114,6 +134,7 @@ class DropIns:
             return False
         path.parent.mkdir(parents=True, exist_ok=True)
         replace_file(path, data, 0o644)
+        self.mounts_path(unit).unlink(missing_ok=True)
         return True
 
     def reload(self) -> None:

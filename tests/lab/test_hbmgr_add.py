@@ -6,7 +6,7 @@ import json
 
 import pytest
 from docker_node import DockerNodes, write_image
-from test_two_nodes_steps import ON_DISK, TIMEOUT_S, readers
+from test_two_nodes_steps import DATA, ON_DISK, TIMEOUT_S, readers
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -37,6 +37,33 @@ def _found(readers, node):
     """What podman says of the container on a node, {} where there is none."""
     text = node.run(["podman", "container", "inspect", "shop"]).out
     return next(iter(json.loads(text or "[]")), {})
+
+
+def test_a_named_volume_moves_to_the_disk_and_stays_there_after_remove(readers, containers):
+    """Without a word about it `add` refuses; a volume that is left behind is a warning until it is listed."""
+    n1, n2 = readers.nodes
+    run = f"podman run --detach --network host --cgroup-parent=/{containers.group}/n1"
+    readers.type(
+        n1, f"{run} --name shop --volume rows:/data shop:1 && podman exec shop sh -c 'echo 17 >/data/n'"
+    )
+    add = f"hbmgr add shop --container shop --disk {DATA} --mount /srv/shop --mkfs --start"
+    refused = n1.run(["bash", "-c", add], 180)
+    assert (refused.status, "(volume rows)" in refused.out, "--move-data" in refused.err) == (5, True, True)
+
+    readers.type(n1, f"{add} --move-data")
+    assert "nothing to do" in readers.type(n1, f"{add} --move-data")
+    assert "warning" not in n1.run(["hbmgr", "check"]).out
+    readers.type(n1, "hbmgr switch shop")
+    assert readers.type(n2, "podman exec shop sh -c 'cat /data/n; echo 18 >/data/n'") == "17\n"
+    assert "mount --bind /srv/shop/.hbmgr/" in readers.type(n1, "hbmgr remove shop")
+
+    readers.type(n1, add)  # the disk knows its further directories
+    assert readers.type(n1, "podman exec shop cat /data/n") == "18\n"
+    readers.type(n1, "hbmgr off shop && svcmgr -s shop delete --rid fs#2 && hbmgr reload && hbmgr on shop")
+    assert "warning: shop: data that will not move" in n1.run(["hbmgr", "check"]).out
+    readers.wait(
+        lambda: any("(volume rows)" in note for note in n1.status()["notes"]), "the status tells", 90
+    )
 
 
 def test_a_container_that_runs_becomes_a_service(readers, containers):

@@ -31,7 +31,7 @@ def cluster_of(tmp_path, monkeypatch):
     def make(version, other=""):
         make_tree(tmp_path / "n1", version)
         make_tree(tmp_path / "n2", other or version)
-        return Cluster(tmp_path)
+        return Cluster(tmp_path, monkeypatch)
 
     return make
 
@@ -81,7 +81,7 @@ def test_a_unit_that_runs_on_the_other_node_is_stopped_first(cluster_of, tmp_pat
     """Its package has started it there."""
     cluster = cluster_of("2.1")
     (tmp_path / "systemctl.state").write_text("active")
-    assert "nowhere is stopped on n2" in cluster.add("--unit", "nowhere", "--start")[1]
+    assert "stop nowhere on n2" in cluster.add("--unit", "nowhere", "--start")[1]
     assert (tmp_path / "systemctl.state").read_text() == "inactive\n"
 
 

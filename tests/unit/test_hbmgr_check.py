@@ -33,7 +33,7 @@ def site(tmp_path):
 
 def found(site):
     """What is said, without the folder, and whether it prevents a takeover."""
-    return [(text.replace(f"{site.root.etc}/", ""), bad) for text, bad in concerns_here(site.loader)]
+    return [(text.replace(f"{site.root.etc}/", ""), bad) for text, bad, _ in concerns_here(site.loader)]
 
 
 @pytest.mark.parametrize(("heartbeat", "prevents"), [(HEARTBEAT, True), ("", False)])
@@ -166,7 +166,7 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
     assert said.out.startswith("all is well: n1\n") is (code == 0)
     assert _show_check(document, findings, "hbmgr check") == code
     told = json.loads(capsys.readouterr().out)
-    assert told == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"]}
+    assert told == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
 
 
 def test_on_a_terminal_a_long_line_is_folded_behind_its_first_column():

@@ -1,11 +1,15 @@
 """`hbmgr drill` and what `hbmgr check` says of it: from the event journal of one node."""
 
+import argparse
 import json
 
 import pytest
 
+from opensvc_hb.cli.hbmgr import drill
 from opensvc_hb.cli.hbmgr.drill import drills, last_moves
+from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.core.config import Service
+from opensvc_hb.errors import HbError
 from opensvc_hb.paths import Root
 
 SERVICES = {
@@ -76,3 +80,45 @@ def test_check_tells_what_never_moved(place):
     assert moved.startswith("last moved to another node: web ")
     assert never == "never moved to another node: db; try it: hbmgr drill SVC"
     assert last_moves(place, {"one": SERVICES["one"]}) == []
+
+
+class Daemon:
+    """Answers for a cluster in which `web` runs on n1; `fails`: the node to which a switch fails."""
+
+    def __init__(self, monkeypatch, there="STOPPED", fails=""):
+        self.states, self.fails, self.switched = {"n1": "STARTED", "n2": there}, fails, []
+        monkeypatch.setattr(drill, "question", self.answer)
+        monkeypatch.setattr(drill, "have_written", lambda _place: None)
+        monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
+        self.run = Procedure(argparse.Namespace(format="json"))
+
+    def answer(self, _place, message, *_limit_s):
+        if message["request"] == "command":
+            if message["to"] == self.fails:
+                raise HbError("web: refused")
+            self.switched.append(message["to"])
+            self.states = {node: "STARTED" if node == message["to"] else "STOPPED" for node in self.states}
+        instances = {node: {"state": state} for node, state in self.states.items()}
+        return {"status": {"node": "n1", "services": {"web": {"service": "web", "instances": instances}}}}
+
+
+def test_a_drill_asks_only_this_node_s_daemon(place, monkeypatch):
+    """So it needs no ssh."""
+    daemon = Daemon(monkeypatch)
+    drill.carry_out("web", True, place, daemon.run)
+    assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
+
+
+def test_a_drill_moves_nothing_while_the_other_node_is_down(place, monkeypatch):
+    """The refusal names the state of that node."""
+    daemon = Daemon(monkeypatch, there="UNKNOWN")
+    with pytest.raises(HbError, match="nothing was moved: it is UNKNOWN on n2"):
+        drill.carry_out("web", True, place, daemon.run)
+    assert daemon.switched == []
+
+
+def test_a_drill_that_cannot_come_back_says_where_the_service_is(place, monkeypatch):
+    """The operator must not believe that it is at home."""
+    daemon = Daemon(monkeypatch, fails="n1")
+    with pytest.raises(HbError, match=r"\nweb is STOPPED on n1, STARTED on n2$"):
+        drill.carry_out("web", True, place, daemon.run)

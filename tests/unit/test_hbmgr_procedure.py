@@ -26,6 +26,7 @@ def fail():
 
 
 def test_the_plan_is_numbered_and_each_step_is_announced(capsys):
+    """The operator sees what will happen, and how far it is."""
     log, run = [], procedure()
     steps = [step(log, "stop it"), step(log, "copy it")]
     run.show(steps)
@@ -35,6 +36,7 @@ def test_the_plan_is_numbered_and_each_step_is_announced(capsys):
 
 
 def test_a_failure_undoes_the_failed_step_and_the_earlier_ones_in_reverse_order():
+    """The failed step may have done a part of its work."""
     log, run = [], procedure()
     with pytest.raises(Unfinished, match=r"^step 2 failed: n2: the disk is full\nall steps were undone$"):
         run.carry_out([step(log, "a"), step(log, "b", do=fail), step(log, "c")])
@@ -43,6 +45,8 @@ def test_a_failure_undoes_the_failed_step_and_the_earlier_ones_in_reverse_order(
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(number):
+    """Ctrl-C, `kill` and a lost terminal are alike; the old handler comes back."""
+
     def send():
         os.kill(os.getpid(), number)
 
@@ -56,6 +60,7 @@ def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(numb
 
 
 def test_a_step_that_cannot_be_undone_keeps_the_earlier_ones():
+    """An application must not be started again while its data are elsewhere."""
     log, run = [], procedure()
     with pytest.raises(Unfinished, match="step 2 was not undone, nor any before it: n2: the disk is full"):
         run.carry_out([step(log, "a"), step(log, "b", undo=fail), step(log, "c", do=fail)])
@@ -63,6 +68,7 @@ def test_a_step_that_cannot_be_undone_keeps_the_earlier_ones():
 
 
 def test_nothing_is_undone_after_a_final_step():
+    """The message says how many steps are done."""
     log = []
     with pytest.raises(Unfinished, match="2 of 3 steps are done, and stay so"):
         procedure().carry_out([step(log, "a"), step(log, "b", is_final=True), step(log, "c", do=fail)])
@@ -70,6 +76,7 @@ def test_nothing_is_undone_after_a_final_step():
 
 
 def test_an_error_is_a_json_document(capsys):
+    """A program that reads the output never gets plain text."""
     assert procedure("json").run(fail) is ExitCode.FAILED
     expected = {"ok": False, "code": 1, "changed": False, "error": "n2: the disk is full", "text": ""}
     assert json.loads(capsys.readouterr().out) == expected

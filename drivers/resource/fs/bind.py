@@ -10,9 +10,13 @@ from typing import Callable, Sequence, Tuple
 
 from opensvc_hb.agent.resource import Concern, absolute_path
 from opensvc_hb.linux.mounts import Mount, location, real_path
+from opensvc_hb.linux.written_places import volume_of
 
+from .._commands import must
+from .._needs import installed
 from .._places import place_of
 from ._file_system import FileSystem, fs_keywords
+from ._unmounting import MOUNT_TIMEOUT_S
 
 
 class FsBind(FileSystem):
@@ -21,6 +25,20 @@ class FsBind(FileSystem):
     is_shared = True
     types = ("bind", "none")
     keywords = fs_keywords(types, absolute_path)
+
+    @property
+    def sort_key(self) -> Tuple[str, ...]:
+        """A directory that `hbmgr add` has moved to a disk is mounted after that disk."""
+        disk, moved, _ = self.dev.partition("/.hbmgr/")
+        return (max(self.mnt, f"{disk}/"), self.mnt, self.rid) if moved else super().sort_key
+
+    def make_mount_point(self) -> None:
+        """Let the engine create a missing container volume: later it would reset the owner of the data."""
+        volume = volume_of(self.mnt)
+        engine = "podman" if "/containers/storage/" in self.mnt else "docker"
+        if volume and not Path(self.mnt).exists() and installed(engine):
+            must(self.context, [engine, "volume", "create", volume], MOUNT_TIMEOUT_S)
+        super().make_mount_point()
 
     def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises bind mounts of our directory by device and inner path."""

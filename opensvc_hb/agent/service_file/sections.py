@@ -1,8 +1,8 @@
 """What may stand in a service's file besides the drivers' own keywords?
 
 The keywords of [DEFAULT], those common to all resources, those of a subset, and how a section's name is
-read. `start_timeout`, `stop_timeout`, `ready_timeout`, `restart_window`, `max_moves` and `move_window` are
-ours, the others the agents'.
+read. `start_timeout`, `stop_timeout`, `ready_timeout`, `restart_window`, `max_moves`, `move_window` and
+`node_paths` are ours, the others the agents'.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from opensvc_hb.agent.service_file.agents import all_names
 from opensvc_hb.agent.service_file.keywords import (
     PROSE,
     Keyword,
+    absolute_path,
     boolean,
     command,
     integer,
@@ -153,6 +154,14 @@ DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
     ),
     scoped(
         "dockerd_exe", "The docker daemon, by path or name.", default="dockerd", kind=Kind.PATH, since="1.8"
+    ),
+    scoped(
+        "node_paths",
+        "Directories and files that the application writes, and that each node keeps for itself: no warning "
+        "says that they will not move.",
+        convert=lambda text: tuple(map(absolute_path, text.split())),
+        default=(),
+        kind=Kind.PATHS,
     ),
     scoped("start_timeout", "Seconds after which a start is killed.", convert=seconds, default=600.0),
     scoped(

@@ -156,7 +156,12 @@ def _show_check(options: argparse.Namespace, found: Any, command: str) -> ExitCo
     errors = [*found.errors, *found.obstacles]
     code = ExitCode.CONFIGURATION if found.errors else ExitCode.FAILED if errors else ExitCode.DONE
     if options.format == "json":
-        document = {"ok": not errors, "errors": errors, "notes": list(found.notes)}
+        document = {
+            "ok": not errors,
+            "errors": errors,
+            "notes": list(found.notes),
+            "warnings": found.warnings,
+        }
         print_json({**document, **({} if found.grade is None else {"grade": found.grade.as_json()})})
         return code
     for line in verdict_lines(found):
@@ -290,7 +295,7 @@ RUNS: Mapping[str, Run] = {
     "report": partial(run_there, "report.command", "show_report"),
     "drill": partial(run_there, "drill", "drill"),
     "add": partial(run_there, "add.command", "add"),
-    "remove": partial(run_there, "add.command", "remove"),
+    "remove": partial(run_there, "add.remove", "remove"),
     "web": partial(run_there, "web.command", "serve"),
     "decode": _decode,
     "simulate": _simulate,

@@ -9,51 +9,101 @@ import argparse
 import sys
 import time
 from datetime import datetime
-from typing import Dict, List, Mapping, Sequence
+from typing import Any, Dict, List, Mapping, Sequence, Tuple
 
-from opensvc_hb.cli.hbmgr.add.node import node_of
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, tell
+from opensvc_hb.cli.hbmgr.add.node import service_in
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question
 from opensvc_hb.cli.hbmgr.history.events import have_written
 from opensvc_hb.cli.hbmgr.history.origin import known_here
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
 from opensvc_hb.cli.hbmgr.setup import node_steps, questions
+from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.history import Outage
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.paths import Root, node_name
+from opensvc_hb.paths import Root
 
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up
 LAST = 3
 NAMES_MAX = 5
+_UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
 
 
 def drill(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Ask for confirmation, then move a service to another node and back."""
+    """Check the nodes and ask for confirmation, then move a service to another node and back."""
+    run = Procedure(options)
+    return run.run(lambda: carry_out(options.service, options.yes, place, run))
+
+
+def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> ExitCode:
+    """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
-    name, own = options.service, node_name()
-    nodes = [node_of(place, name)]
-    if not options.yes:
+    home, other = _nodes_for(question(place, {"request": "status"})["status"], name)
+
+    def switch(node: str) -> None:
+        message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
+        question(place, message, COMMAND_LIMIT_S)
+
+    def come_back() -> None:
+        # The daemon finishes a move that this command no longer waits for.
+        ends_at = time.monotonic() + COMMAND_LIMIT_S
+        while _UNDER_WAY.intersection(_states(place, name).values()) and time.monotonic() < ends_at:
+            time.sleep(0.2)
+        switch(home)
+
+    steps = [
+        Step(f"move {name} from {home} to {other}", lambda: switch(other), come_back),
+        Step(f"move it back to {home}", lambda: switch(home)),
+    ]
+    run.show(steps)
+    if not is_confirmed:
         if not sys.stdin.isatty():
             raise WrongInvocation(f"drill: {name} is away for a moment, twice: --yes if that may be now")
-        if not questions.is_wanted(
-            f"{name} is away for a moment, twice. Move it from {nodes[0]}, and back, now?"
-        ):
+        if not questions.is_wanted(f"{name} is away for a moment, twice. Do this now?"):
             return ExitCode.DONE
     began_s = time.time()
-    for _ in range(2):
-        ask = node_steps.here(place, own) if nodes[-1] == own else node_steps.there(nodes[-1])
-        nodes.append(ask({"do": "service switch", "service": name, "reason": REASON})["node"])
+    try:
+        run.carry_out(steps)
+    except Unfinished as error:
+        error.args = (f"{error}\n{name} is {_told(_states(place, name))}",)
+        raise
     have_written(place)
     outages = drills(place, name)
     now = [outage for outage in outages if outage.begin.at_s >= began_s - 1]
-    before = [outage for outage in outages if outage not in now]
-    if options.format == "json":
-        away = [round(outage.away_s(time.time()), 3) for outage in now]
-        print_json({"ok": True, "nodes": nodes, "away_s": away})
-    else:
-        tell("\n".join([*map(_line, now), *_compared(before)]), sys.stdout)
+    run.result.update(nodes=[home, other, home], away_s=[round(it.away_s(time.time()), 3) for it in now])
+    run.say("\n".join([*map(_line, now), *_compared([outage for outage in outages if outage not in now])]))
     return ExitCode.DONE
+
+
+def _nodes_for(status: Mapping[str, Any], name: str) -> Tuple[str, str]:
+    """Return the node that runs a service, and the first one that could take it; raises SetupRefused."""
+    service = service_in(status, name)
+    if not service:
+        raise SetupRefused(f"{name}: no such service here (have {', '.join(status['services']) or 'none'})")
+    states = {node: one["state"] for node, one in service["instances"].items()}
+    running = [node for node, state in states.items() if state == "STARTED"]
+    if len(running) != 1:
+        raise SetupRefused(f"{name} must run on one node for this, and is {_told(states)}")
+    why = {node: service.get("cannot_start", {}).get(node) for node in states if node not in running}
+    ready = [node for node in why if states[node] == "STOPPED" and not why[node]]
+    if not ready:
+        reasons = "; ".join(text or f"it is {states[node]} on {node}" for node, text in why.items())
+        raise SetupRefused(
+            f"no other node can take {name}, so nothing was moved: {reasons or 'it has one node'}"
+        )
+    # This node's journal has the times, and the reason if it gives up the service itself.
+    return running[0], status["node"] if status["node"] in ready else ready[0]
+
+
+def _states(place: Root, name: str) -> Dict[str, str]:
+    service = service_in(question(place, {"request": "status"})["status"], name)
+    return {node: one["state"] for node, one in service.get("instances", {}).items()}
+
+
+def _told(states: Mapping[str, str]) -> str:
+    return ", ".join(f"{state} on {node}" for node, state in states.items())
 
 
 def drills(place: Root, name: str) -> Sequence[Outage]:

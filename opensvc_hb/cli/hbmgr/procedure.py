@@ -45,10 +45,17 @@ class Procedure:
 
     def run(self, work: Callable[[], ExitCode]) -> ExitCode:
         """Run the whole command; with --format json, print one document, also for an error."""
+
+        def told() -> ExitCode:
+            try:
+                return work()
+            except KeyboardInterrupt:  # not during a step
+                raise Unfinished(f"interrupted{'' if self.changed else ': nothing was changed'}") from None
+
         if not self._is_json:
-            return work()
+            return told()
         try:
-            code = work()
+            code = told()
         except (HbError, OSError) as error:
             code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
             self.result["error"] = _reason(error)

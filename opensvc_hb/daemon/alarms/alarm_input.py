@@ -67,6 +67,7 @@ class Notices:
     damaged: str = ""  # why what an earlier daemon had stored could not be read, "" when it could
     services: Sequence[str] = ()  # one line per service whose file cannot be read
     journal: str = ""  # why the journal cannot be written, "" when it can
+    warnings: Sequence[str] = ()  # about data that will not move; they are notes, and no alarms
     realtime: str = ""
     # the marks of the keys in use by their ids, the sealing one first
     keys: Mapping[int, bytes] = field(default_factory=dict)

@@ -72,7 +72,7 @@ def status_document(
             {"service": alarm.service, "text": alarm.text, "command": alarm.command}
             for alarm in alarms(sight)
         ],
-        "notes": lasting_notes(state.config),
+        "notes": [*notices.warnings, *lasting_notes(state.config)],
         "takeovers": notices.takeovers,
         "notify": notices.notify,
     }

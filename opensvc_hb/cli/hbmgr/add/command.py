@@ -1,43 +1,322 @@
-"""`hbmgr add SVC` and `hbmgr remove SVC`: a service comes to all nodes of the cluster, or leaves them.
+"""`hbmgr add SVC`: a service comes to all nodes of the cluster, with its data.
 
-The file is shown first, and every node judges it before any gets it. If one node refuses to write it,
-the others are as before.
+The order of the steps makes an interruption harmless. Until this node has the service's file, the
+application's own directories are its data, and a copy is made again. From then on the disk has them all, and
+only the cluster starts the application. The plan is kept on this node, because an application that was
+stopped no longer shows where it writes.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import subprocess
 import sys
+import time
+from dataclasses import asdict, dataclass, field
 from functools import partial
-from pathlib import Path
-from typing import Any, Callable, Dict, List, Mapping, Tuple
+from typing import Any, Container, Dict, List, Mapping, Sequence
 
-from opensvc_hb.agent.service_file.change import split_parameter
-from opensvc_hb.agent.service_file.text import set_value
-from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, Wanted, file_text, interfaces_of, networks_of
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, order, print_json, question, tell
-from opensvc_hb.cli.hbmgr.setup import node_steps, questions
-from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused
-from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.installed_agent import choose
-from opensvc_hb.links.cluster_files import read_nodes
-from opensvc_hb.paths import Root, node_name
+from opensvc_hb.agent.lock import service_lock
+from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
+from opensvc_hb.cli.hbmgr.add.data import DISK, Data, amount, total_of
+from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, Survey
+from opensvc_hb.cli.hbmgr.add.directories import Content, must, note_of
+from opensvc_hb.cli.hbmgr.add.node import nodes_running
+from opensvc_hb.cli.hbmgr.add.wanted import Request
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question, tell
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
+from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused, all_nodes
+from opensvc_hb.cli.hbmgr.setup.questions import size_text
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.files import replace_file
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.paths import Root
+
+
+@dataclass
+class Plan:
+    """What an interrupted command had decided."""
+
+    text: str = ""  # of the service's file
+    called: str = "the application"
+    definition: str = ""  # of a virtual machine
+    device: str = ""
+    directories: List[str] = field(default_factory=list)  # that go to the disk, the mount point first
+    source: str = ""  # whose data count, if the operator had to say it
+    restarts: Dict[str, List[List[str]]] = field(default_factory=dict)  # by node: what undoes its stop
+    renamed: Dict[str, List[str]] = field(default_factory=dict)  # by node: the directories with old data
+    suffix: str = ""  # of their new names
 
 
 def add(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Write a service's file on all nodes, and start it if that is wanted."""
-    adding = _Adding(options, _nodes(place))
-    adding.begin()
-    code = adding.do()
-    if code is ExitCode.DONE and adding.starts:
-        code = order(options, place, {"request": "command", "verb": "on", "services": [options.service]})
-        if code is ExitCode.DONE and choose(place).driving is None:  # an installed agent has its schedule
-            _send_copies(options.service)
-    if options.format == "json" and not adding.starts:
-        print_json({"ok": code is ExitCode.DONE, "file": adding.text, "said": adding.said})
-    return code
+    """Write a service's file on all nodes, move its data to its disk, and start it if that is wanted."""
+    run = Procedure(options)
+
+    def work() -> ExitCode:
+        asks = all_nodes(place)
+        with service_lock(place, "hbmgr add", 0.0):
+            return Adding(options, place, run, asks).do()
+
+    return run.run(work)
+
+
+class Adding:
+    """One run of `hbmgr add`; `asks` sends requests to each node, and has this node first."""
+
+    def __init__(
+        self, options: argparse.Namespace, place: Root, run: Procedure, asks: Mapping[str, Ask]
+    ) -> None:
+        self._options = options
+        self._place = place
+        self._run = run
+        self._asks = asks
+        self._own = next(iter(asks))
+        self._name: str = options.service
+        self._request = Request(options, asks, run)
+        self._plan = Plan()
+        self._old: Dict[str, List[str]] = {}  # by node: the directories that were renamed
+        self._note = note_of(place, self._name, "plan")
+        run.result.update(said=run.said, file="")
+
+    def do(self) -> ExitCode:
+        """Check all nodes, show the file and the steps that are missing, and carry them out."""
+        data_disk.release(self._place)
+        self._request.look()
+        if self._options.data_from not in (None, DISK, *self._asks):
+            raise WrongInvocation(f"add --data-from: write {', '.join(self._asks)} or {DISK}")
+        files = {node: seen["file"] for node, seen in self._request.looked.items() if seen["file"]}
+        kept = Plan(**json.loads(text_of(self._note) or "{}"))
+        is_resumed = bool(kept.text) and self._request.is_met_by(kept.text)
+        if is_resumed:
+            self._run.say(f"an earlier hbmgr add {self._name} was interrupted: this one continues it")
+            self._plan = kept
+        steps = self._missing_steps(files) if files else self._all_steps(is_resumed)
+        self._run.result["file"] = self._plan.text
+        asks_person = self._run.may_ask and not self._options.start and (not files or is_resumed)
+        starts = self._options.start or asks_person or (is_resumed and bool(kept.restarts))
+        if starts and not nodes_running(self._place, self._name):
+            steps.append(Step(f"start {self._name}", self._start, is_final=True))
+        if not steps:
+            self._forget()
+            self._run.say(f"{self._name} exists on all nodes: nothing to do")
+            return ExitCode.DONE
+        self._run.show(steps)
+        if self._options.dry_run or (asks_person and not dialogue.agrees("Do this?")):
+            self._run.say("nothing was written")
+            return ExitCode.DONE
+        if self._plan.restarts and not starts:
+            raise SetupRefused("an application is stopped only with --start: nothing was written")
+        self._carry_out(steps)
+        self._report(starts)
+        return ExitCode.DONE
+
+    def _carry_out(self, steps: Sequence[Step]) -> None:
+        self._note.parent.mkdir(parents=True, exist_ok=True)
+        replace_file(self._note, json.dumps(asdict(self._plan)).encode(), 0o600)
+        os.chdir("/")  # a directory that is renamed or mounted must not be in use
+        try:
+            self._run.carry_out(steps)
+        except Unfinished:
+            if not self._run.changed:
+                self._forget()
+            raise
+        self._forget()
+
+    def _forget(self) -> None:
+        if not self._options.dry_run:
+            self._ask(self._own, "forget")
+
+    def _report(self, has_started: bool) -> None:
+        plan, name = self._plan, self._name
+        for node, folders in ((node, folders) for node, folders in self._old.items() if folders):
+            old = " ".join(f"{folder}{plan.suffix}" for folder in folders)
+            self._run.say(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
+        if plan.directories and plan.directories[0] in self._old.get(self._own, ()):
+            self._run.say(f"a shell that stood in {plan.directories[0]} is now among the old files: cd again")
+        if not has_started:
+            self._run.say(f"written; the service starts with: hbmgr on {name}")
+        elif len(self._asks) > 1:
+            self._run.say(f"Try a move before you need one: hbmgr drill {name}")
+
+    # -- the steps ----------------------------------------------------------------------------
+
+    def _missing_steps(self, files: Mapping[str, str]) -> List[Step]:
+        """Return what is left to do for a service that a node has already."""
+        node, text = next(iter(files.items()))
+        if not self._request.is_met_by(text):
+            what = f"change it with svcmgr -s {self._name} edit config, or first: hbmgr remove {self._name}"
+            raise SetupRefused(f"{self._name} exists on {node}, with other settings: {what}")
+        self._plan.text = text
+        steps = [*(self._write(node) for node in self._asks if node not in files), *self._renames()]
+        return [step._replace(is_final=True) for step in steps]
+
+    def _all_steps(self, is_resumed: bool) -> List[Step]:
+        request, plan = self._request, self._plan
+        if is_resumed:
+            request.disk = plan.device
+            request.look()
+            request.check_disk(may_format=True)
+        else:
+            request.complete()
+            plan.text, (known, plan.definition) = request.text(), request.known
+            plan.called = known.get("project") or request.program or plan.called
+            plan.device = request.disk
+            plan.directories = [request.mount] if request.disk else []
+            plan.suffix = time.strftime(f".before-{self._name}-%Y%m%d-%H%M%S")
+            self._judge(shows=False)
+        disk, survey = self._survey()
+        if not is_resumed:
+            request.further = [each for each in survey.contents if each != request.mount]
+            request.settle_places()
+            plan.text, plan.directories = request.text(), [*plan.directories, *request.further]
+        self._run.say(f"--- {self._name}, on {' and '.join(self._asks)}\n{plan.text}")
+        running = self._judge(shows=True)
+        copy = (
+            self._copy(disk, self._survey()[1] if request.further else survey, running) if plan.device else []
+        )
+        needs_stop = bool(copy or plan.renamed.get(self._own) or (plan.device and not disk.is_mounted))
+        for node in (node for node in running if node != self._own or needs_stop):
+            plan.restarts.setdefault(node, running[node])
+        return [
+            *(
+                [Step(f"make an ext4 on {plan.device}", self._format, self._unformat)]
+                if request.is_blank
+                else []
+            ),
+            *map(self._stop, reversed([node for node in self._asks if node in plan.restarts])),
+            *copy,
+            *map(self._write, self._asks),
+            *self._renames(),
+        ]
+
+    def _ask(self, node: str, what: str, **more: Any) -> Dict[str, Any]:
+        request = {"do": f"service {what}", "service": self._name, "text": self._plan.text}
+        return self._asks[node]({**request, "limit_s": COMMAND_LIMIT_S, **more})
+
+    def _judge(self, shows: bool) -> Dict[str, List[List[str]]]:
+        """Have each node judge the file; return the nodes that run the application, with what restarts it."""
+        judged = {
+            node: self._ask(node, "judge", definition=self._plan.definition, starts=node == self._own)
+            for node in self._asks
+        }
+        running = {node: said["restarts"] for node, said in judged.items() if said["runs"]}
+        if running and self._own not in (*running, *self._plan.restarts):
+            where = " and ".join(running)
+            raise SetupRefused(f"{self._plan.called} runs on {where}, with its data: type this command there")
+        for node, said in judged.items() if shows else ():
+            for line in said["warnings"]:
+                self._run.say(f"{node}: {line}")
+        errors = [f"{node}: {line}" for node, said in judged.items() for line in said["errors"]]
+        errors += [] if errors or not shows else self._ask(self._own, "probe")["errors"]
+        if errors:
+            raise SetupRefused("\n".join([*errors, "nothing was written"]))
+        return running
+
+    def _survey(self) -> tuple[DataDisk, Survey]:
+        """Look into the disk, unless a node uses it: a second mount would damage its file system."""
+        plan = self._plan
+        mount = next(iter(plan.directories), "")
+        used, is_mounted = [], False
+        for node in self._asks if plan.device else ():
+            seen = self._ask(node, "data", disk=self._request.disk, mount=mount)
+            is_mounted = is_mounted or (node == self._own and os.path.realpath(mount) in seen["mounted"])
+            points = [it for it in seen["mounted"] if node != self._own or it != os.path.realpath(mount)]
+            used += [f"{node} has {plan.device} mounted on {point}: umount {point}" for point in points]
+            if seen["in_use_by"] and not seen["mounted"]:
+                used.append(f"{node}: {plan.device} is in use: {seen['in_use_by']}")
+        if used:
+            raise SetupRefused("\n".join([*used, "nothing was written"]))
+        disk = DataDisk(self._place, self._own, self._name, plan.device, mount, is_mounted)
+        if not plan.device or self._request.is_blank:
+            size_bytes = self._request.looked[self._own]["disk"].get("size_bytes", 0)
+            return disk, Survey(dict.fromkeys(plan.directories, Content()), dialogue.usable_bytes(size_bytes))
+        return disk, disk.survey(plan.directories)
+
+    def _copy(self, disk: DataDisk, survey: Survey, running: Container[str]) -> List[Step]:
+        """Settle whose data the service gets; return the step that copies them, if any."""
+        plan, held = self._plan, {}
+        for node in self._asks:
+            found = self._ask(node, "contents", directories=plan.directories, disk=self._request.disk)
+            held[node] = {each: Content(*found["contents"][each]) for each in plan.directories}
+        data = Data(self._own, {**held, DISK: {each: survey.contents[each] for each in plan.directories}})
+        plan.source = self._options.data_from or plan.source
+        if data.is_in_doubt and not plan.source:
+            self._run.say(
+                "\n".join(["The service can have the data of one place only:", *data.lines(time.time())])
+            )
+            holders = list(dict.fromkeys((self._own, *data.holders())))
+            if not self._run.may_ask:
+                choices = " or ".join(f"--data-from {holder}" for holder in holders)
+                raise SetupRefused(f"say whose data are the right ones: {choices}; the others are kept")
+            plan.source = dialogue.source(holders, data.proposal)
+        copied = data.to_copy(plan.source, plan.device)
+        if disk.is_mounted:
+            copied.pop(plan.directories[0], None)
+        # An application that runs may write its first files until it is stopped.
+        for node, contents in held.items():
+            folders = [
+                it for it in plan.directories if contents[it].files or (node in running and it in copied)
+            ]
+            plan.renamed.update({node: folders} if folders else {})
+        program, mount = self._request.program, plan.directories[0]
+        if mount in copied and program.startswith(f"{mount}/") and not os.path.exists(program):  # noqa: PTH110
+            raise SetupRefused(
+                f"{program} is nowhere: {plan.device} is empty, and {mount} does not have it either"
+            )
+        total = total_of(copied.values())
+        if total.needs_bytes > survey.free_bytes:
+            needs, takes = size_text(total.needs_bytes), size_text(max(0, survey.free_bytes))
+            raise SetupRefused(
+                f"the data need {needs}, and {plan.device} takes {takes}: choose a larger disk"
+            )
+        text = f"copy {', '.join(copied)} to {plan.device} ({amount(total)})"
+        do = partial(disk.copy, list(copied), total.needs_bytes, self._run.say)
+        return [Step(text, do, partial(disk.discard, list(copied)))] if copied else []
+
+    def _format(self) -> None:
+        """Make the file system. Equal names may be different disks: all nodes must see the new one."""
+        must("mkfs.ext4", "-q", "-L", self._name[:16], self._plan.device)
+        self._request.look()
+        self._request.check_disk(may_format=True)
+
+    def _unformat(self) -> None:
+        must("blkdiscard", "--force", "--zeroout", "--length", "1M", self._plan.device)
+
+    def _stop(self, node: str) -> Step:
+        undo = partial(self._ask, node, "restart", commands=self._plan.restarts[node])
+        return Step(f"stop {self._plan.called} on {node}", partial(self._ask, node, "stop"), undo)
+
+    def _write(self, node: str) -> Step:
+        definition = "" if node == self._own else self._plan.definition
+        do = partial(self._ask, node, "write", definition=definition)
+        return Step(f"write the service's file on {node}", do, partial(self._ask, node, "remove"))
+
+    def _renames(self) -> List[Step]:
+        suffix = self._plan.suffix
+
+        def set_aside(node: str, folders: List[str]) -> None:
+            self._old[node] = self._ask(node, "set aside", directories=folders, suffix=suffix)["renamed"]
+
+        return [
+            Step(
+                f"on {node}, rename {', '.join(folders)} to *{suffix}",
+                partial(set_aside, node, folders),
+                partial(self._ask, node, "put back", directories=folders, suffix=suffix),
+            )
+            for node, folders in self._plan.renamed.items()
+        ]
+
+    def _start(self) -> None:
+        from opensvc_hb.agent.adapter import NodeAdapter
+
+        message = {"request": "command", "verb": "on", "services": [self._name], "reason": "hbmgr add"}
+        self._run.say(str(question(self._place, message, COMMAND_LIMIT_S).get("text", "")))
+        if not self._request.looked[self._own]["dialect"]:  # an installed agent has its schedule
+            _send_copies(self._name)
+        for warning in NodeAdapter(self._place, self._own).local_data(self._name):
+            self._run.say(f"warning: {warning}")
 
 
 def _send_copies(service: str) -> None:
@@ -46,284 +325,3 @@ def _send_copies(service: str) -> None:
     if subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode:
         again = f"svcmgr -s {service} syncnodes --force"
         tell(f"{service}: its files were not copied to the other nodes; to see why: {again}", sys.stderr)
-
-
-def remove(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Stop a service on all nodes, and remove its file there; its data stay."""
-    asks = _nodes(place)
-    message = {"request": "command", "verb": "off", "services": [options.service], "reason": "hbmgr remove"}
-    answer = question(place, message, COMMAND_LIMIT_S)
-    request = {"do": "service remove", "service": options.service}
-    # this node is the last: until then the command can be repeated here
-    removed = {node: asks[node](request) for node in reversed(list(asks))}
-    lines = [f"{node}: removed {', '.join(each['removed']) or 'nothing'}" for node, each in removed.items()]
-    if options.format == "json":
-        print_json({"ok": True, "text": "\n".join(lines)})
-    else:
-        tell("\n".join([str(answer.get("text", "")), *lines]).strip(), sys.stdout)
-    return ExitCode.DONE
-
-
-def _nodes(place: Root) -> Dict[str, Ask]:
-    """Return for each node the function that sends it a request, this node first."""
-    node_steps.must_be_root()
-    own = node_name()
-    others = [node for node in read_nodes(place.hb / "nodes") if node != own]
-    return {own: node_steps.here(place, own), **{node: node_steps.there(node) for node in others}}
-
-
-class _Adding:
-    """One run of `hbmgr add`.
-
-    Args:
-        asks: for each node the function that sends it a request, this node first.
-    """
-
-    def __init__(self, options: argparse.Namespace, asks: Mapping[str, Ask]) -> None:
-        self._options = options
-        self._asks = asks
-        self._own = next(iter(asks))
-        self._steps: List[Callable[[], object]] = []
-        self._running: List[str] = []
-        self.starts: bool = options.start
-        self._may_ask = sys.stdin.isatty() and options.format != "json"
-        self._definition = self._called = ""
-        self.text = ""
-        self.said: List[str] = []
-
-    def begin(self) -> None:
-        """Build the text of the service's file from the options and the operator's answers."""
-        options = self._options
-        for text in (value for value in vars(options).values() if isinstance(value, str)):
-            if not text.isprintable():
-                raise WrongInvocation(f"add: {text!r} is no name: it has more than one line")
-        asks_person = self._may_ask and not self._program()[0] and not options.kw
-        looked = self._look(asks_person)
-        if asks_person:
-            self._ask_person(looked)
-            looked = self._look()
-        if bool(options.disk) != bool(options.mount):
-            raise WrongInvocation("add: --disk and --mount go together")
-        self.text = file_text(self._wanted(looked))
-        for keyword in options.kw:
-            place, sign, value = keyword.partition("=")
-            section, key = split_parameter(place)
-            if not (sign and section and key):
-                raise WrongInvocation(f"add --kw {keyword}: write SECTION.KEYWORD=TEXT")
-            self.text = set_value(self.text, section, key, value, may_add_section=True)
-
-    def _wanted(self, looked: Mapping[str, Mapping[str, Any]]) -> Wanted:
-        """Return the service as the options and the nodes describe it."""
-        options, (kind, program) = self._options, self._program()
-        if not (kind or options.kw or options.disk or options.ip):
-            kinds = ", ".join(f"--{kind}" for kind in PROGRAMS)
-            raise WrongInvocation(f"add: say what is to run: one of {kinds}")
-        # what runs already is described by the node that has it
-        known: Dict[str, str] = next((seen["known"] for seen in looked.values() if seen["known"]), {})
-        if kind == "container" and not known:
-            raise SetupRefused(f"podman has no container {program} (podman ps --all)")
-        self._definition = known.pop("definition", "")
-        self._called = known.get("project", program)
-        return Wanted(
-            tuple(self._asks),
-            looked[self._own]["environment"],
-            *(kind, program, known),
-            *(options.disk or "", self._file_system(looked), options.mount or ""),
-            {address: self._interfaces(address, looked) for address in options.ip},
-            looked[self._own].get("dialect", ""),
-        )
-
-    def _look(self, programs: bool = False) -> Dict[str, Dict[str, Any]]:
-        kind, program = self._program()
-        request = {"do": "service look", "service": self._options.service, "kind": kind, "program": program}
-        request.update(disk=self._options.disk, programs=programs)
-        looked = {node: ask(request) for node, ask in self._asks.items()}
-        agents = {node: seen.get("dialect") or "embedded" for node, seen in looked.items()}
-        if len(set(agents.values())) > 1:
-            have = ", ".join(f"{agent} on {node}" for node, agent in agents.items())
-            raise SetupRefused(f"the nodes' agents read different files ({have}): install the same on all")
-        return looked
-
-    def do(self) -> ExitCode:
-        """Show the file and the steps, validate the file on all nodes, and write it."""
-        name = self._options.service
-        self._say(f"--- {name}, on {' and '.join(self._asks)}\n{self.text}")
-        self._judge(name)
-        if self._options.disk:
-            self._look_for_data()
-        self._end_others()
-        if self._options.dry_run:
-            self._say("nothing was written")
-            return ExitCode.DONE
-        if self._may_ask and not self.starts:
-            self.starts = questions.is_wanted("Write this file on all nodes, and start the service?")
-            if not self.starts:
-                self._say("nothing was written")
-                return ExitCode.DONE
-        if self._steps and not self.starts:
-            raise SetupRefused("these steps are done with --start only: nothing was written")
-        try:
-            for step in self._steps:
-                step()
-            self._write(name)
-        except HbError as error:
-            if not (self._steps and self._running):
-                raise
-            kind, program = self._program()
-            what = f"{program} may be stopped on {' and '.join(self._running)}"
-            raise SetupRefused(f"{error}\n{what}: {PROGRAMS[kind].start.format(program)}") from error
-        if not self.starts:
-            self._say(f"written; the service starts with: hbmgr on {name}")
-        return ExitCode.DONE
-
-    # -- what is wanted -----------------------------------------------------------------------
-
-    def _program(self) -> Tuple[str, str]:
-        found = [(kind, value) for kind in PROGRAMS for value in [getattr(self._options, kind)] if value]
-        if len(found) > 1:
-            raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind, _ in found)} is enough")
-        kind, value = found[0] if found else ("", "")
-        return kind, os.path.abspath(value) if kind in ("script", "compose") else value  # noqa: PTH100 - text
-
-    def _ask_person(self, looked: Mapping[str, Mapping[str, Any]]) -> None:
-        """Prompt for the settings that the options omit, and suggest values found on the nodes."""
-        options, own = self._options, looked[self._own]
-        running = [(kind, name) for kind, names in own["programs"].items() for name in names]
-        print("\nWhat is to run on one node at a time?")
-        texts = [f"{name}  ({PROGRAMS[kind].what} that runs here)" for kind, name in running]
-        number = questions.one_of([*texts, "another systemd unit", "a start script"], "Number")
-        if number <= len(running):
-            kind, name = running[number - 1]
-        else:
-            kind = "unit" if number == len(running) + 1 else "script"
-            name = questions.asked("Its name" if kind == "unit" else "Its path", "", questions.word)
-        setattr(options, kind, name)
-        if not options.disk:
-            shared = {
-                tuple(found): disk
-                for disk, found in reversed(own["disks"].items())
-                if all(seen["disks"].get(disk) == found for seen in looked.values())
-            }
-            print("\nWhere are its data? All nodes see these disks, and nobody uses them:" if shared else "")
-            for (_, kind), disk in shared.items():
-                print(f"  {disk}  {kind}")
-            options.disk = _unless_none("Disk with its data")
-        if options.disk and not options.mount:
-            options.mount = questions.asked("Directory where the data belong", "", questions.word)
-        if not options.ip:
-            address = _unless_none(f"Address that moves with it, a free one of {networks_of(looked)}")
-            options.ip = [address] if address else []
-
-    def _file_system(self, looked: Mapping[str, Mapping[str, Any]]) -> str:
-        """Return the type of the file system on the disk, which all nodes must see."""
-        disk = self._options.disk
-        if not disk:
-            return ""
-        wrong = [
-            f"{node}: {disk} {seen['disk_problem']}" for node, seen in looked.items() if seen["disk_problem"]
-        ]
-        if wrong:
-            raise SetupRefused("\n".join(wrong))
-        found = looked[self._own]["file_system"]
-        others = [node for node, seen in looked.items() if seen["file_system"] != found]
-        if others:
-            raise SetupRefused(f"{disk}: is another disk on {' and '.join(others)}: its file system differs")
-        return str(found[1])
-
-    def _interfaces(self, address: str, looked: Mapping[str, Mapping[str, Any]]) -> Dict[str, str]:
-        try:
-            return interfaces_of(address, looked)
-        except ValueError as error:
-            raise WrongInvocation(f"add --ip: {error}") from None
-
-    # -- what is done -------------------------------------------------------------------------
-
-    def _judge(self, name: str) -> None:
-        judged = {}
-        for node, ask in self._asks.items():
-            request = {"service": name, "text": self.text, "definition": self._definition}
-            judged[node] = ask({"do": "service judge", **request, "starts": node == self._own})
-        self._running = [node for node, said in judged.items() if said["runs"]]
-        if self._running and self._own not in self._running:
-            where = " and ".join(self._running)
-            raise SetupRefused(f"{self._called} runs on {where}, with its data: type this command there")
-        for node, said in judged.items():
-            for line in said["warnings"]:
-                self._say(f"{node}: {line}")
-        errors = [f"{node}: {line}" for node, said in judged.items() for line in said["errors"]]
-        if errors:
-            raise SetupRefused("\n".join([*errors, "nothing was written"]))
-
-    def _end_others(self) -> None:
-        """Plan to stop the application on the other nodes, where its package may have started it."""
-        for node in self._running:
-            if node != self._own:
-                self._say(f"{self._called} is stopped on {node}, where it has data of its own.")
-                self._steps.append(partial(self._asks[node], self._stop))
-
-    @property
-    def _stop(self) -> Dict[str, Any]:
-        return {"do": "service stop", "service": self._options.service, "text": self.text}
-
-    def _look_for_data(self) -> None:
-        """Find out whether data must be copied to the disk first, and say so."""
-        disk, mount = self._options.disk, self._options.mount
-        data = {
-            node: ask({"do": "service data", "disk": disk, "mount": mount})
-            for node, ask in self._asks.items()
-        }
-        used = [
-            f"{node} has {disk} mounted on {point}: umount {point}"
-            for node, seen in data.items()
-            for point in seen["mounted"]
-            if point != mount or node != self._own
-        ]
-        used += [
-            f"{node}: {disk} is in use: {seen['in_use_by']}"
-            for node, seen in data.items()
-            if seen["in_use_by"] and not seen["mounted"]
-        ]
-        if used:
-            raise SetupRefused("\n".join([*used, "nothing was written"]))
-        own, ask, program = data[self._own], self._asks[self._own], self._program()[1]
-        if own["mounted"]:
-            return
-        if not ask({"do": "service disk is empty", "disk": disk})["is_empty"]:
-            if own["has_files"] and self._running:
-                raise SetupRefused(
-                    f"{self._called} works with the files in {mount}, and {disk} has others: "
-                    f"empty the disk (mkfs), or to use its files, first stop {self._called}"
-                )
-            return
-        if program.startswith(f"{mount}/") and not Path(program).exists():
-            raise SetupRefused(f"{program} is nowhere: {disk} is empty, and {mount} does not have it either")
-        if own["has_files"]:
-            first = f"{self._called} is stopped here, then " if self._running else ""
-            self._say(
-                f"{disk} is empty, and {mount} has data on {self._own}: {first}they are copied to the disk. "
-                f"The old ones stay below the mount point, until you delete them."
-            )
-            self._steps += [partial(ask, self._stop)] if self._running else []
-            self._steps.append(partial(ask, {"do": "service move data", "disk": disk, "mount": mount}))
-
-    def _write(self, name: str) -> None:
-        written: List[str] = []
-        try:
-            for node, ask in reversed(list(self._asks.items())):
-                definition = "" if node == self._own else self._definition
-                ask({"do": "service write", "service": name, "text": self.text, "definition": definition})
-                written.append(node)
-        except HbError:
-            for node in written:
-                self._asks[node]({"do": "service remove", "service": name})
-            raise
-
-    def _say(self, text: str) -> None:
-        self.said.append(text)
-        if self._options.format != "json":
-            tell(text, sys.stdout)
-
-
-def _unless_none(what: str) -> str:
-    answer = questions.asked(f"{what}, or none", "none", questions.word)
-    return "" if answer == "none" else answer

@@ -23,7 +23,9 @@ from opensvc_hb.linux.docker_api import Conversation, EngineDownError, answers_o
 from opensvc_hb.linux.docker_engine import Container, Engine
 from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.limited import CommandResult
+from opensvc_hb.linux.mounts import read_mounts
 from opensvc_hb.linux.processes import list_processes
+from opensvc_hb.linux.written_places import Place, Places
 from opensvc_hb.values import Kind, meant
 
 
@@ -129,9 +131,7 @@ def differences(section: Mapping[str, str]) -> List[str]:
     if not alive:
         others = sorted({each.labels[PROJECT] for each in _made_from(file) if each.is_alive})
         return [f"{file} runs as the project {other}: write project = {other}" for other in others]
-    keys = ("overrides", "env_files", "profiles")
-    lists: Dict[str, Any] = {key: meant(section.get(key, ""), Kind.PATHS).text.split() for key in keys}
-    compose = Compose(_run_as_daemon, file, name, section.get("directory", ""), socket=SYSTEM_SOCKET, **lists)
+    compose = _compose_of(section)
     config = compose.config()
     found: List[str] = []
     for each in alive:
@@ -150,6 +150,30 @@ def differences(section: Mapping[str, str]) -> List[str]:
     return found + [
         f"{each} would be replaced, as its settings or image differ: {remedy}" for each in changed
     ]
+
+
+def places(section: Mapping[str, str]) -> Iterator[Place]:
+    """Yield where a compose section's containers would keep data, even if none was ever created."""
+    if not Path(section["file"]).exists():
+        return
+    config, finder = _compose_of(section).config(), Places(read_mounts(), ())
+    with answers_of_docker():
+        home = Conversation(SYSTEM_SOCKET, LIMIT_S).ask("GET", "/info")["DockerRootDir"]
+        for mount in (it for service in config["services"].values() for it in service.get("volumes", ())):
+            source = mount.get("source", "") if mount["type"] == "bind" else ""
+            is_named = mount["type"] == "volume" and "source" in mount
+            volume = config["volumes"][mount["source"]] if is_named else {}
+            if volume and volume.get("driver", "local") == "local" and not volume.get("driver_opts"):
+                source = f"{home}/volumes/{volume['name']}/_data"
+            if source and not mount.get("read_only"):
+                yield from finder.of_mount([os.path.realpath(source)], mount["target"])
+
+
+def _compose_of(section: Mapping[str, str]) -> Compose:
+    keys = ("overrides", "env_files", "profiles")
+    lists: Dict[str, Any] = {key: meant(section.get(key, ""), Kind.PATHS).text.split() for key in keys}
+    file, name, directory = (section.get(key, "") for key in ("file", "project", "directory"))
+    return Compose(_run_as_daemon, file, name, directory, socket=SYSTEM_SOCKET, **lists)
 
 
 def _other_mounts(config: Mapping[str, Any], container: Container) -> Iterator[str]:

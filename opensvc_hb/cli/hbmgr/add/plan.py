@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import ipaddress
-import shlex
+import math
+import os
 import uuid
 from collections import Counter
-from typing import Any, Dict, List, Mapping, NamedTuple, Sequence
+from typing import Any, Dict, List, Mapping, NamedTuple, Sequence, Tuple
 
+from opensvc_hb.cli.hbmgr.add.directories import OURS
 from opensvc_hb.linux.systemd_unit import unit_name
+from opensvc_hb.linux.written_places import is_of_the_node
+from opensvc_hb.values import SIMPLE
 
 
 class Program(NamedTuple):
@@ -17,22 +21,20 @@ class Program(NamedTuple):
     what: str  # it is, for people
     section: str  # where it stands in the file
     keywords: Mapping[str, str]  # how it stands there
-    start: str = ""  # how a person starts it without the cluster
 
 
 _SEQUENCE = {"start": "10", "stop": "10", "check": "10"}
 # By the option that names the application.
 PROGRAMS: Mapping[str, Program] = {
-    "unit": Program("systemd unit", "app#1", {"unit": "{}"}, "systemctl start {}"),
-    "script": Program("start script", "app#1", {"script": "{}", **_SEQUENCE}, "{} start"),
-    "container": Program("container", "container#1", {"type": "podman", "name": "{}"}, "podman start {}"),
+    "unit": Program("systemd unit", "app#1", {"unit": "{}"}),
+    "script": Program("start script", "app#1", {"script": "{}", **_SEQUENCE}),
+    "container": Program("container", "container#1", {"type": "podman", "name": "{}"}),
     "image": Program("image", "container#1", {"type": "podman", "image": "{}"}),
-    "compose": Program(
-        "compose file", "container#1", {"type": "compose", "file": "{}"}, "docker compose --file {} start"
-    ),
-    "vm": Program("virtual machine", "container#1", {"type": "kvm", "name": "{}"}, "virsh start {}"),
+    "compose": Program("compose file", "container#1", {"type": "compose", "file": "{}"}),
+    "vm": Program("virtual machine", "container#1", {"type": "kvm", "name": "{}"}),
 }
 _WATCHED = {"monitor": "true", "restart": "2"}
+_OF_THE_SYSTEM = ("", "boot", "dev", "etc", "home", "proc", "root", "run", "sys", "tmp", "usr", "var")
 
 
 class Wanted(NamedTuple):
@@ -48,6 +50,8 @@ class Wanted(NamedTuple):
     mount: str = ""
     interfaces: Mapping[str, Mapping[str, str]] = {}  # of each of its addresses, by node
     dialect: str = ""  # of the installed agent, as `installed.dialect` returns it; "" for the embedded one
+    further: Sequence[str] = ()  # directories that are mounted from the disk, too
+    stops_within_s: float = 0.0  # the limit of the application's unit; 0 for none known
 
 
 def file_text(wanted: Wanted) -> str:
@@ -55,17 +59,26 @@ def file_text(wanted: Wanted) -> str:
     # Later agents take the node's environment. Without an id, agent 2.1 would add another one on each node.
     heads = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
     head = heads.get(wanted.dialect, f"service_type = {wanted.environment}\n")
+    limit = ""
+    if wanted.stops_within_s and not wanted.dialect:  # a program gets nine tenths of the service's limit
+        limit = f"\nstop_timeout = {math.ceil(wanted.stops_within_s / 0.9) + 20}"
+    watched = "\n".join(map(" = ".join, _WATCHED.items()))
     parts = [
-        f"[DEFAULT]\n{head}nodes = {' '.join(wanted.nodes)}",
+        f"[DEFAULT]\n{head}nodes = {' '.join(wanted.nodes)}{limit}",
         f"[hb#0]\ntype = {'openha' if wanted.dialect in heads else 'OpenHA'}",
     ]
     for number, (address, by_node) in enumerate(wanted.interfaces.items(), 1):
-        parts.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(by_node)}")
+        parts.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(by_node)}\n{watched}")
     if wanted.disk:
-        parts.append(f"[fs#1]\ntype = {wanted.fs_type}\ndev = {wanted.disk}\nmnt = {wanted.mount}")
+        parts.append(
+            f"[fs#1]\ntype = {wanted.fs_type}\ndev = {written(wanted.disk)}\nmnt = {written(wanted.mount)}"
+        )
+    for number, folder in enumerate(wanted.further, 2):
+        source = written(f"{wanted.mount}/{OURS}{folder}")
+        parts.append(f"[fs#{number}]\ntype = bind\ndev = {source}\nmnt = {written(folder)}")
     if wanted.kind:
         program = PROGRAMS[wanted.kind]
-        named = {key: text.format(wanted.program) for key, text in program.keywords.items()}
+        named = {key: text.format(written(wanted.program)) for key, text in program.keywords.items()}
         if wanted.dialect and wanted.kind == "unit":  # a link in SVC.d
             named = {"script": unit_name(wanted.program), **_SEQUENCE}
         elif wanted.dialect == "1.8" and wanted.kind == "image":
@@ -75,26 +88,17 @@ def file_text(wanted: Wanted) -> str:
     return "\n\n".join(parts) + "\n"
 
 
-def keywords_of(command: Sequence[str], image: str) -> Dict[str, str]:
-    """Return the keywords that recreate an existing podman container: image, options and command."""
-    # `command`: the command line that made it. Raises ValueError: the image is not found there.
-    words = list(command)
-    for option in ("--name", "--restart"):
-        if option in words:
-            del words[words.index(option) : words.index(option) + 2]
-    words = [word for word in words if not word.startswith(("--name=", "--restart=", "--replace"))]
-    places = [at for at, word in enumerate(words) if f"/{_tagged(image)}".endswith(f"/{_tagged(word)}")]
-    first = next((at for at, word in enumerate(words) if word in ("run", "create")), len(words)) + 1
-    if len(places) != 1 or places[0] < first:
-        raise ValueError(
-            f"which options has it? Write them yourself: --image {image} --kw container#1.run_args=..."
-        )
-    found = {"run_args": words[first : places[0]], "command": words[places[0] + 1 :]}
-    return {"image": image, **{key: shlex.join(each) for key, each in found.items() if each}}
+def written(value: str) -> str:
+    """Return a value as the file needs it: a blank, a `#` or a `;` mean something else outside quotes."""
+    return value if SIMPLE.match(value) else f"'{value}'" if '"' in value else f'"{value}"'
 
 
-def _tagged(image: str) -> str:
-    return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
+def mount_point(typed: str) -> str:
+    """Return the absolute path of a directory that a disk may replace; raises ValueError."""
+    path = os.path.abspath(os.path.expanduser(typed))  # noqa: PTH100, PTH111 - text
+    if not typed or (is_of_the_node(path) and path.split("/")[1] in _OF_THE_SYSTEM):
+        raise ValueError(f"{path} belongs to the node: name a directory of the application")
+    return path
 
 
 def _interface_lines(by_node: Mapping[str, str]) -> str:
@@ -104,24 +108,32 @@ def _interface_lines(by_node: Mapping[str, str]) -> str:
     return "\n".join([f"ipdev = {usual}", *others])
 
 
-def interfaces_of(address: str, looked: Mapping[str, Mapping[str, Any]]) -> Dict[str, str]:
-    """Return the interface of each node that is in the network of an address."""
+def interfaces_of(typed: str, looked: Mapping[str, Mapping[str, Any]]) -> Tuple[str, Dict[str, str]]:
+    """Return an address without its prefix length, and the interface of each node in its network."""
     # `looked`: what each node sees: its `addresses`, as interface, address and prefix length. Raises
-    # ValueError: it is no address, or a node's own, or a node is not in its network.
-    wanted = ipaddress.ip_address(address)
+    # ValueError: it is no address of a host, or a node's own, or a node is not in its network.
+    try:
+        with_length = ipaddress.ip_interface(typed)
+    except ValueError:
+        raise ValueError(f"'{typed}' is no address: write one such as 192.0.2.10") from None
+    address = with_length.ip
     found: Dict[str, str] = {}
     for node, seen in looked.items():
         networks: List[str] = []
         for interface, own, length, *_ in seen["addresses"]:
             network = ipaddress.ip_network(f"{own}/{length}", strict=False)
             networks.append(f"{network} on {interface}")
-            if wanted == ipaddress.ip_address(own):
+            if address == ipaddress.ip_address(own):
                 raise ValueError(f"{address} is {node}'s own: the service needs a free one of {network}")
-            if wanted in network:
-                found.setdefault(node, interface)
+            if address in network and node not in found:
+                if "/" in typed and with_length.network != network:
+                    raise ValueError(f"{typed}: the network of {node} is {network}: write {address}")
+                if network.num_addresses > 2 and address in (network[0], network[-1]):
+                    raise ValueError(f"{address} stands for all of {network}: choose a free one in it")
+                found[node] = interface
         if node not in found:
             raise ValueError(f"{address} is in no network of {node} (have {', '.join(networks) or 'none'})")
-    return found
+    return str(address), found
 
 
 def networks_of(looked: Mapping[str, Mapping[str, Any]]) -> str:

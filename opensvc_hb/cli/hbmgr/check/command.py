@@ -56,6 +56,7 @@ class Findings:
     grade: Optional[Grade] = None
     services: Mapping[str, str] = field(default_factory=dict)  # by their hb names
     hints: Tuple[str, ...] = ()  # those of the notes that name a line to change
+    warnings: Tuple[str, ...] = ()  # those of the notes that tell of data that will not move
 
 
 def check_files(place: Root, node: str, with_machine: bool) -> Findings:
@@ -93,6 +94,8 @@ class _Check:
         if self._with_machine:
             self._look_at_node(declared.disabled)
         hints = (*self._shown, *self._unobeyed(), *self._hints())
+        warnings = tuple(local_data(self._place, self._node, declared.services)) if self._with_machine else ()
+        self._notes += warnings
         links, count = len(files.links) if files else 0, len(declared.services)
         return Findings(
             errors=tuple(self._errors),
@@ -102,6 +105,7 @@ class _Check:
             grade=self._grade,
             services={declaration.name: declaration.svcname for declaration in declared.services},
             hints=hints,
+            warnings=warnings,
         )
 
     def _read_files(self) -> Optional[ClusterFiles]:
@@ -277,6 +281,16 @@ def undeclared(place: Root, node: str, services: Sequence[Declaration]) -> Itera
         with contextlib.suppress(HbError):  # the agent's own problem is reported elsewhere
             found = NodeAdapter(place, node).outside_sections(one.svcname)
             yield from (f"{one.svcname}: {rid}: {text}" for rid, text in found.dangers())
+
+
+def local_data(place: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
+    """Yield a warning for each service that runs here, and has data that will not move."""
+    from opensvc_hb.agent.adapter import NodeAdapter
+    from opensvc_hb.agent.script_services import foreign_line
+
+    adapter = NodeAdapter(place, node)
+    for one in (one for one in services if foreign_line(place, one.svcname) is None):
+        yield from adapter.local_data(one.svcname)
 
 
 def declared_here(place: Root, node: str) -> Declarations:

@@ -20,7 +20,10 @@ def verdict_lines(found: Findings) -> List[str]:
     """Return the summary that precedes the problems: the verdict, then a line for each service."""
     wrong = [*found.errors, *found.obstacles]
     things = "1 thing" if len(wrong) == 1 else f"{len(wrong)} things"
-    verdict = f"{things} to fix: {found.summary}" if wrong else f"all is well: {found.summary}"
+    warnings = "1 warning" if len(found.warnings) == 1 else f"{len(found.warnings)} warnings"
+    verdict = (
+        f"{f'{things} to fix' if wrong else warnings if found.warnings else 'all is well'}: {found.summary}"
+    )
     services = _services(found, wrong)
     width = max(map(len, services), default=0)
     return [verdict, *(f"  {name:<{width}}  {services[name]}" for name in sorted(services))]
@@ -30,9 +33,10 @@ def further_lines(found: Findings, command: str, is_all: bool) -> List[str]:
     """Return the notes and the failure forecast if `is_all`, else the hints and how to see the rest."""
     # `is_all`: the rest is asked for.
     table = [] if found.grade is None else found.grade.table()
+    warnings = [f"warning: {warning}" for warning in found.warnings]
     if is_all:
-        return [*(f"note: {note}" for note in found.notes), *table]
-    hints = [f"note: {hint}" for hint in found.hints]
+        return [*warnings, *(f"note: {note}" for note in found.notes if note not in found.warnings), *table]
+    hints = [*warnings, *(f"note: {hint}" for hint in found.hints)]
     count = len(found.notes) - len(hints)
     rest = ["1 note" if count == 1 else f"{count} notes"] if count else []
     rest += ["what would happen if something broke"] if table else []

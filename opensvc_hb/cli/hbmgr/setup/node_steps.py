@@ -36,9 +36,10 @@ from opensvc_hb.cli.hbmgr.setup.plan import Address, File, SeenDisk
 from opensvc_hb.client import DaemonDown, is_locked
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.files import replace_file
+from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.links.machine import device_facts
 from opensvc_hb.linux.limited import finished
-from opensvc_hb.paths import Root
+from opensvc_hb.paths import Root, node_name
 from opensvc_hb.printable import printable, readable, visible
 from opensvc_hb.text_file import MAX_BYTES
 
@@ -110,6 +111,14 @@ def must_be_root() -> None:
     """Raise SetupRefused unless the user is root; called before any question is asked."""
     if os.geteuid() != 0:
         raise SetupRefused("only root can do this")
+
+
+def all_nodes(place: Root) -> Dict[str, Ask]:
+    """Return for each node of the cluster the function that sends it a request, this node first."""
+    must_be_root()
+    own = node_name()
+    others = [node for node in read_nodes(place.hb / "nodes") if node != own]
+    return {own: here(place, own), **{node: there(node) for node in others}}
 
 
 def here(place: Root, node: str) -> Ask:

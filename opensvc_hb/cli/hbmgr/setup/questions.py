@@ -89,13 +89,13 @@ def secret(question: str) -> str:
         raise SetupRefused("the question was not answered: nothing was changed") from None
 
 
-def is_wanted(question: str) -> bool:
+def is_wanted(question: str, proposal: str = "yes") -> bool:
     def yes_or_no(answer: str) -> bool:
         if answer.lower() not in ("yes", "y", "no", "n"):
             raise ValueError("yes or no is needed")
         return answer.lower().startswith("y")
 
-    return asked(f"\n{question}", "yes", yes_or_no)
+    return asked(f"\n{question}", proposal, yes_or_no)
 
 
 def size_text(size_bytes: int) -> str:

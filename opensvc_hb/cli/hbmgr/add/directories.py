@@ -1,0 +1,127 @@
+"""What does a data directory hold on this node, and how is it kept out of an application's way?
+
+A directory whose data have gone to a shared disk is renamed, and an empty one takes its place. So no mount
+hides files, and nothing starts on the old ones. Called by `node` and `data_disk`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import stat
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Callable, Iterator, NamedTuple, Sequence
+
+from opensvc_hb.agent.sync.remote import reason_of
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.mounts import mounts_at, read_mounts
+from opensvc_hb.paths import Root
+
+OURS = ".hbmgr"  # on a data disk: the further directories of the service, and notes
+NO_DATA = ("lost+found", OURS)
+COMPARED_BYTES = 16 << 20  # directories up to this size are compared by their content
+PROGRESS_S = 5.0
+
+
+class StepFailed(HbError):
+    """A program that was needed failed."""
+
+
+class Content(NamedTuple):
+    """What a directory holds."""
+
+    files: int = 0
+    size_bytes: int = 0
+    needs_bytes: int = 0  # on a disk, with its directories
+    changed_at: float = 0.0  # the wall time of the newest file
+    digest: str = ""  # equal for equal files; "" if they were not compared
+
+
+def note_of(place: Root, service: str, kind: str) -> Path:
+    """Return the file in which `add` keeps its `plan` or its `copy` until the service exists."""
+    return place.var / "hb/adding" / f"{service}.{kind}"
+
+
+def content_of(folder: str) -> Content:
+    """Measure a directory; one that is missing is empty. Raises OSError."""
+    files, size, needs, newest, small = 0, 0, 0, 0.0, []
+    for entry in _entries(folder, NO_DATA) if Path(folder).is_dir() else ():
+        try:
+            found = entry.stat(follow_symlinks=False)
+        except FileNotFoundError:  # the application is at work
+            continue
+        needs += found.st_blocks * 512 // (1 if stat.S_ISDIR(found.st_mode) else found.st_nlink or 1)
+        if stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):
+            files, size, newest = files + 1, size + found.st_size, max(newest, found.st_mtime)
+            small += [entry.path] * (size <= COMPARED_BYTES)
+    return Content(files, size, needs, newest, _digest(folder, small) if size <= COMPARED_BYTES else "")
+
+
+def _entries(folder: str, skipped: Sequence[str] = ()) -> Iterator[os.DirEntry[str]]:
+    try:
+        entries = [entry for entry in os.scandir(folder) if entry.name not in skipped]
+    except FileNotFoundError:
+        return
+    for entry in entries:
+        yield entry
+        if entry.is_dir(follow_symlinks=False):
+            yield from _entries(entry.path)
+
+
+def _digest(folder: str, files: Sequence[str]) -> str:
+    digest = hashlib.sha256()
+    try:
+        for path in map(Path, sorted(files)):
+            data = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
+            digest.update(os.fsencode(f"{path.relative_to(folder)}\0{len(data)}\0") + data)
+    except FileNotFoundError:
+        return ""
+    return digest.hexdigest()
+
+
+def set_aside(folder: str, suffix: str) -> bool:
+    """Rename a directory that has files, and make an empty one like it; tell whether there is an old one."""
+    path = Path(folder).resolve()
+    old = Path(f"{path}{suffix}")
+    if not old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
+        path.rename(old)
+    if old.exists() and not path.exists():
+        path.mkdir(0o700)
+        os.chown(path, old.stat().st_uid, old.stat().st_gid)
+        shutil.copystat(old, path)
+    if old.exists():
+        must("sync", "--file-system", str(old))
+    return old.exists()
+
+
+def put_back(folder: str, suffix: str) -> bool:
+    """Undo `set_aside`; fails if the directory has files again."""
+    path = Path(folder).resolve()
+    old = Path(f"{path}{suffix}")
+    return old.exists() and bool(old.rename(path))
+
+
+def must(*argv: str, meanwhile: Callable[[], object] = bool) -> None:
+    """Run a program that ends with this command, but not by the terminal's Ctrl-C; raises StepFailed."""
+    # A start script may leave a daemon that keeps its output open, so the output is no pipe.
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
+        words = ("setpriv", "--pdeathsig", "KILL", "--", *argv)
+        child = subprocess.Popen(
+            words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd="/", start_new_session=True
+        )
+        try:
+            while child.returncode is None:
+                try:
+                    child.wait(PROGRESS_S)
+                except subprocess.TimeoutExpired:
+                    meanwhile()
+        finally:
+            child.kill()
+            child.wait()
+        if child.returncode != 0:
+            output.seek(0)
+            raise StepFailed(f"{argv[0]}: {reason_of(output.read(), '', child.returncode)}")

@@ -1,0 +1,114 @@
+"""Data that will not move are found in the same way for each kind of application, and only warn."""
+
+import os
+import re
+
+import pytest
+
+from opensvc_hb.agent import local_data
+from opensvc_hb.linux import started_mark, written_places
+from opensvc_hb.linux.mounts import parse_mountinfo, read_mounts
+from opensvc_hb.linux.written_places import Place, Places, folder_around
+from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.paths import Root
+
+NODE = """\
+1 0 8:1 / / rw - ext4 /dev/sda1 rw
+2 1 8:16 / /srv/shop rw - ext4 /dev/sdb rw
+3 1 0:40 / /mnt/nfs rw - nfs4 server:/x rw
+"""
+CONTAINER = f"""\
+10 9 0:50 / / rw - overlay overlay rw
+11 10 8:1 /var/lib/docker/volumes/shop_db/_data /var/lib/mysql rw - ext4 /dev/sda1 rw
+12 10 8:1 /var/lib/docker/volumes/{"0" * 64}/_data /cache-of-redis rw - ext4 /dev/sda1 rw
+13 10 8:1 /var/lib/docker/volumes/shop_logs/_data /var/log/mysql rw - ext4 /dev/sda1 rw
+14 10 8:1 /var/lib/docker/volumes/shop_conf/_data /conf ro - ext4 /dev/sda1 rw
+15 10 8:1 /var/lib/docker/containers/c/hosts /etc/hosts rw - ext4 /dev/sda1 rw
+16 10 8:16 /files /files rw - ext4 /dev/sdb rw
+17 10 0:40 /a /remote rw - nfs4 server:/x rw
+18 10 8:1 /home /homes rw - ext4 /dev/sda1 rw
+"""
+
+
+def test_a_container_s_writable_mounts_count_unless_they_move_or_are_no_data(monkeypatch):
+    """The kernel's mount tables tell it, whichever engine runs the container."""
+    texts = {"/proc/7/comm": "mysqld", "/proc/7/mountinfo": CONTAINER}
+    monkeypatch.setattr(written_places, "text_of", texts.get)
+    monkeypatch.setattr(
+        written_places, "written_files", lambda _: [("/opt/app/x.db", "10"), ("/tmp/a", "10")]
+    )
+    assert list(Places(parse_mountinfo(NODE), ["/srv/shop"]).of_process(7)) == [
+        Place("/opt/app", "inside the container of mysqld", "it is no volume"),
+        Place("/var/lib/docker/volumes/shop_db/_data", "volume shop_db"),
+        Place("/cache-of-redis", "a volume without a name", "give the volume a name", is_empty=True),
+        Place("/home", "a container's /homes", "others use it, too"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("file", "folder"),
+    [
+        ("/var/lib/postgresql/17/main/global/1262", "/var/lib/postgresql"),
+        ("/opt/gitea/data/gitea.db", "/opt/gitea"),
+        ("/var/lib/libvirt/images/mail.qcow2", "/var/lib/libvirt/images"),
+        ("/root/x.db", "/root"),
+    ],
+)
+def test_a_file_stands_for_the_directory_of_its_application(file, folder):
+    """That is the directory which `hbmgr add` proposes for the disk."""
+    assert folder_around(file) == folder
+
+
+@pytest.fixture
+def warnings(tmp_path, monkeypatch):
+    """Make this process a started service that writes one data file and one log, and reads another file."""
+    root = Root(tmp_path / "node")
+    root.etc.mkdir(parents=True)
+    root.run.mkdir(parents=True)
+    started_mark.set_mark(root, "db")
+    # The test's own directory is temporary, and may be in memory.
+    monkeypatch.setattr(written_places, "_NO_DATA", re.compile(rf"(?!{tmp_path})|.*\.log$"))
+    monkeypatch.setattr(
+        written_places, "is_of_the_node", lambda folder: not folder.startswith(f"{tmp_path}/")
+    )
+    monkeypatch.setattr(
+        local_data, "read_mounts", lambda: [it._replace(fs_type="ext4") for it in read_mounts()]
+    )
+    monkeypatch.setattr(local_data, "_tagged", lambda *_: {"db": [os.getpid()]})
+    paths = [tmp_path / name for name in ("data/base/1", "out/db.log", "settings/db.conf")]
+    for path in paths:
+        path.parent.mkdir(parents=True)
+        path.touch()
+
+    def look(lines="nodes = n1 n2", holdings=(), at_once=True):
+        (root.etc / "db.env").write_text(f"[DEFAULT]\n{lines}\n")
+        return local_data.warnings_of(root, "n1", "db", lambda: holdings, "DEFAULT", at_once)
+
+    with paths[0].open("r+"), paths[1].open("a"), paths[2].open():
+        yield look
+
+
+def test_a_file_that_is_open_for_writing_is_named_with_the_line_that_accepts_it(warnings, tmp_path):
+    """Its log, and the file that it only reads, are not named."""
+    (warning,) = warnings()
+    assert warning.startswith(f"db: data that will not move to another node: {tmp_path}/data (")
+    assert warning.endswith(f"write  node_paths = {tmp_path}/data  into [DEFAULT]")
+
+
+def test_data_that_move_or_are_declared_are_no_warning(warnings, tmp_path):
+    """That holds for a mount, a sync, the keyword in either section, and a single node."""
+    assert not warnings(holdings=[Holding(HoldingKind.MOUNT_POINT, f"{tmp_path}/data")])
+    for lines in ("node_paths = {}/data/", "[env]\nnode_paths = /a {}/data", "[sync#1]\nsrc = {}/dat*"):
+        assert not warnings(f"nodes = n1 n2\n{lines.format(tmp_path)}")
+    assert not warnings("nodes = n1")
+
+
+def test_the_daemon_looks_seldom_but_obeys_the_keyword_at_once(warnings, tmp_path, monkeypatch):
+    """A look reads the open files of each process."""
+    assert not warnings(at_once=False), "a start is not slowed down"
+    later = local_data.boottime() + local_data.FIRST_LOOK_S
+    monkeypatch.setattr(local_data, "boottime", lambda: later)
+    assert warnings(at_once=False)
+    monkeypatch.delattr(local_data, "staying")
+    assert warnings(at_once=False)
+    assert not warnings(f"node_paths = {tmp_path}/data", at_once=False)

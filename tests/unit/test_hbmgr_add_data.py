@@ -1,0 +1,332 @@
+"""`hbmgr add` and `hbmgr remove` never leave a service on empty, old or half-copied data."""
+
+import contextlib
+import shutil
+import types
+
+import pytest
+from test_hbmgr_add import EXT4, NODES, Cluster, Terminal
+
+from opensvc_hb.cli.hbmgr.add import data_disk, directories, node, remove
+from opensvc_hb.cli.hbmgr.add.directories import Content
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Unfinished
+from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.limited import CommandResult
+from opensvc_hb.linux.unit_drop_ins import DropIns
+from opensvc_hb.ownership import Holding, HoldingKind
+
+IDLE = {"mounted": [], "in_use_by": ""}
+ROWS = {"a": "1", "sub/b": "22", "sub/c": "333"}
+
+
+class Killed(BaseException):
+    """Ends the command as SIGKILL does: nothing is undone."""
+
+
+def fill(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
+def files_in(folder):
+    found = {str(path.relative_to(folder)): path for path in folder.rglob("*") if path.is_file()}
+    return {name: path.read_text() for name, path in found.items() if not name.startswith(".hbmgr")}
+
+
+class WithData(Cluster):
+    """An application runs on n1, on the files in `data`; a directory stands for the disk /d."""
+
+    def __init__(self, folder, monkeypatch):
+        super().__init__(folder, monkeypatch)
+        self.data, self.disk, self.running = folder / "srv/data", folder / "disk", folder / "running"
+        self.disk.mkdir()
+        fill(self.data, ROWS)
+        self.running.touch()
+        verbs = f"start) touch {self.running};; stop) rm {self.running};; *) test -e {self.running};;"
+        self.script.write_text(f"#!/bin/sh\ncase $1 in {verbs} esac\n")
+        monkeypatch.setattr(data_disk.DataDisk, "_mounted", lambda *_: contextlib.nullcontext(self.disk))
+        self.on_n2 = Content()
+        for name in NODES:
+            self.seen[name] = {"disk": EXT4, "service data": IDLE}
+        self.seen["n2"].update(
+            {"judged": {"runs": False}, "service set aside": {"renamed": []}, "service put back": {}}
+        )
+        self.seen["n2"]["service contents"] = lambda it: {
+            "contents": dict.fromkeys(it["directories"], self.on_n2)
+        }
+
+    def add_all(self, *words):
+        return self.add(
+            "--script", self.script, "--disk", "/d", "--mount", f"{self.data}/", "--start", *words
+        )
+
+    def has_volume(self, volume):
+        """Let the application show a volume while it runs, unless the file mounts or lists it."""
+
+        def places(request):
+            is_shown = self.running.exists() and str(volume) not in request["text"]
+            return {"places": [(str(volume), "volume rows")] * is_shown, "homes": [], "needs_bytes": 0}
+
+        fill(volume, {"n": "17"})
+        self.seen["n1"]["service places"] = places
+
+    def is_as_before(self):
+        nothing = self.files() == {"n1": [], "n2": []} and not files_in(self.disk)
+        return nothing and self.running.exists() and files_in(self.data) == ROWS
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    monkeypatch.setattr(directories, "must", lambda *argv: None)  # only sync, of this machine's whole disk
+    must = data_disk.must
+    monkeypatch.setattr(data_disk, "must", lambda *argv, **more: argv[0] == "sync" or must(*argv, **more))
+    return WithData(tmp_path, monkeypatch)
+
+
+def test_the_data_are_copied_and_the_old_directory_is_renamed(cluster):
+    """No mount hides the old files, and the disk has the mode of the directory."""
+    cluster.data.chmod(0o750)
+    cluster.add_all()
+    (old,) = cluster.data.parent.glob("data.before-web-*")
+    assert [files_in(each) for each in (cluster.disk, old, cluster.data)] == [ROWS, ROWS, {}]
+    assert {each.stat().st_mode & 0o777 for each in (cluster.disk, cluster.data)} == {0o750}
+    assert [step.split(" ")[0] for step in cluster.run.result["plan"]] == [
+        "stop",
+        "copy",
+        "write",
+        "write",
+        "on",
+        "start",
+    ]
+    assert not (cluster.disk / ".hbmgr").exists()
+
+
+def test_an_empty_directory_gives_the_disk_its_mode(cluster):
+    """An application that has never run must be able to write there."""
+    shutil.rmtree(cluster.data)
+    cluster.data.mkdir(0o700)
+    cluster.add_all()
+    assert cluster.disk.stat().st_mode & 0o777 == 0o700
+
+
+def cut_copy(cluster, monkeypatch, error):
+    """Let the next copy end after one file."""
+    must = data_disk.must
+
+    def once(*argv, **more):
+        if argv[0] != "cp":
+            return must(*argv, **more)
+        monkeypatch.setattr(data_disk, "must", must)
+        fill(cluster.disk, {"a": "1", "since deleted": ""})
+        raise error
+
+    monkeypatch.setattr(data_disk, "must", once)
+
+
+def test_ctrl_c_in_the_copy_empties_the_disk_and_starts_the_application_again(cluster, monkeypatch):
+    """Nothing is left of the part that was copied."""
+    cut_copy(cluster, monkeypatch, KeyboardInterrupt)
+    with pytest.raises(Unfinished, match="step 2 was interrupted\nall steps were undone"):
+        cluster.add_all()
+    assert cluster.is_as_before()
+
+
+def test_a_failure_after_the_rename_brings_the_old_directory_back(cluster):
+    """The application runs on its own files again."""
+    cluster.on_n2, cluster.seen["n2"]["service set aside"] = Content(1, 1), True
+    with pytest.raises(Unfinished, match="all steps were undone"):
+        cluster.add_all("--data-from", "n1")
+    assert cluster.is_as_before()
+
+
+def test_a_killed_copy_is_made_again(cluster, monkeypatch):
+    """The part on the disk serves no other service either."""
+    cut_copy(cluster, monkeypatch, Killed)
+    with pytest.raises(Killed):
+        cluster.add_all()
+    with pytest.raises(HbError, match="/d has only a part of the files of n1:"):
+        cluster.add("--script", cluster.script, "--disk", "/d", "--mount", "/srv/other", "--start")
+    assert "this one continues it" in cluster.add_all()[1]
+    assert files_in(cluster.disk) == ROWS
+
+
+@pytest.mark.parametrize("where", ["n1 service write", "n2 service write", "n1 service set aside"])
+def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_path, where):
+    """The stopped application no longer shows its volume; if it may have run since, it is copied again."""
+    name, request = where.split(" ", 1)
+    cluster.has_volume(tmp_path / "rows")
+
+    def kill(_request):
+        del cluster.seen[name][request]
+        raise Killed
+
+    cluster.seen[name][request] = kill
+    with pytest.raises(Killed):
+        cluster.add_all("--move-data")
+    later = {"later": "4"} if where == "n1 service write" else {}
+    fill(cluster.data, later)
+    assert cluster.add_all("--move-data")[0] is ExitCode.DONE
+    assert (files_in(cluster.disk), files_in(cluster.data), cluster.is_started) == (
+        {**ROWS, **later},
+        {},
+        True,
+    )
+    assert files_in(cluster.disk / f".hbmgr{tmp_path}/rows") == {"n": "17"}
+    assert f"mnt = {tmp_path}/rows\n" in (cluster.roots["n2"].etc / "web.env").read_text()
+
+
+def test_a_finished_copy_that_somebody_has_used_is_never_deleted(cluster):
+    """Its files have changed since, so they may be the only ones."""
+    cluster.seen["n1"]["service write"] = lambda _: (_ for _ in ()).throw(Killed)
+    with pytest.raises(Killed):
+        cluster.add_all()
+    fill(cluster.disk, {"new": "order"})
+    with pytest.raises(SetupRefused, match="--data-from n1 or --data-from disk"):
+        cluster.add_all()
+    assert files_in(cluster.disk)["new"] == "order"
+
+
+def test_data_that_would_not_move_need_a_decision(cluster, tmp_path):
+    """Without a terminal an option says whether they move or stay."""
+    cluster.has_volume(tmp_path / "rows")
+    with pytest.raises(
+        SetupRefused, match=r"rows would not move with the service: --move-data .*node_paths="
+    ):
+        cluster.add_all()
+    assert cluster.is_as_before()
+    assert cluster.add_all("--kw", f"DEFAULT.node_paths={tmp_path}/rows")[0] is ExitCode.DONE
+
+
+def test_different_data_on_two_nodes_are_shown_and_never_guessed(cluster):
+    """A fresh installation on this node would replace the real data."""
+    cluster.on_n2 = Content(900, 40 << 20)
+    with pytest.raises(SetupRefused, match="--data-from n1 or --data-from n2"):
+        cluster.add_all()
+    assert f"  n2    {cluster.data}: 900 files, 40 MiB, last written" in cluster.run.said[-1]
+    with pytest.raises(SetupRefused, match="type this command on n2"):
+        cluster.add_all("--data-from", "n2")
+    assert cluster.is_as_before()
+
+
+def test_equal_files_on_two_nodes_need_no_question(cluster):
+    """Both nodes may have the same start script."""
+    cluster.on_n2 = directories.content_of(str(cluster.data))
+    assert cluster.add_all()[0] is ExitCode.DONE
+
+
+def test_files_on_the_disk_are_used_only_if_told_and_never_overwritten(cluster):
+    """Only a person knows whether the disk or the directory is right."""
+    fill(cluster.disk, {"other": "rows"})
+    for words, said in (((), "say whose data"), (("--data-from", "n1"), "/d has other files")):
+        with pytest.raises(SetupRefused, match=said):
+            cluster.add_all(*words)
+    cluster.add_all("--data-from", "disk")
+    assert (files_in(cluster.disk), files_in(cluster.data)) == ({"other": "rows"}, {})
+
+
+def test_a_disk_that_is_too_small_is_found_before_the_stop(cluster, monkeypatch):
+    """The application goes on."""
+    monkeypatch.setattr(data_disk.os, "statvfs", lambda _: types.SimpleNamespace(f_bavail=1, f_frsize=1024))
+    with pytest.raises(SetupRefused, match="takes 1 KiB: choose a larger disk"):
+        cluster.add_all()
+    assert cluster.is_as_before()
+
+
+def test_a_directory_that_another_process_writes_to_is_not_copied(cluster, monkeypatch):
+    """That process would go on with the old files."""
+    monkeypatch.setattr(data_disk.os, "getpid", lambda: 0)
+    with (cluster.data / "a").open("a"), pytest.raises(Unfinished, match="/data/a: stop it first"):
+        cluster.add_all()
+    assert cluster.is_as_before()
+
+
+@pytest.mark.parametrize(
+    ("there", "said"),
+    [
+        ({"mounted": ["/srv"]}, "n2 has /d mounted on /srv: umount /srv"),
+        ({"in_use_by": "it is part of md0"}, "n2: /d is in use: it is part of md0"),
+    ],
+)
+def test_a_disk_that_another_node_uses_is_not_looked_into(cluster, monkeypatch, there, said):
+    """To mount it here, if only to look, would damage its file system."""
+    cluster.seen["n2"]["service data"] = {**IDLE, **there}
+    monkeypatch.delattr(data_disk.DataDisk, "_mounted")
+    with pytest.raises(SetupRefused) as refused:
+        cluster.add_all()
+    assert str(refused.value) == f"{said}\nnothing was written"
+
+
+def test_a_blank_disk_gets_a_file_system_only_if_told(cluster):
+    """The plan names the step."""
+    for name in NODES:
+        cluster.seen[name]["disk"] = {**EXT4, "type": "", "uuid": None}
+    with pytest.raises(SetupRefused, match="/d has no file system: add --mkfs"):
+        cluster.add_all()
+    assert "  1. make an ext4 on /d\n" in cluster.add_all("--mkfs", "--dry-run")[1]
+
+
+def test_a_mount_point_with_a_blank_is_written_in_quotes(cluster):
+    """Without them the rest would be a comment."""
+    assert 'mnt = "/srv/data #1"\n' in cluster.add("--disk", "/d", "--mount", "/srv/data #1", "--dry-run")[1]
+
+
+def test_enter_at_each_question_takes_the_data_along(cluster, tmp_path, monkeypatch, capsys):
+    """A wrong answer is asked for again; a disk that one node alone sees is not offered."""
+    blank = {**EXT4, "type": ""}
+    places = [(str(cluster.data), "db writes there")]
+    cluster.has_volume(tmp_path / "volumes/rows/_data")
+    shown = cluster.seen["n1"]["service places"]
+    for name in NODES:
+        cluster.seen[name]["programs"] = {"script": [str(cluster.script)]}
+        cluster.seen[name]["disks"] = {
+            "/small": {**blank, "size_bytes": 1 << 20},
+            "/d": blank,
+            f"/of-{name}": blank,
+        }
+    cluster.seen["n1"]["service places"] = lambda it: {
+        **shown(it),
+        "places": places * ("[fs#1]" not in it["text"]) + shown(it)["places"],
+    }
+    cluster.on_n2 = Content(1, 1)
+    monkeypatch.setattr("sys.stdin", Terminal("9\n" + "\n" * 7))
+    cluster.add(form="text")
+    asked = capsys.readouterr().out
+    assert "a number from 1 to 3 is needed" in asked
+    assert ("  /d          1 GiB  empty\n" in asked, "/of-n1" in asked) == (True, False)
+    assert (files_in(cluster.disk), cluster.is_started) == (ROWS, True)
+    assert files_in(cluster.disk / f".hbmgr{tmp_path}/volumes/rows/_data") == {"n": "17"}
+
+
+def removed(cluster):
+    run = Procedure(types.SimpleNamespace(format="json"))
+    remove.carry_out("web", run, {name: cluster.ask(name) for name in NODES})
+    return run
+
+
+def test_remove_checks_all_nodes_first_and_says_where_the_data_are(cluster, monkeypatch):
+    """While a node does not answer, nothing is stopped; a second command finds nothing to do."""
+    cluster.add_all()
+    orders = []
+    status = {"status": {"services": {"web": {"service": "web"}}}}
+    monkeypatch.setattr(
+        node, "question", lambda _place, message, *_: orders.append(message.get("verb")) or status
+    )
+    cluster.seen["n2"]["service parts"] = True
+    with pytest.raises(SetupRefused, match="nothing was stopped or removed"):
+        removed(cluster)
+    assert "off" not in orders
+    del cluster.seen["n2"]["service parts"]
+    assert f"    mount -t ext4 /d {cluster.data}" in removed(cluster).said
+    assert ("off" in orders, cluster.files(), removed(cluster).changed) == (True, {"n1": [], "n2": []}, False)
+
+
+def test_a_removed_unit_needs_its_disk_until_a_service_has_it_again(tmp_path):
+    """The unit may be enabled, and a boot would start it on an empty directory."""
+    drop_ins = DropIns("/run/opensvc", lambda argv, _limit_s: CommandResult(argv, 0, "", ""), tmp_path)
+    drop_ins.require_mounts(["db.service"], ["/srv/db"])
+    drop_ins.keep({}, lambda _svcname: True)
+    assert "\nConditionPathIsMountPoint=/srv/db\n" in drop_ins.mounts_path("db.service").read_text()
+    drop_ins.keep({Holding(HoldingKind.UNIT, "db.service"): "db"}, lambda _svcname: True)
+    assert not drop_ins.mounts_path("db.service").exists()
