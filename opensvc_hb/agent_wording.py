@@ -13,6 +13,7 @@ from typing import Any, Mapping, Optional
 from opensvc_hb.installed_agent import Family, InstalledAgent, path_of
 from opensvc_hb.paths import Root
 
+TO_REMOVE = "to remove it, first:"  # of a running service whose file is gone or wrong
 _COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop)\b)?")
 
 
@@ -29,5 +30,6 @@ def worded(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, A
         return found.group() if is_in_path else f"{agent.command.parent}/{found.group()}"
 
     text = _COMMAND.sub(typed, json.dumps(document))
+    text = text.replace(TO_REMOVE, "the agent needs that even for a stop; to remove it, do that, then:")
     rewritten: Mapping[str, Any] = json.loads(text.replace("tail /var/log/opensvc/", f"tail {root.log}/"))
     return rewritten

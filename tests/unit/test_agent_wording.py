@@ -10,7 +10,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 from agents.trees import make_tree
 
 from opensvc_hb.agent.installed.commands import CALLER
-from opensvc_hb.agent_wording import worded
+from opensvc_hb.agent_wording import TO_REMOVE, worded
 from opensvc_hb.installed_agent import find_agent
 from opensvc_hb.paths import Root
 
@@ -23,6 +23,7 @@ from opensvc_hb.paths import Root
         ("2.1", "svcmgr -s web print status", "om web print status"),
         ("1.8", "svcmgr -s web --cluster stop", "svcmgr -s web --cluster stop"),
         ("1.8", "tail /var/log/opensvc/guardian.log", "tail TOP/var/log/opensvc-hb/guardian.log"),
+        ("1.8", f"{TO_REMOVE} X", "the agent needs that even for a stop; to remove it, do that, then: X"),
         ("1.5", "svcmgr -s web thaw", "TOP/opt/opensvc/bin/svcmgr -s web thaw"),
     ],
 )

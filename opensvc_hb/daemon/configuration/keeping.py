@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import AbstractSet, Callable, Dict, List, Mapping, Optional, Sequence, Tuple
 
+from opensvc_hb.agent_wording import TO_REMOVE
 from opensvc_hb.core.config import Service
 
 # A stopped service is forgotten so long after its file was gone: who moves files about needs less.
@@ -83,7 +84,7 @@ def keep(
                 continue
             why = "its file is gone: put it back"
         # forgotten while it runs, it has no lease, and another node starts it beside this one
-        way_out = _TOLD if forget_s(name) < math.inf else f"to remove it, first: hbmgr off {name}"
+        way_out = _TOLD if forget_s(name) < math.inf else f"{TO_REMOVE} hbmgr off {name}"
         problems.append(
             f"{known.svcname}: {why}; until then it stays as it was, and is not started; {way_out}"
         )
