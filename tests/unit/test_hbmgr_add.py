@@ -177,6 +177,14 @@ def test_the_stop_timeout_leaves_a_unit_the_time_that_systemd_gives_it():
     assert "\nstop_timeout = 4020\n" in file_text(Wanted(("n1",), "TST", "unit", "db", stops_within_s=3600.0))
 
 
+@pytest.mark.parametrize(("dialect", "keyword"), [("", "container_name"), ("2.1", "name")])
+def test_a_docker_container_keeps_its_name_by_the_keyword_of_the_agent(dialect, keyword):
+    """Under another name the service would start a second container."""
+    known = {"type": "docker", "container_name": "shop"}
+    text = file_text(Wanted(("n1",), "TST", "container", "shop", known, dialect=dialect))
+    assert [line for line in text.splitlines() if line.endswith("shop")] == [f"{keyword} = shop"]
+
+
 def test_a_node_of_an_older_release_is_named(cluster):
     """It would not know the later requests."""
     cluster.seen["n2"]["service look"] = {"addresses": [], "known": {}}

@@ -28,7 +28,7 @@ from opensvc_hb.linux.systemd_unit import Unit
 from opensvc_hb.ownership import LAUNCHER_MARK, UNIT_KINDS, HoldingKind
 from opensvc_hb.paths import Root
 
-_ONLY_OURS = ("unit", "ocf", "containers", "node_units", "untracked")
+_ONLY_OURS = ("unit", "ocf", "containers", "node_units", "untracked", "container_name")
 _CANNOT_RUN = {
     "1.5": ("compose", "podman", "docker"),
     "1.6": ("compose", "podman", "docker"),  # its docker needs an engine of the service's own

@@ -43,7 +43,7 @@ def programs(place: Root, node: str) -> Dict[str, List[str]]:
         **{kind: containers.running(kind) for kind in ("container", "compose")},
         "vm": machines(),
     }
-    named = _named_by_services(place, node, "unit", "script", "name", "file")
+    named = _named_by_services(place, node, "unit", "script", "name", "container_name", "file")
     taken = {each.removesuffix(".service") for each in named}
     return {
         kind: [it for it in names if it.removesuffix(".service") not in taken]

@@ -83,7 +83,10 @@ def file_text(wanted: Wanted) -> str:
             named = {"script": unit_name(wanted.program), **_SEQUENCE}
         elif wanted.dialect == "1.8" and wanted.kind == "image":
             named = {"type": "docker", "run_image": wanted.program}
-        lines = map(" = ".join, {**named, **wanted.known, **_WATCHED}.items())
+        keywords = {**named, **wanted.known, **_WATCHED}
+        if "container_name" in keywords:  # of docker; agent 2.1 has it in `name`
+            del keywords["container_name" if wanted.dialect == "2.1" else "name"]
+        lines = map(" = ".join, keywords.items())
         parts.append("\n".join([f"[{program.section}]", *lines]))
     return "\n\n".join(parts) + "\n"
 
