@@ -80,7 +80,7 @@ class Cluster:
             if request["do"] == "service look":
                 said = {**said, "addresses": NODES[name], **seen}
             if request["do"] == "service judge":  # this machine has no eth5
-                lacking = ("interface eth", "shop", "/d ")
+                lacking = ("interface eth", "shop", "/d ", "/other ")
                 said["errors"] = [line for line in said["errors"] if not any(it in line for it in lacking)]
                 said.update(seen.get("judged", {}))
             return said
@@ -158,7 +158,7 @@ def test_the_same_command_again_does_what_is_missing_or_nothing(cluster):
     assert said.startswith("web exists on all nodes: nothing to do")
     (cluster.roots["n2"].etc / "web.env").unlink()
     cluster.add(*words)
-    assert cluster.run.result["plan"] == ["write the service's file on n2"]
+    assert cluster.run.result["plan"] == ["write the service's file on n2", "start web"]
     with pytest.raises(SetupRefused, match="web exists on n1, with other settings"):
         cluster.add("--script", cluster.script, "--ip", "10.0.0.6")
 

@@ -7,7 +7,7 @@ import types
 import pytest
 from test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
-from opensvc_hb.cli.hbmgr.add import data_disk, directories, node, remove
+from opensvc_hb.cli.hbmgr.add import data_disk, directories, inventory, node, remove
 from opensvc_hb.cli.hbmgr.add.directories import Content
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Unfinished
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
@@ -320,6 +320,52 @@ def test_remove_checks_all_nodes_first_and_says_where_the_data_are(cluster, monk
     del cluster.seen["n2"]["service parts"]
     assert f"    mount -t ext4 /d {cluster.data}" in removed(cluster).said
     assert ("off" in orders, cluster.files(), removed(cluster).changed) == (True, {"n1": [], "n2": []}, False)
+
+
+@pytest.fixture
+def daemon(monkeypatch):
+    status = {"status": {"services": {"web": {"service": "web"}}}}
+    monkeypatch.setattr(node, "question", lambda *_: status)
+
+
+def test_after_remove_another_empty_disk_is_refused(cluster, daemon):
+    """The application would begin without its data, which are on the first disk."""
+    cluster.add_all()
+    removed(cluster)
+    shutil.rmtree(cluster.disk)
+    cluster.disk.mkdir()
+    with pytest.raises(SetupRefused, match="had its data on /d, and /other is empty"):
+        cluster.add("--script", cluster.script, "--disk", "/other", "--mount", cluster.data, "--start")
+    assert (
+        "had its data on /d, and gets no disk now" in cluster.add("--script", cluster.script, "--dry-run")[1]
+    )
+
+
+def test_a_project_whose_file_is_on_the_disk_gets_its_name_again(cluster, monkeypatch):
+    """Under another name it would get new, empty volumes."""
+    kept = inventory.removed_files(cluster.roots["n1"])
+    fill(kept, {"shop.env": "[container#1]\ntype = compose\nfile = /srv/shop/c.yaml\nproject = myshop\n"})
+    monkeypatch.setattr(inventory, "known", lambda *_: {})
+    request = {"do": "service look", "service": "web", "kind": "compose", "program": "/srv/shop/c.yaml"}
+    assert cluster.ask("n1")({**request, "disk": "", "programs": False})["known"]["project"] == "myshop"
+
+
+def test_the_same_command_in_the_renamed_directory_finds_nothing_to_do(cluster, monkeypatch):
+    """A shell that stood in the directory has gone along with it."""
+    monkeypatch.chdir(cluster.data)
+    words = ("--script", cluster.script, "--disk", "/d", "--mount", ".", "--start")
+    cluster.add(*words)
+    monkeypatch.chdir(next(cluster.data.parent.glob("data.before-*")))
+    assert cluster.add(*words)[1].endswith("nothing to do")
+
+
+def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, monkeypatch):
+    """The command would lose its terminal half-way."""
+    cluster.add_all()
+    monkeypatch.chdir(cluster.data)
+    monkeypatch.setattr(remove.os.path, "ismount", lambda _path: True)
+    with pytest.raises(SetupRefused, match="your shell stands in the data of web"):
+        removed(cluster)
 
 
 def test_a_removed_unit_needs_its_disk_until_a_service_has_it_again(tmp_path):

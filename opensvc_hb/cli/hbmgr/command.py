@@ -51,6 +51,8 @@ def run(argv: Sequence[str]) -> ExitCode:
     place = root()
     if options.command in _OF_A_CLUSTER and options.format != "json" and is_new(place):
         raise NoCluster
+    if options.run in (_verb, _leave):
+        os.chdir("/")  # the working directory would keep a service's file system busy
     answer: ExitCode = options.run(options, place)
     return answer
 

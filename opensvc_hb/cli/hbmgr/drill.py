@@ -11,7 +11,8 @@ import time
 from datetime import datetime
 from typing import Any, Dict, List, Mapping, Sequence, Tuple
 
-from opensvc_hb.cli.hbmgr.add.node import service_in
+from opensvc_hb.cli.hbmgr.add.node import mounts_of, service_in
+from opensvc_hb.cli.hbmgr.add.remove import must_stand_outside
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question
 from opensvc_hb.cli.hbmgr.history.events import have_written
 from opensvc_hb.cli.hbmgr.history.origin import known_here
@@ -40,7 +41,9 @@ def drill(options: argparse.Namespace, place: Root) -> ExitCode:
 def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> ExitCode:
     """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
-    home, other = _nodes_for(question(place, {"request": "status"})["status"], name)
+    status = question(place, {"request": "status"})["status"]
+    home, other = _nodes_for(status, name)
+    must_stand_outside(name, mounts_of(place, status["node"], service_in(status, name)["service"]))
 
     def switch(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}

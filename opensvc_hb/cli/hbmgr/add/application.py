@@ -20,7 +20,7 @@ from opensvc_hb.agent.service_file.names import SUFFIXES
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.service_file.sections import WORDS
 from opensvc_hb.cli.hbmgr.add import containers, installed, inventory
-from opensvc_hb.cli.hbmgr.add.directories import StepFailed, content_of, must
+from opensvc_hb.cli.hbmgr.add.directories import content_of, must
 from opensvc_hb.cli.hbmgr.add.inventory import LOOK_S, VIRSH
 from opensvc_hb.ini import parse
 from opensvc_hb.installed_agent import choose
@@ -132,8 +132,6 @@ class NewService:
             resource.stop()
         for argv in self._stops() if self.agent is not None else ():
             must(*argv)
-        if self.runs():
-            raise StepFailed("the application has not ended yet: repeat this command when it has")
 
     def _stops(self) -> List[Sequence[str]]:
         """Return the commands that stop those applications of an installed agent's service that run here."""

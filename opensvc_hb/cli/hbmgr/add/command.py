@@ -77,6 +77,7 @@ class Adding:
         self._request = Request(options, asks, run)
         self._plan = Plan()
         self._old: Dict[str, List[str]] = {}  # by node: the directories that were renamed
+        self._mounted: List[str] = []  # the directories on which the operator has mounted the disk
         self._note = note_of(place, self._name, "plan")
         run.result.update(said=run.said, file="")
 
@@ -96,7 +97,8 @@ class Adding:
         self._run.result["file"] = self._plan.text
         asks_person = self._run.may_ask and not self._options.start and (not files or is_resumed)
         starts = self._options.start or asks_person or (is_resumed and bool(kept.restarts))
-        if starts and not nodes_running(self._place, self._name):
+        # A node that gets the file late has the service frozen, even if it runs elsewhere.
+        if starts and (not nodes_running(self._place, self._name) or steps):
             steps.append(Step(f"start {self._name}", self._start, is_final=True))
         if not steps:
             self._forget()
@@ -172,7 +174,9 @@ class Adding:
             request.settle_places()
             plan.text, plan.directories = request.text(), [*plan.directories, *request.further]
         self._run.say(f"--- {self._name}, on {' and '.join(self._asks)}\n{plan.text}")
-        running = self._judge(shows=True)
+        running, former = self._judge(shows=True), request.looked[self._own]["former"]
+        if former and not plan.device:
+            self._run.say(f"warning: {plan.called} had its data on {former['disk']}, and gets no disk now")
         copy = (
             self._copy(disk, self._survey()[1] if request.further else survey, running) if plan.device else []
         )
@@ -218,17 +222,18 @@ class Adding:
         """Look into the disk, unless a node uses it: a second mount would damage its file system."""
         plan = self._plan
         mount = next(iter(plan.directories), "")
-        used, is_mounted = [], False
+        used: List[str] = []
         for node in self._asks if plan.device else ():
             seen = self._ask(node, "data", disk=self._request.disk, mount=mount)
-            is_mounted = is_mounted or (node == self._own and os.path.realpath(mount) in seen["mounted"])
-            points = [it for it in seen["mounted"] if node != self._own or it != os.path.realpath(mount)]
+            if node == self._own and os.path.realpath(mount) in seen["mounted"]:
+                self._mounted = [mount, os.path.realpath(mount), *seen["further"]]
+            points = [it for it in seen["mounted"] if node != self._own or it not in self._mounted]
             used += [f"{node} has {plan.device} mounted on {point}: umount {point}" for point in points]
             if seen["in_use_by"] and not seen["mounted"]:
                 used.append(f"{node}: {plan.device} is in use: {seen['in_use_by']}")
         if used:
             raise SetupRefused("\n".join([*used, "nothing was written"]))
-        disk = DataDisk(self._place, self._own, self._name, plan.device, mount, is_mounted)
+        disk = DataDisk(self._place, self._own, self._name, plan.device, mount, bool(self._mounted))
         if not plan.device or self._request.is_blank:
             size_bytes = self._request.looked[self._own]["disk"].get("size_bytes", 0)
             return disk, Survey(dict.fromkeys(plan.directories, Content()), dialogue.usable_bytes(size_bytes))
@@ -252,8 +257,13 @@ class Adding:
                 raise SetupRefused(f"say whose data are the right ones: {choices}; the others are kept")
             plan.source = dialogue.source(holders, data.proposal)
         copied = data.to_copy(plan.source, plan.device)
-        if disk.is_mounted:
-            copied.pop(plan.directories[0], None)
+        copied = {
+            directory: content for directory, content in copied.items() if directory not in self._mounted
+        }
+        former = self._request.looked[self._own]["former"]
+        if former and not data.holders():
+            what = f"{plan.called} had its data on {former['disk']}, and {plan.device} is empty"
+            raise SetupRefused(f"{what}: name that disk; or, to begin without data, delete {former['path']}")
         # An application that runs may write its first files until it is stopped.
         for node, contents in held.items():
             folders = [
@@ -298,6 +308,8 @@ class Adding:
 
         def set_aside(node: str, folders: List[str]) -> None:
             self._old[node] = self._ask(node, "set aside", directories=folders, suffix=suffix)["renamed"]
+            if not self._old[node] and node in nodes_running(self._place, self._name):
+                self._run.say(f"  {self._name} runs there: its old files stay below the mount points")
 
         return [
             Step(

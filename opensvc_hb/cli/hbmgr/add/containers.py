@@ -84,8 +84,8 @@ def _of_project(file: str) -> Dict[str, str]:
     if len(names) > 1:
         remedy = "run only the one that the service is to have, then repeat this command"
         raise ContainersUnclear(f"the projects {' and '.join(names)} were made from {file}: {remedy}")
-    if not made and not Path(file).exists():
-        return {}  # it may be on the service's disk
+    if not Path(file).exists():  # it may be on the service's disk
+        return {"project": names[0]} if names else {}
     compose = Compose(_run_as_daemon, file, socket=SYSTEM_SOCKET)
     if made:  # the youngest container tells how compose was last called
         first, *others = paths_of(made[0])
@@ -153,10 +153,10 @@ def differences(section: Mapping[str, str]) -> List[str]:
 
 
 def places(section: Mapping[str, str]) -> Iterator[Place]:
-    """Yield where a compose section's containers would keep data, even if none was ever created."""
+    """Yield where a compose section's containers would keep data, also those that do not exist now."""
     if not Path(section["file"]).exists():
         return
-    config, finder = _compose_of(section).config(), Places(read_mounts(), ())
+    config, finder = _compose_of(section).config(all_profiles=True), Places(read_mounts(), ())
     with answers_of_docker():
         home = Conversation(SYSTEM_SOCKET, LIMIT_S).ask("GET", "/info")["DockerRootDir"]
         for mount in (it for service in config["services"].values() for it in service.get("volumes", ())):

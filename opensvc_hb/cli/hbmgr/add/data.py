@@ -75,7 +75,7 @@ class Data(NamedTuple):
                 copied[directory] = content
             elif source == self.own and content.files and (content.digest or self.own) != on_disk.digest:
                 raise SetupRefused(
-                    f"{device} has other files of {directory}: if they may go, mkfs.ext4 {device}"
+                    f"{device} has other files of {directory}: name an empty disk, or --data-from disk"
                 )
         return copied
 

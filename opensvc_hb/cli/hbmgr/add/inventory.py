@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+from pathlib import Path
 from typing import Any, Dict, Iterator, List, Sequence
 
 from opensvc_hb.agent.command import run
@@ -26,6 +27,7 @@ from opensvc_hb.paths import Root
 
 LOOK_S = 20.0
 VIRSH = ("virsh", "--connect", "qemu:///system")
+_APPLICATIONS = ("unit", "script", "name", "container_name", "file")  # the keywords that name one
 # Units that begin so run on each node for itself.
 _OF_THE_SYSTEM = (
     *("systemd-", "user@", "getty@", "serial-getty@", "dbus", "ssh", "cron", "rsyslog", "polkit", "opensvc"),
@@ -43,7 +45,7 @@ def programs(place: Root, node: str) -> Dict[str, List[str]]:
         **{kind: containers.running(kind) for kind in ("container", "compose")},
         "vm": machines(),
     }
-    named = _named_by_services(place, node, "unit", "script", "name", "container_name", "file")
+    named = _named_by_services(place, node, *_APPLICATIONS)
     taken = {each.removesuffix(".service") for each in named}
     return {
         kind: [it for it in names if it.removesuffix(".service") not in taken]
@@ -53,6 +55,25 @@ def programs(place: Root, node: str) -> Dict[str, List[str]]:
 
 def machines() -> List[str]:
     return told(*VIRSH, "list", "--name").split()
+
+
+def removed_files(place: Root) -> Path:
+    """Return the directory in which `hbmgr remove` keeps the services' files."""
+    return place.var / "hb/removed"
+
+
+def former(place: Root, node: str, program: str) -> Dict[str, Any]:
+    """Return the disk and the compose keywords of the last removed service with this application; or {}."""
+    for path in sorted(removed_files(place).glob("*"), key=lambda path: -path.stat().st_ctime):
+        with contextlib.suppress(HbError):  # an invalid file names nothing
+            reading = ResolvedConfig(read(path, words=WORDS), path.stem, node)
+            named = (value_of(reading, it, key) for it in reading.file.sections for key in _APPLICATIONS)
+            if program and program.removesuffix(".service") in (it.removesuffix(".service") for it in named):
+                is_compose = value_of(reading, "container#1", "type") == "compose"
+                entries = reading.file.entries("container#1") if is_compose else ()
+                keywords = {entry.key: entry.value for entry in entries}
+                return {"path": str(path), "disk": value_of(reading, "fs#1", "dev"), "keywords": keywords}
+    return {}
 
 
 def known(kind: str, name: str) -> Dict[str, str]:
@@ -107,6 +128,7 @@ def disk_facts(disk: str) -> Dict[str, Any]:
     found = properties_in(told("blkid", "--probe", "--output", "export", device))
     kind, problem = found.get("TYPE", "") if found.get("USAGE") == "filesystem" else "", ""
     if not kind and (other := facts.in_use_by or found.get("TYPE") or holds(device) or found.get("PTTYPE")):
+        other = "a heartbeat's slot" if other.startswith("a slot") else other
         problem = f"is in use: {other}" if facts.in_use_by else f"has no file system, but {other}"
     label = found.get("LABEL", "").replace("\\", "")
     return {

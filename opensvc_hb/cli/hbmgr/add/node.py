@@ -11,7 +11,7 @@ import re
 import shlex
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Dict, List, Mapping, Optional
+from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple
 
 from opensvc_hb.agent.command import run
 from opensvc_hb.agent.declare import clash_of
@@ -83,14 +83,22 @@ def _look(place: Root, node: str, request: Request) -> Dict[str, Any]:
     if kind == "unit" and _NEEDED_HERE.fullmatch(program):
         raise StepFailed(f"{program} must run on each node: the cluster would stop it on all but one")
     disk = inventory.disk_facts(request["disk"]) if request["disk"] else {}
+    former = inventory.former(place, node, program)
+    known = {} if file else inventory.known(kind, program)
+    if former and not Path(program).exists():  # the compose file is on the disk, and cannot be asked
+        known = {**known, **former["keywords"]}
+    is_other = former.get("disk") and inventory.device_of(former["disk"]) != inventory.device_of(
+        request["disk"] or ""
+    )
     return {
+        "former": former if is_other else {},
         "file": read_text(file).text if file else "",
         "addresses": addresses_here(),
         "environment": loader.node_configuration.environment,
         "dialect": installed.dialect(choice.driving) if choice.driving is not None else "",
         "programs": inventory.programs(place, node) if request["programs"] else {},
         "disks": inventory.free_disks(place, node) if request["programs"] else {},
-        "known": {} if file else inventory.known(kind, program),
+        "known": known,
         "stops_within_s": min(inventory.stop_limit_s(program), COMMAND_LIMIT_S) if kind == "unit" else 0.0,
         "disk": disk,
         # as the command of release 0.2.0 reads it
@@ -114,11 +122,6 @@ def _judge(place: Root, node: str, request: Request) -> Dict[str, Any]:
         except RefusedTextError as refused:
             return {"errors": [str(error) for error in refused.errors], "warnings": [], "runs": False}
         errors, warnings = _findings(new, request)
-    if "mnt" not in new.text:
-        earlier = [it for it in new.units if DropIns(str(place.run), run).mounts_path(it).exists()]
-        warnings += [
-            f"{unit} had its data on a shared disk, and gets none now: see --disk" for unit in earlier
-        ]
     runs = not (new.agent and errors) and new.runs()
     return {"errors": errors, "warnings": warnings, "runs": runs, "restarts": new.restarts() if runs else []}
 
@@ -131,6 +134,11 @@ def _findings(new: NewService, request: Request) -> tuple[List[str], List[str]]:
     found = concerns_of_text(new.loader, new.name, new.path, new.text)
     errors = [finding.text for finding in found if finding.prevents]
     warnings = [each.text for each in found if not (each.prevents or each.text.endswith(_DONE_BY_ADD))]
+    points = [str(each.options.get("mnt")) for each in new.resources("fs")]
+    if not request["starts"] and is_below(new.compose_section().get("file", ""), points):
+        warnings = [
+            line for line in warnings if "compose cannot use" not in line
+        ]  # the disk replaces that file
     application = new.application
     # The stop of the application on another node removes it, too.
     is_removed = application is not None and "podman" not in application.types
@@ -149,7 +157,6 @@ def _findings(new: NewService, request: Request) -> tuple[List[str], List[str]]:
     if application is not None and request["definition"]:
         if not request["starts"]:
             errors = [line for line in errors if not line.endswith(application.lacks() or "\n")]
-        points = [str(each.options.get("mnt")) for each in new.resources("fs")]
         errors += [
             f"{disk} does not exist: the disks of {application.label} must be where all nodes see them"
             for disk in disk_files(request["definition"])
@@ -162,9 +169,13 @@ def _users_of_disk(_place: Root, _node: str, request: Request) -> Dict[str, Any]
     """Return who uses a disk on this node."""
     # The disk is not mounted for that: another node may have it, and its file system would be damaged.
     device = inventory.device_of(request["disk"])
-    places = [each.mount_point for each in read_mounts() if os.path.realpath(each.source) == device]
+    mounts = [each for each in read_mounts() if os.path.realpath(each.source) == device]
     facts = device_facts(device)
-    return {"mounted": places, "in_use_by": facts if isinstance(facts, str) else facts.in_use_by}
+    return {
+        "mounted": [each.mount_point for each in mounts],
+        "further": [it.mount_point for it in mounts if it.root == f"/{directories.OURS}{it.mount_point}"],
+        "in_use_by": facts if isinstance(facts, str) else facts.in_use_by,
+    }
 
 
 def _contents(place: Root, node: str, request: Request) -> Dict[str, Any]:
@@ -180,28 +191,31 @@ def _contents(place: Root, node: str, request: Request) -> Dict[str, Any]:
     return {"contents": found}
 
 
-def _parts(place: Root, node: str, request: Request) -> Dict[str, Any]:
-    """Return whether this node has a service, the units that it guards, and how its data are mounted."""
-    name, mounts = request["service"], []
-    file = _file_of(place, name)
+def mounts_of(place: Root, node: str, name: str) -> List[Tuple[str, str]]:
+    """Return the command that mounts each file system of a service, with its mount point."""
+    mounts = []
     with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names nothing
         reading = ResolvedConfig(read(service_file(place, name), words=WORDS), name, node)
         for section in (it for it in reading.file.sections if it.startswith("fs#")):
-            kind, dev, mnt = (
-                reading.value(section, scoped(it, "", kind=Kind.DEVICE)) for it in ("type", "dev", "mnt")
-            )
-            how = ["--bind"] if kind in ("bind", "none") else ["-t", kind or "auto"]
-            mounts += (
-                [(shlex.join(["mount", *how, dev, mnt]), mnt)] if dev and mnt and kind != "tmpfs" else []
-            )
+            keywords = (scoped(it, "", kind=Kind.DEVICE) for it in ("type", "dev", "mnt"))
+            kind, dev, mnt = (reading.value(section, keyword) for keyword in keywords)
+            if dev and mnt and kind != "tmpfs":
+                how = ["--bind"] if kind in ("bind", "none") else ["-t", kind or "auto"]
+                mounts.append((shlex.join(["mount", *how, dev, mnt]), mnt))
+    return mounts
+
+
+def _parts(place: Root, node: str, request: Request) -> Dict[str, Any]:
+    """Return whether this node has a service, the units that it guards, and how its data are mounted."""
+    name = request["service"]
     drop_ins = DropIns(str(place.run), run)
     units = sorted(
         unit for unit, owner in drop_ins.here().items() if owner == name and place.top == Path("/")
     )
     return {
-        "exists": file is not None,
+        "exists": _file_of(place, name) is not None,
         "is_loaded": bool(service_in(question(place, {"request": "status"})["status"], name)),
-        "mounts": mounts,
+        "mounts": mounts_of(place, node, name),
         "units": units,
         "drop_ins": [str(drop_ins.mounts_path(unit)) for unit in units],
     }
@@ -248,6 +262,9 @@ def _remove(place: Root, node: str, request: Request) -> Dict[str, Any]:
         with contextlib.suppress(HbError):  # an invalid file names no links
             if agent is not None:
                 installed.remove_links(agent, ResolvedConfig(read(path, words=WORDS), name, node))
+        if request.get("keep"):  # a later `add` learns from it where the data are
+            inventory.removed_files(place).mkdir(0o700, parents=True, exist_ok=True)
+            replace_file(inventory.removed_files(place) / path.name, path.read_bytes(), 0o600)
         path.unlink()
         removed.append(str(path))
     for link in (place.etc / f"{name}{suffix}" for suffix in ("", CLUSTER_SUFFIX, ".stonith")):
@@ -279,6 +296,8 @@ def _forget(place: Root, _node: str, request: Request) -> Dict[str, Any]:
 
 def _stop(place: Root, node: str, request: Request) -> Dict[str, Any]:
     NewService(place, node, request).stop()
+    if NewService(place, node, request).runs():  # a driver remembers what it has seen
+        raise StepFailed("the application has not ended yet: repeat this command when it has")
     return {}
 
 

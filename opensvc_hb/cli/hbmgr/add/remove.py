@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import os
 from functools import partial
-from typing import Any, Iterator, List, Mapping
+from typing import Any, Iterator, List, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused, all_nodes
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.written_places import is_below
 from opensvc_hb.paths import Root
 
 
@@ -27,8 +29,10 @@ def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
         raise SetupRefused(f"{error}\nnothing was stopped or removed: all nodes must be reachable") from error
     found = {node: parts for node, parts in found.items() if parts["exists"]}
     if not found:
+        next(iter(asks.values()))({"do": "service forget", "service": name})  # an interrupted add
         run.say(f"no node has the service {name}: nothing to do")
         return ExitCode.DONE
+    must_stand_outside(name, next(iter(found.values()))["mounts"])
     steps: List[Step] = []
     request: Mapping[str, Any]
     first = next((node for node, parts in found.items() if parts["is_loaded"]), None)
@@ -50,9 +54,16 @@ def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
     return ExitCode.DONE
 
 
+def must_stand_outside(name: str, mounts: Sequence[Sequence[str]]) -> None:
+    """Refuse to unmount the directory in which the operator's shell stands: the stop would end that shell."""
+    points = [point for _, point in mounts if os.path.ismount(point)]
+    if is_below(os.path.realpath("/proc/self/cwd"), map(os.path.realpath, points)):
+        raise SetupRefused(f"your shell stands in the data of {name}, and the stop would end it: cd / first")
+
+
 def _remove(ask: Ask, name: str) -> None:
     for what in ("forget", "remove"):
-        ask({"do": f"service {what}", "service": name})
+        ask({"do": f"service {what}", "service": name, "keep": True})
 
 
 def _what_stays(name: str, parts: Mapping[str, Any]) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from typing import Any, Dict, List, Mapping, Sequence, Tuple
 
 from opensvc_hb.agent.service_file.change import split_parameter
@@ -35,7 +36,7 @@ class Request:
         self._choose(*(found[0] if found else ("", "")))
         self.disk: str = options.disk or ""
         try:
-            self.mount = mount_point(options.mount) if options.mount else ""
+            self.mount = self._as_before(mount_point(options.mount)) if options.mount else ""
         except ValueError as error:
             raise WrongInvocation(f"add --mount: {error}") from None
         self.addresses: List[str] = options.ip
@@ -45,7 +46,11 @@ class Request:
 
     def _choose(self, kind: str, program: str) -> None:
         self.kind = kind
-        self.program = os.path.abspath(program) if kind in ("script", "compose") else program  # noqa: PTH100
+        self.program = self._as_before(os.path.abspath(program)) if kind in ("script", "compose") else program  # noqa: PTH100
+
+    def _as_before(self, path: str) -> str:
+        """Return the path that a shell means if it still stands in a directory that `add` has renamed."""
+        return re.sub(rf"\.before-{re.escape(self._options.service)}-\d{{8}}-\d{{6}}(?=/|$)", "", path)
 
     def look(self, with_lists: bool = False) -> None:
         """Ask each node what it has."""

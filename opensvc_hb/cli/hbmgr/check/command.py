@@ -194,6 +194,8 @@ class _Check:
         has_daemon = is_locked(str(self._place.lock))
         self._obstacles += openha_beside(self._place, running_programs(), has_daemon)
         self._obstacles += left_out_at_a_boot(self._place)
+        for name in (path.stem for path in self._place.var.glob("hb/adding/*.plan")):
+            self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
 
     def _unobeyed(self) -> List[str]:
         """Return the lines of services' files that are not obeyed, unless they are errors already."""
