@@ -40,7 +40,16 @@ def arrived_at(peer: Peer, event: Union[BeatReceived, LegacyBeat], now: float) -
     return min(max(said, earliest), now)
 
 
-def silence_ended(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
+def link_heard(turn: Turn, peer: Peer, link_id: str, at: float) -> PeerLink:
+    """Return a link after a beat that arrived at `at`; journal it if the link was not UP."""
+    link = peer.links[link_id]
+    if not link.up:
+        facts = Facts(peer.node, link_id, after="UP")
+        turn.journal("", "link", f"{link_id} from {peer.node} is UP", facts=facts)
+    return replace(_silence_ended(turn, peer, link, at), heard_at=at, up=True, error="")
+
+
+def _silence_ended(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
     """If a link's silence came close to its timeout, journal that; return the updated link."""
     if not link.up or link.heard_at is None:
         return link

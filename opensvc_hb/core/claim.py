@@ -13,7 +13,7 @@ Called by `step` (every turn), `membership` (a slot was read), `negotiation` (a 
 
 from __future__ import annotations
 
-from typing import List, Optional
+from typing import Iterator, Optional
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core import lease, pill
@@ -25,7 +25,7 @@ from opensvc_hb.core.node_state import GIVEN_UP, Claim, Drain, NodeState, Peer, 
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.silence_times import claimable_at, contender_timeout_s, slot_problem
 from opensvc_hb.core.situation import ProofState
-from opensvc_hb.core.states import Verb
+from opensvc_hb.core.states import STARTS
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -39,8 +39,6 @@ CLAIM_RETRY_MAX_S = 30.0
 # A claim whose disk does not answer within this share of T, and at least so many seconds, is refused.
 CLAIM_ANSWER_SHARE = 0.5
 CLAIM_ANSWER_MIN_S = 0.5
-
-_ASKS_FOR_IT = (Verb.START, Verb.FREEZE_START)
 
 
 def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
@@ -69,25 +67,19 @@ def passed_until(state: NodeState, peer: Peer) -> Optional[float]:
     return peer.claim.written_at + _hold_s(state)
 
 
-def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    """Return when a claim's next deadline or retry is due; None if there is none."""
-    if not lease.is_leased(state):
-        return None
-    times: List[float] = []
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    """Yield when the deadlines and retries of claims are due."""
     for peer in state.peers.values():
-        if peer.liveness not in GIVEN_UP:
+        if not lease.is_leased(state) or peer.liveness not in GIVEN_UP:
             continue
         claim = peer.claim
         if claim is None:
-            times.append(claimable_at(state, peer))
+            yield claimable_at(state, peer)
             continue
-        times.append(claim.retry_at if claim.refused else claim.deadline)
+        yield claim.retry_at if claim.refused else claim.deadline
         if claim.look is not None:
-            times.append(claim.look.until)
-        until = passed_until(state, peer)
-        if until is not None:
-            times.append(until)
-    return min((t for t in times if t > now), default=None)
+            yield claim.look.until
+        yield passed_until(state, peer)
 
 
 # -- one claim -----------------------------------------------------------------------------------
@@ -267,14 +259,14 @@ def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, lives: bool = False)
     turn.put_peer(replace(peer, claim=refused))
     turn.all_dirty()
     for instance in list(turn.instances.values()):
-        if instance.called or any(waiter.verb in _ASKS_FOR_IT for waiter in instance.waiting):
+        if instance.called or any(waiter.verb in STARTS for waiter in instance.waiting):
             _answer_called(turn, instance, why)
 
 
 def _answer_called(turn: Turn, instance: Instance, why: str) -> None:
     """Refuse the operator's takeover order, so that the service does not start later unattended."""
     for waiter in instance.waiting:
-        if waiter.verb in _ASKS_FOR_IT:
+        if waiter.verb in STARTS:
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {why}")
-    waiting = tuple(w for w in instance.waiting if w.verb not in _ASKS_FOR_IT)
+    waiting = tuple(w for w in instance.waiting if w.verb not in STARTS)
     turn.put(replace(instance, called=False, waiting=waiting))

@@ -16,7 +16,7 @@ another machine: of the two, the one with the lower number that runs nothing fal
 
 from __future__ import annotations
 
-from typing import Optional
+from typing import Iterator, Optional
 
 from opensvc_hb.core.config import Protocol
 from opensvc_hb.core.duplicate_check import DuplicateCheck
@@ -182,11 +182,9 @@ def progress(turn: Turn) -> None:
     turn.all_dirty()
 
 
-def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    if state.look is None:
-        return None
-    at = over_at(state)
-    return at if now < at < _NEVER else None
+def changes_at(state: NodeState) -> Iterator[float]:
+    if state.look is not None:
+        yield over_at(state)
 
 
 # -- numbers that we never said ---------------------------------------------------------------

@@ -14,6 +14,7 @@ from opensvc_hb.core.config import Config
 from opensvc_hb.core.link_events import (
     BeatReceived,
     BeatRefused,
+    Event,
     LegacyBeat,
     LinkDrained,
     LinkFailed,
@@ -32,6 +33,7 @@ from opensvc_hb.core.stored_state import Stored, StoredInstance, StoredPeer
 __all__ = [
     "BeatReceived",
     "BeatRefused",
+    "Event",
     "LegacyBeat",
     "LinkDrained",
     "LinkFailed",
@@ -49,7 +51,7 @@ __all__ = [
 
 
 @dataclass(frozen=True)
-class GuardianActed:
+class GuardianActed(Event):
     """The guardian did something to instances of this node, or cannot be reached."""
 
     services: Tuple[str, ...]  # the services concerned, () for all
@@ -58,12 +60,12 @@ class GuardianActed:
 
 
 @dataclass(frozen=True)
-class Ticked:
+class Ticked(Event):
     """The timer that core armed is due."""
 
 
 @dataclass(frozen=True)
-class StatesStored:
+class StatesStored(Event):
     """A slow write of the store has finished: its states may be announced."""
 
 
@@ -79,7 +81,7 @@ class ActionResult(enum.Enum):
 
 
 @dataclass(frozen=True)
-class ActionFinished:
+class ActionFinished(Event):
     """An action that core asked for has ended, and nothing of it runs any more."""
 
     service: str
@@ -92,7 +94,7 @@ class ActionFinished:
 
 
 @dataclass(frozen=True)
-class StartAwaits:
+class StartAwaits(Event):
     """A start action has succeeded, but some resources are not up yet and still have time to get ready.
 
     Its `ActionFinished` still follows: when all is up, when the time is over, or when it is cancelled.
@@ -105,7 +107,7 @@ class StartAwaits:
 
 
 @dataclass(frozen=True)
-class CommandGiven:
+class CommandGiven(Event):
     """An operator's command on one service."""
 
     command_id: int  # echoed in the `Reply`
@@ -121,7 +123,7 @@ class CommandGiven:
 
 
 @dataclass(frozen=True)
-class OrderGiven:
+class OrderGiven(Event):
     """Records who gave an order whose own event has no such field; `what` is the order, such as "leave"."""
 
     what: str
@@ -129,7 +131,7 @@ class OrderGiven:
 
 
 @dataclass(frozen=True)
-class PeerConfirmedDead:
+class PeerConfirmedDead(Event):
     """An operator confirms that a node is dead (the one audited way around a guard)."""
 
     command_id: int
@@ -152,7 +154,7 @@ class ResourceReport:
 
 
 @dataclass(frozen=True)
-class ResourcesReported:
+class ResourcesReported(Event):
     """The background evaluation of a service ended: what the agent says of it here."""
 
     service: str
@@ -167,7 +169,7 @@ class ResourcesReported:
 
 
 @dataclass(frozen=True)
-class DisksTaken:
+class DisksTaken(Event):
     """Another node has reserved disks of a service that runs here: they refuse this node's writes.
 
     Told again and again as long as it is so.
@@ -179,7 +181,7 @@ class DisksTaken:
 
 
 @dataclass(frozen=True)
-class DisksGivenBack:
+class DisksGivenBack(Event):
     """No other node has reserved the disks any more of a service that was blocked here for that reason.
 
     Told again and again as long as it is so.
@@ -190,7 +192,7 @@ class DisksGivenBack:
 
 
 @dataclass(frozen=True)
-class ReplicaTold:
+class ReplicaTold(Event):
     """The state of this node's replica of a service's disks has changed."""
 
     service: str
@@ -207,14 +209,14 @@ class ReplicaTold:
 
 
 @dataclass(frozen=True)
-class AgentFlagsSeen:
+class AgentFlagsSeen(Event):
     """These services, by hb name, are frozen in the agent of this node, and no others."""
 
     services: FrozenSet[str]
 
 
 @dataclass(frozen=True)
-class NodeNotReset:
+class NodeNotReset(Event):
     """`ResetNode` was not carried out; `why` is one line."""
 
     service: str
@@ -222,7 +224,7 @@ class NodeNotReset:
 
 
 @dataclass(frozen=True)
-class PowerTold:
+class PowerTold(Event):
     """The fencing device has answered `SwitchOff`; `detail` is one line."""
 
     token: int
@@ -234,21 +236,21 @@ class PowerTold:
 
 
 @dataclass(frozen=True)
-class CardsSeen:
+class CardsSeen(Event):
     """The MAC addresses of this node's network interfaces, concatenated."""
 
     cards: bytes
 
 
 @dataclass(frozen=True)
-class NodeAils:
+class NodeAils(Event):
     """A start may fail on this node, whatever the service; `why` is one line, "" when that is over."""
 
     why: str
 
 
 @dataclass(frozen=True)
-class ConfigurationChanged:
+class ConfigurationChanged(Event):
     """The configuration was reloaded, and is valid."""
 
     config: Config
@@ -258,7 +260,7 @@ class ConfigurationChanged:
 
 
 @dataclass(frozen=True)
-class DaemonStarted:
+class DaemonStarted(Event):
     """A daemon has started. `booted` distinguishes a boot of the node from a restart of the daemon."""
 
     config: Config
@@ -284,7 +286,7 @@ class StopKind(enum.Enum):
 
 
 @dataclass(frozen=True)
-class DaemonStopping:
+class DaemonStopping(Event):
     """The daemon was asked to stop; `command_id` is None when a signal asked."""
 
     kind: StopKind
@@ -292,43 +294,7 @@ class DaemonStopping:
 
 
 @dataclass(frozen=True)
-class StallDetected:
+class StallDetected(Event):
     """This process did not run for `seconds` although it should have."""
 
     seconds: float
-
-
-Event = Union[
-    BeatReceived,
-    LegacyBeat,
-    LinkFailed,
-    LinkWorks,
-    BeatRefused,
-    LinkDrained,
-    SlotWritten,
-    SlotFound,
-    PromiseFound,
-    OwnLineHeard,
-    NamesakeHeard,
-    GuardianActed,
-    Ticked,
-    StatesStored,
-    ActionFinished,
-    StartAwaits,
-    PowerTold,
-    CommandGiven,
-    OrderGiven,
-    PeerConfirmedDead,
-    ResourcesReported,
-    DisksGivenBack,
-    DisksTaken,
-    ReplicaTold,
-    AgentFlagsSeen,
-    NodeNotReset,
-    CardsSeen,
-    NodeAils,
-    ConfigurationChanged,
-    DaemonStarted,
-    DaemonStopping,
-    StallDetected,
-]

@@ -17,7 +17,7 @@ after its boot. An order that a device has received already may still be carried
 
 from __future__ import annotations
 
-from typing import List, Optional
+from typing import Iterator
 
 from opensvc_hb.core import claim, lease, reservations_lost
 from opensvc_hb.core import effects as fx
@@ -66,8 +66,7 @@ def is_kept_there(state: NodeState, peer: Peer, service: str) -> bool:
         return False
     if service in peer.unended:
         return not (lease.is_leased(state) or peer.node in state.config.fenced)
-    entry = peer.table.get(service)
-    is_frozen = entry is not None and entry.state is State.FROZEN_START
+    is_frozen = peer.state_of(service) is State.FROZEN_START
     return not (is_frozen and state.config.policies.takeover_frozen)
 
 
@@ -250,9 +249,7 @@ def pronounce_dead(turn: Turn, peer: Peer) -> None:
     turn.all_dirty()
 
 
-def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    times: List[float] = []
+def changes_at(state: NodeState) -> Iterator[float]:
     for peer in state.peers.values():
         if peer.fence is not None and not peer.fence.token:
-            times.append(peer.fence.retry_at if peer.fence.refused else peer.fence.begins_at)
-    return min((t for t in times if t > now), default=None)
+            yield peer.fence.retry_at if peer.fence.refused else peer.fence.begins_at

@@ -76,7 +76,8 @@ def progress(turn: Turn, name: str) -> None:
     instance = turn.instances[name]
     if instance.handing_until is None:
         return
-    runs_on = [peer.node for peer in turn.peers.values() if _tells(peer, name) and _runs(peer, name)]
+    heard = (peer for peer in turn.peers.values() if _tells(peer, name))
+    runs_on = [peer.node for peer in heard if peer.state_of(name) is State.STARTED]
     taker = turn.peers.get(instance.handed_to)
     if taker is None or not _tells(taker, name):
         instance = turn.put(replace(instance, handed_to=_next_taker(turn, name)))
@@ -100,10 +101,6 @@ def progress(turn: Turn, name: str) -> None:
         _answer(turn, instance, ExitCode.FAILED, f"{why}; it comes back here")
     elif late and taker.table[name].state is not State.STARTING:
         _answer(turn, instance, ExitCode.TIMED_OUT, f"{taker.node} did not start it in time")
-
-
-def _runs(peer: Peer, name: str) -> bool:
-    return peer.table[name].state is State.STARTED
 
 
 def _goal(node: str) -> str:

@@ -18,9 +18,8 @@ from opensvc_hb.core.instance import Instance, Purpose
 from opensvc_hb.core.node_state import Liveness, Peer
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, State, Verb
+from opensvc_hb.core.states import FAILED, ActionVerb, State, Verb
 from opensvc_hb.core.target_commands import tells_soon
-from opensvc_hb.core.target_sync import FAILED
 from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
 from opensvc_hb.errors import ExitCode
 

@@ -16,7 +16,7 @@ first beat that tells it, a shorter one at once.
 
 from __future__ import annotations
 
-from typing import Optional, Tuple
+from typing import Iterator, Optional, Tuple
 
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.events import SlotWritten
@@ -83,14 +83,6 @@ def is_known(state: NodeState) -> bool:
 
 
 # -- what renews it -----------------------------------------------------------------------------
-
-
-def inherited(until: Optional[float], timeout_s: float, is_unknown: bool) -> Lease:
-    """Return the lease with which a daemon starts, taken from the guardian's deadline `until`."""
-    # `timeout_s` is T as the guardian counts it (0: the present one). `is_unknown`: something may run here
-    # for which nobody held a deadline.
-    by = "the guardian kept it" if until is not None else ""
-    return Lease(until, None, by, is_broken=is_unknown, timeout_s=timeout_s)
 
 
 def check(state: NodeState, now: float) -> Lease:
@@ -230,7 +222,6 @@ def promised(turn: Turn) -> None:
         turn.update(lease=Lease(until, farewell_at, by, timeout_s=state.config.longest_timeout_s))
 
 
-def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    until = deadline(state)
-    guards = state.guarded is not None and bool(state.guarded.services)
-    return until if guards and not state.lease.is_broken and until is not None and until > now else None
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    if state.guarded is not None and state.guarded.services and not state.lease.is_broken:
+        yield deadline(state)

@@ -15,8 +15,12 @@ from opensvc_hb.core.states import State
 REFUSALS_TOLD_PER_TIMEOUT = 4
 
 
+class Event:
+    """Something that has happened to a node; `step.HEARD_BY` has the handlers of each kind."""
+
+
 @dataclass(frozen=True)
-class BeatReceived:
+class BeatReceived(Event):
     """An authentic beat, newer than the last one on this link, was read from it."""
 
     link_id: str
@@ -26,7 +30,7 @@ class BeatReceived:
 
 
 @dataclass(frozen=True)
-class LegacyBeat:
+class LegacyBeat(Event):
     """A beat of a node that runs the C program, fresh on this link: no dialogue, states only."""
 
     link_id: str
@@ -39,7 +43,7 @@ class LegacyBeat:
 
 
 @dataclass(frozen=True)
-class LinkFailed:
+class LinkFailed(Event):
     """A link's thread reports an error; the path counts as silent."""
 
     link_id: str
@@ -50,14 +54,14 @@ class LinkFailed:
 
 
 @dataclass(frozen=True)
-class LinkWorks:
+class LinkWorks(Event):
     """A failed link works again."""
 
     link_id: str
 
 
 @dataclass(frozen=True)
-class BeatRefused:
+class BeatRefused(Event):
     """A message in a node's name arrived that we cannot read: it has another key, or is the C program's.
 
     Anybody could send it. Told again as long as it goes on, `REFUSALS_TOLD_PER_TIMEOUT`.
@@ -85,7 +89,7 @@ class SlotView:
 
 
 @dataclass(frozen=True)
-class LinkDrained:
+class LinkDrained(Event):
     """A listener answers `AskLinks`: all that had arrived was handed over before this event."""
 
     link_id: str
@@ -96,7 +100,7 @@ class LinkDrained:
 
 
 @dataclass(frozen=True)
-class SlotWritten:
+class SlotWritten(Event):
     """Our slot was written, read back past every cache, and is as we wrote it."""
 
     link_id: str
@@ -107,7 +111,7 @@ class SlotWritten:
 
 
 @dataclass(frozen=True)
-class SlotFound:
+class SlotFound(Event):
     """Our own slot holds an authentic beat of this node, above the one to be written there.
 
     Nobody who has read it accepts less. The slot is left as it is until our beats are above it; as
@@ -121,7 +125,7 @@ class SlotFound:
 
 
 @dataclass(frozen=True)
-class PromiseFound:
+class PromiseFound(Event):
     """The first read of a peer's slot showed a restart promise.
 
     It was there before anybody looked, so it is no beat, and nobody knows how old it is.
@@ -135,7 +139,7 @@ class PromiseFound:
 
 
 @dataclass(frozen=True)
-class OwnLineHeard:
+class OwnLineHeard(Event):
     """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 
     link_id: str
@@ -145,7 +149,7 @@ class OwnLineHeard:
 
 
 @dataclass(frozen=True)
-class NamesakeHeard:
+class NamesakeHeard(Event):
     """A second machine uses the name of the node that owns this link.
 
     On a line of our own it is anybody but this daemon, with our key; in our own slot, any other writer. On

@@ -123,10 +123,7 @@ class Beat:
 
     def hearing_of(self, node: str) -> Optional[Hearing]:
         """Return the sender's acknowledgement for `node`; None if the beat has none."""
-        for hearing in self.hearings:
-            if hearing.node == node:
-                return hearing
-        return None
+        return next((hearing for hearing in self.hearings if hearing.node == node), None)
 
 
 @dataclass(frozen=True)

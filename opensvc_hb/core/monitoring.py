@@ -40,7 +40,6 @@ from opensvc_hb.core.watching import (
     at_rest,
     moved_by_monitor,
     not_restarted,
-    restarted,
     runs_on,
     within,
     within_upgrade_limit,
@@ -94,17 +93,7 @@ def taker_of(state: NodeState, service: str, now: float) -> TakeoverReadiness:
         each.taker if _is_fresh(state.peers[each.node], now) else TakeoverReadiness.UNHEARD
         for each in candidates(state, service)
     ]
-    return next((taker for taker in _BEST_FIRST if taker in found), TakeoverReadiness.NOBODY)
-
-
-_BEST_FIRST = (
-    TakeoverReadiness.READY,
-    TakeoverReadiness.BUSY,
-    TakeoverReadiness.FROZEN,
-    TakeoverReadiness.FAILED,
-    TakeoverReadiness.UNABLE,
-    TakeoverReadiness.UNHEARD,
-)
+    return next((taker for taker in TakeoverReadiness if taker in found), TakeoverReadiness.NOBODY)
 
 
 def _is_fresh(peer: Peer, now: float) -> bool:
@@ -172,8 +161,7 @@ def progress(turn: Turn, name: str) -> None:
         return
     until = instance.watching.paused_until
     if until is not None and turn.now >= until:
-        instance = replace(instance, watching=replace(instance.watching, paused_until=None))
-        turn.note(instance)
+        instance = turn.note(replace(instance, watching=replace(instance.watching, paused_until=None)))
     state = turn.seen()
     if holding_rule(state, instance, turn.now).id not in RUNS_HERE:
         return
@@ -206,8 +194,7 @@ def _follow(turn: Turn, instance: Instance) -> Instance:
         node = _runs_elsewhere(turn, instance)
     watching = runs_on(instance.watching, node, turn.now) if node else instance.watching
     if watching is not instance.watching:
-        instance = replace(instance, watching=watching)
-        turn.note(instance)
+        instance = turn.note(replace(instance, watching=watching))
     return instance
 
 
@@ -230,8 +217,7 @@ def _note(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule
     if known.held_by == rule.id:
         return instance
     changed = instance.watching.with_resource(replace(known, held_by=rule.id))
-    instance = replace(instance, watching=changed)
-    turn.note(instance)
+    instance = turn.note(replace(instance, watching=changed))
     assert known.answer is not None, "a row was found for it"
     if rule.verdict is MonitorVerdict.REST and not known.held_by:
         return instance
@@ -239,30 +225,33 @@ def _note(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule
         svcname = turn.config.services[instance.service].svcname
         turn.effects.append(fx.LookAgain(instance.service, svcname))
     if rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD, MonitorVerdict.LOOK):
-        turn.journal(
-            instance.service,
-            "alarm" if rule.alarm else "monitor",
-            f"{resource.rid} is {known.answer.value}{_because(known)}",
-            rule.sentence,
-            rule.id,
-            monitor_inputs(turn, instance, resource),
-            Facts(part=resource.rid, after=known.answer.value),
-        )
+        text = f"{resource.rid} is {known.answer.value}{_because(known)}"
+        _journal(turn, instance, resource, rule, text, "alarm" if rule.alarm else "monitor", known.answer)
     return instance
 
 
-def monitor_inputs(turn: Turn, instance: Instance, resource: Monitored) -> Tuple[Tuple[str, str], ...]:
-    """Return the inputs of a monitor decision for the journal: restarts, moves and the peers' states."""
+def _journal(
+    turn: Turn,
+    instance: Instance,
+    resource: Monitored,
+    rule: MonitorRule,
+    text: str,
+    kind: str,
+    after: ProbeStatus = ProbeStatus.DOWN,
+) -> None:
+    """Journal a monitor decision with its inputs: restarts, moves and the peers' states."""
     monitoring = turn.config.services[instance.service].monitoring
     known = instance.watching.resource(resource.rid)
     restarts = len(within(known.restarts, monitoring.restart_window_s, turn.now))
     moves = len(within(instance.watching.moves, monitoring.move_window_s, turn.now))
-    own = (
+    inputs = (
         ("resource", resource.rid),
         ("restarts", f"{restarts} of {resource.restart_count_max} in {monitoring.restart_window_s:g} s"),
         ("moves", f"{moves} of {monitoring.moves_max} in {monitoring.move_window_s:g} s"),
+        *decision_inputs(turn, instance),
     )
-    return (*own, *decision_inputs(turn, instance))
+    facts = Facts(part=resource.rid, after=after.value)
+    turn.journal(instance.service, kind, text, rule.sentence, rule.id, inputs, facts)
 
 
 def _because(known: WatchedResource) -> str:
@@ -283,16 +272,9 @@ def _restart(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorR
     if known.answer is ProbeStatus.STOPPED:
         attempt, known = "1/1", replace(known, answer=None)  # the restarts are for failures
     else:
-        known = restarted(replace(known, restarts=counted), turn.now)
-    turn.journal(
-        instance.service,
-        "monitor",
-        f"{resource.rid} is {what}{_because(known)}: restart {attempt}",
-        rule.sentence,
-        rule.id,
-        monitor_inputs(turn, instance, resource),
-        Facts(part=resource.rid, after=ProbeStatus.DOWN.value),
-    )
+        known = replace(known, answer=None, restarts=(*counted, turn.now))  # the last probe predates it
+    text = f"{resource.rid} is {what}{_because(known)}: restart {attempt}"
+    _journal(turn, instance, resource, rule, text, "monitor")
     watching = replace(instance.watching.with_resource(known), paused_until=None)
     instance = replace(instance, watching=watching)
     turn.run(
@@ -326,11 +308,8 @@ def _prepare(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorR
 
 
 def _told(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule, what: str) -> None:
-    inputs = monitor_inputs(turn, instance, resource)
     because = _because(instance.watching.resource(resource.rid))
-    text = f"{resource.rid} is down{because}: {what}"
-    facts = Facts(part=resource.rid, after=ProbeStatus.DOWN.value)
-    turn.journal(instance.service, "alarm", text, rule.sentence, rule.id, inputs, facts)
+    _journal(turn, instance, resource, rule, f"{resource.rid} is down{because}: {what}", "alarm")
 
 
 def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:

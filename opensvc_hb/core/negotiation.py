@@ -250,13 +250,11 @@ def act(turn: Turn, name: str) -> None:
             and rule.when.lost is ReservationState.TAKEN
         ):
             return
-        instance = replace(instance, unsure_until=None)
-        turn.note(instance)
+        instance = turn.note(replace(instance, unsure_until=None))
     if instance.paused_until is not None:
         if turn.now < instance.paused_until and rule.verdict in _BEGINS:
             return
-        instance = replace(instance, paused_until=None)
-        turn.note(instance)
+        instance = turn.note(replace(instance, paused_until=None))
     if rule.verdict is Verdict.START:
         start(turn, instance, rule.sentence, rule.id)
         turn.dirty.discard(name)  # the table has nothing against what it has just started: no other look
@@ -269,7 +267,7 @@ def act(turn: Turn, name: str) -> None:
     elif rule.verdict is Verdict.OFFER:
         make_offer(turn, instance, rule.sentence, rule.id)
     elif rule.verdict is Verdict.WITHDRAW:
-        withdraw(turn, instance, rule.sentence, rule.id)
+        change_state(turn, instance, State.STOPPED, rule.sentence, rule.id)
     elif rule.verdict is Verdict.CLAIM:
         _claim(turn, instance)
         _note_hold(turn, turn.instances[name], rule)
@@ -294,8 +292,7 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
     # A claim that is tried again is no news, until it ends otherwise.
     retried = rule.when.guard in _ASKING and instance.held_by in (CLAIM_REFUSED, NOT_FENCED)
     if rule.id != instance.held_by and not retried:
-        instance = replace(instance, held_by=rule.id)
-        turn.note(instance)
+        instance = turn.note(replace(instance, held_by=rule.id))
         if rule.verdict is Verdict.HOLD and (rule.alarm or instance.state in (State.STOPPED, State.UNKNOWN)):
             kind = "alarm" if rule.alarm else "hold"
             ails = named(unwatched(turn.config.services[instance.service], instance))
@@ -314,11 +311,6 @@ def make_offer(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Announce START_READY, stamped with the sequence of this turn's beat."""
     offer = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
     change_state(turn, replace(instance, offer=offer), State.START_READY, reason, rule)
-
-
-def withdraw(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
-    """Withdraw an offer, and tell the operator who waits for the start."""
-    change_state(turn, instance, State.STOPPED, reason, rule)
 
 
 def next_epoch(instance: Instance, is_takeover: bool) -> int:

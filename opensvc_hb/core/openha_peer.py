@@ -17,14 +17,14 @@ roles: what the C program would start, we start, some of it 5 s later.
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, Mapping, Optional, Tuple
+from typing import Dict, FrozenSet, Iterator, Mapping, Optional, Tuple
 
-from opensvc_hb.core.arrival import arrived_at, silence_ended
+from opensvc_hb.core.arrival import arrived_at, link_heard
 from opensvc_hb.core.events import LegacyBeat
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.messages import Entry
-from opensvc_hb.core.node_state import Legacy, Liveness, NodeState, Peer
+from opensvc_hb.core.node_state import Legacy, Liveness, NodeState, Peer, without_dialogue
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, State
 from opensvc_hb.core.summarise import summary_of
@@ -77,13 +77,9 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
         known.is_legacy or known.node == peer.node for known in turn.peers.values()
     ):
         turn.update(unconfirmed_from=None)  # nobody is there who could confirm it
-    link = peer.links[event.link_id]
-    if not link.up:
-        facts = Facts(peer.node, link.link_id, after="UP")
-        turn.journal("", "link", f"{link.link_id} from {peer.node} is UP", facts=facts)
-    link = silence_ended(turn, peer, link, at)
+    link = link_heard(turn, peer, event.link_id, at)
     again = not any(known.up for known in peer.links.values())
-    links = {**peer.links, link.link_id: replace(link, heard_at=at, up=True, error="")}
+    links = {**peer.links, link.link_id: link}
     table, changed_at = _table(turn, peer, legacy, event)
     maintenance = _maintenance(peer, table)
     if maintenance != peer.maintenance:
@@ -108,20 +104,9 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
 def _forgotten(peer: Peer) -> Peer:
     """Return the peer with all data from native beats cleared, except its highest incarnation."""
     return replace(
-        peer,
-        sequence=0,
-        settled_sequence=0,
-        table={},
-        table_digest=b"",
-        acked=0,
-        acked_at=None,
-        hears={},
-        hears_us_at=None,
-        holds_digest=b"",
-        trusted_until=0.0,
+        without_dialogue(peer),
         promise_s=0.0,
         promised_until=None,
-        left_until=None,
         unended=frozenset(),
         config_digest=b"",
         longest_timeout_s=0.0,
@@ -151,8 +136,7 @@ def _table(
             facts = Facts(peer.node, before=was, after=state.name)
             turn.journal(name, "peer state", f"{peer.node}: {was} -> {state.name}", facts=facts)
             turn.dirty.add(name)
-    gone = set(peer.table) - set(table)
-    turn.dirty.update(gone)
+    turn.dirty.update(set(peer.table) - set(table))
     return table, changed_at
 
 
@@ -175,8 +159,7 @@ def _meant(said: State, before: Optional[Entry], since: float, now: float) -> St
 def never_starts(peer: Peer, service: str) -> bool:
     """Tell whether a service is FROZEN_STOP on an OpenHA peer, which then never starts it."""
     # Source: OpenHA's table of decisions; its init script declares all but FROZEN_STOP to be STOPPED.
-    entry = peer.table.get(service)
-    return entry is not None and entry.state is State.FROZEN_STOP
+    return peer.state_of(service) is State.FROZEN_STOP
 
 
 def settles(peer: Peer, instance: Instance, now: float) -> bool:
@@ -187,10 +170,8 @@ def settles(peer: Peer, instance: Instance, now: float) -> bool:
 
 def settles_at(peer: Peer, instance: Instance) -> Optional[float]:
     """Return when our offer permits a start if the peer's state stays; None if it cannot."""
-    legacy, offer, entry = peer.legacy, instance.offer, peer.table.get(instance.service)
-    if legacy is None or not legacy.speaks or offer is None or entry is None:
-        return None
-    if entry.state not in PERMISSIVE:
+    legacy, offer, theirs = peer.legacy, instance.offer, peer.state_of(instance.service)
+    if legacy is None or not legacy.speaks or offer is None or theirs not in PERMISSIVE:
         return None
     return max(offer.made_at, legacy.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)
 
@@ -214,12 +195,7 @@ def look_again(turn: Turn) -> None:
         turn.dirty.update(turn.summary().offering)
 
 
-def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    moments = []
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     for peer in state.peers.values():
         if peer.is_legacy and peer.liveness is Liveness.ALIVE:
-            for name in summary_of(state).offering:
-                at = settles_at(peer, state.instances[name])
-                if at is not None and at > now:
-                    moments.append(at)
-    return min(moments, default=None)
+            yield from (settles_at(peer, state.instances[name]) for name in summary_of(state).offering)

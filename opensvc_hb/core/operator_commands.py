@@ -30,7 +30,7 @@ from opensvc_hb.core.reservations_lost import freeze_over, is_lost, may_be_elsew
 from opensvc_hb.core.silence_times import refused_until
 from opensvc_hb.core.situation import Verdict
 from opensvc_hb.core.startup import VERIFY_LIMIT_S
-from opensvc_hb.core.states import STARTS, WISHES, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.states import STARTS, UNDER_WAY, UP, WISHES, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.summarise import is_shared
 from opensvc_hb.core.takeover_candidates import refusal, thaw_first, why_nobody, why_not_there
 from opensvc_hb.core.target import TargetState
@@ -39,9 +39,7 @@ from opensvc_hb.core.turn import GOALS, Turn, begin_stop, change_state
 from opensvc_hb.errors import ExitCode
 
 _LIVES = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD)
-_MAY_RUN_THERE = frozenset(
-    {State.STOPPING, State.STARTED, State.STARTING, State.START_READY, State.FROZEN_START}
-)
+_MAY_RUN_THERE = UP | UNDER_WAY
 # Verbs that come to nothing as long as the agent refuses to act.
 _ACTS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.FREEZE_STOP})
 

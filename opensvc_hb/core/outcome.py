@@ -22,7 +22,7 @@ from opensvc_hb.core.reservations_lost import freeze_over, keeps_away
 from opensvc_hb.core.shutdown import stop_to_leave
 from opensvc_hb.core.split_brain import after_yielding, note_resources, stop_to_heal
 from opensvc_hb.core.startup import VERIFY_LIMIT_S, adopt
-from opensvc_hb.core.states import UP, ActionVerb, Avail, State
+from opensvc_hb.core.states import FAILED, UP, ActionVerb, Avail, State
 from opensvc_hb.core.target_sync import stop as stop_as_wished
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
 from opensvc_hb.errors import ExitCode
@@ -30,7 +30,6 @@ from opensvc_hb.errors import ExitCode
 # Actions that touch no resource: what is seen meanwhile of one is true.
 _LEAVE_ALONE = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE, ActionVerb.PREPARE})
 
-_FAILED = frozenset({State.START_FAILED, State.STOP_FAILED})
 
 # From the time limit of a verify to the moment when nobody waits for its end any more.
 QUESTION_GRACE_S = 20.0
@@ -44,7 +43,7 @@ def action_finished(turn: Turn, event: ActionFinished) -> None:
     action = instance.action
     took = turn.now - action.since
     # a probe after a failure must not replace the failure's reason
-    is_behind = action.purpose is Purpose.LOOK and instance.state in _FAILED
+    is_behind = action.purpose is Purpose.LOOK and instance.state in FAILED
     known = instance.detail if is_behind or action.then is State.START_FAILED else ""
     instance = turn.put(replace(instance, action=None, interrupted=False, detail=known or event.detail))
     instance = note_resources(turn, instance, event.avail)
@@ -108,7 +107,7 @@ def guardian_ended(turn: Turn, event: GuardianActed) -> None:
     """Probe the failed instances that the guardian has stopped, to see whether anything is still active."""
     for name in () if event.alarm else event.services:
         instance = turn.instances.get(name)
-        if instance is not None and instance.state in _FAILED and instance.action is None:
+        if instance is not None and instance.state in FAILED and instance.action is None:
             _verify_resources(turn, instance)
 
 
@@ -126,7 +125,7 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
             # an operator: only a verify, which waits for its end, is believed.
             turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
             return
-        if event.avail is Avail.DOWN and instance.state in _FAILED and before is not Avail.DOWN:
+        if event.avail is Avail.DOWN and instance.state in FAILED and before is not Avail.DOWN:
             # Nothing is up, but something may still be active: then it still needs this node's lease.
             _verify_resources(turn, instance)
             return

@@ -16,7 +16,7 @@ things are since.
 from __future__ import annotations
 
 import enum
-from typing import Mapping, Optional, Tuple
+from typing import Iterator, Mapping, Optional, Tuple
 
 from opensvc_hb.core import claim, lease
 from opensvc_hb.core.events import ReplicaTold
@@ -125,8 +125,7 @@ def _has_said(peer: Peer, replica: Replica) -> bool:
 
 
 def _runs_there(peer: Peer, instance: Instance, replica: Replica) -> bool:
-    entry = peer.table.get(instance.service)
-    return _has_said(peer, replica) and entry is not None and entry.state in RUNNING
+    return _has_said(peer, replica) and peer.state_of(instance.service) in RUNNING
 
 
 def _ask_for_proof(turn: Turn, instance: Instance, replica: Replica) -> None:
@@ -151,11 +150,7 @@ def proof(state: NodeState, name: str, now: float) -> Proof:
     instance = state.instances[name]
     replica, peers = instance.replica, holders(state, instance)
     if instance.state in _NOT_WANTED:
-        runs = any(
-            peer.liveness is Liveness.ALIVE and peer.table[name].state in RUNNING
-            for peer in peers
-            if name in peer.table
-        )
+        runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
         return Proof.RUNS_THERE if runs else Proof.NOT_WANTED
     if replica is None or not replica.told.is_cut or instance.state not in RUNNING:
         return Proof.NONE
@@ -176,9 +171,7 @@ def _proof_of(state: NodeState, peer: Peer, instance: Instance, replica: Replica
     return Proof.NONE
 
 
-def next_change_at(state: NodeState, now: float) -> Optional[float]:
-    until = state.lease.until
-    if until is None or until <= now or not lease.is_leased(state):
-        return None
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     replicas = (state.instances[name].replica for name in state.config.replicated if name in state.instances)
-    return until if any(each is not None and each.told.is_cut for each in replicas) else None
+    if lease.is_leased(state) and any(each is not None and each.told.is_cut for each in replicas):
+        yield state.lease.until

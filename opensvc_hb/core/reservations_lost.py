@@ -53,9 +53,8 @@ def note_taken(turn: Turn, event: DisksTaken) -> None:
 def _is_stranger(state: NodeState, instance: Instance, now: float) -> bool:
     """Tell whether a host outside the cluster has taken the disks."""
     others = rivals(state, instance)
-    entries = [peer.table.get(instance.service) for peer in others]
     is_leased = lease.is_leased(state) and lease.holds(state, now)
-    is_idle = not any(entry is not None and entry.state in RUNNING for entry in entries)
+    is_idle = not any(peer.state_of(instance.service) in RUNNING for peer in others)
     return is_idle and (is_leased or all(_took_nothing(peer, now) for peer in others))
 
 
@@ -114,7 +113,7 @@ def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> Reser
     has_another = any(
         other.liveness is Liveness.ALIVE
         and other.heard_from_at > instance.since
-        and _has_disks(other, instance)
+        and other.state_of(instance.service) in HAS_DISKS
         for other in others
     )
     return (
@@ -133,11 +132,6 @@ def may_be_elsewhere(state: NodeState, instance: Instance) -> bool:
     """Tell whether a service lost its disks here, and a peer may still have them."""
     taken = ReservationState.TAKEN
     return any(reservation_state(state, instance, peer) is taken for peer in rivals(state, instance))
-
-
-def _has_disks(peer: Peer, instance: Instance) -> bool:
-    entry = peer.table.get(instance.service)
-    return entry is not None and entry.state in HAS_DISKS
 
 
 def keeps_away(state: NodeState, instance: Instance, now: float, had_leave: bool = True) -> Optional[Freeze]:

@@ -18,7 +18,7 @@ from opensvc_hb.core.instance import Instance, Purpose
 from opensvc_hb.core.node_state import GIVEN_UP, Liveness, Phase
 from opensvc_hb.core.owners import listed
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import GIVES_WAY, State
+from opensvc_hb.core.states import GIVES_WAY, RUNNING, RUNS, UP, State
 from opensvc_hb.core.summarise import resources_up
 from opensvc_hb.core.takeover_candidates import goes_down
 from opensvc_hb.core.turn import Turn, begin_stop
@@ -31,9 +31,6 @@ FAREWELL_MAX_S = 5.0
 _GONE = GIVEN_UP | {Liveness.LEFT, Liveness.NOT_UNDERSTOOD}
 
 _LEAVES = "this node leaves"
-
-_UP = frozenset({State.STARTED, State.FROZEN_START})
-_ENDING = _UP | frozenset({State.STARTING, State.STOPPING})
 
 
 def stopping(turn: Turn, event: DaemonStopping) -> None:
@@ -61,7 +58,7 @@ def stopping(turn: Turn, event: DaemonStopping) -> None:
 def _tell_what_goes_down(turn: Turn) -> None:
     """Journal which services no other node will take over when this node leaves, and why."""
     for name, instance in turn.instances.items():
-        nobody = goes_down(turn.seen(), name) if instance.state in _ENDING else ""
+        nobody = goes_down(turn.seen(), name) if instance.state in RUNS else ""
         if nobody:
             kind = "alarm" if listed(turn.seen(), name) else "node"
             turn.journal(name, kind, "it will be down: this node leaves, and no other takes it", nobody)
@@ -131,9 +128,8 @@ def _down(turn: Turn) -> List[str]:
 
 def _left_behind(turn: Turn) -> List[str]:
     """Return the instances that may still run although the node leaves, each with its state."""
-    may_run = _ENDING | {State.STOP_FAILED}
     return [
-        f"{each.service} ({each.state.name})" for each in turn.instances.values() if each.state in may_run
+        f"{each.service} ({each.state.name})" for each in turn.instances.values() if each.state in RUNNING
     ]
 
 
@@ -142,7 +138,7 @@ def _end_instances(turn: Turn) -> None:
         _end(turn, instance)
     until = turn.state.phase_until
     late = until is not None and turn.now >= until
-    left = [i.service for i in turn.instances.values() if i.state in _ENDING]
+    left = [i.service for i in turn.instances.values() if i.state in RUNS]
     if left and not late:
         return
     if left:
@@ -158,7 +154,7 @@ def _end(turn: Turn, instance: Instance) -> None:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
         turn.put(replace(instance, yielding=Purpose.LEAVE))
         return
-    if instance.state not in _UP and not _has_left_something(instance):
+    if instance.state not in UP and not _has_left_something(instance):
         return
     instance = turn.drop_question(instance, stops=True)
     if instance.action is None:

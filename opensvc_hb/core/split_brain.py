@@ -13,9 +13,9 @@ from opensvc_hb.core.config import HealPolicy, Service
 from opensvc_hb.core.ending import as_it_ends, stop_to_end
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.messages import Entry
-from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
+from opensvc_hb.core.rows.words import LIVES
 from opensvc_hb.core.situation import Precedence
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.summarise import resources_up
@@ -89,10 +89,7 @@ def after_yielding(turn: Turn, instance: Instance) -> Instance:
 
 def _higher_heard(turn: Turn, instance: Instance) -> Optional[str]:
     for peer in rivals(turn.seen(), instance):
-        if peer.liveness not in (Liveness.ALIVE, Liveness.ONE_WAY):
-            continue
-        entry = peer.table.get(instance.service)
-        if entry is not None and entry.state in CONTENDING:
+        if peer.liveness in LIVES and peer.state_of(instance.service) in CONTENDING:
             return peer.node
     return None
 
@@ -103,10 +100,7 @@ def settle_contest(turn: Turn, instance: Instance) -> None:
     if not instance.contested or instance.state is not State.STARTED or instance.action is not None:
         return
     for peer in rivals(turn.seen(), instance):
-        if not peer.table_current:
-            return
-        entry = peer.table.get(instance.service)
-        if entry is not None and entry.state in CONTENDING | {State.STOPPING}:
+        if not peer.table_current or peer.state_of(instance.service) in CONTENDING | {State.STOPPING}:
             return
     instance = turn.put(replace(instance, contested=False))
     turn.journal(instance.service, "heal", "addresses to be announced again", "this side keeps the service")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Mapping, Optional
 
-from opensvc_hb.core import duplicate_node, lease, pill, retrying
+from opensvc_hb.core import duplicate_node, pill, retrying
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import DaemonStarted, DaemonStopping
 from opensvc_hb.core.forgetting import GONE
@@ -32,25 +32,19 @@ VERIFY_LIMIT_S = 60.0  # seconds that the agent has to tell what runs here; then
 NEW_SERVICE = "a new service is frozen"
 
 
-def adopted_state(before: State, booted: bool, avail: Avail) -> State:
+def adopted_state(before: State, avail: Avail) -> State:
     """Return the state of an instance from its record `before` and the agent's answer."""
-    # Source: OpenHA resets every state but FROZEN_STOP to STOPPED at boot; a new service is FROZEN_STOP. An
-    # instance that was frozen while started stays frozen across a boot: FROZEN_STOP.
-    if booted:
-        before = State.FROZEN_STOP if before in FROZEN else State.STOPPED
+    running = before in (State.STARTED, State.STARTING, State.STOPPING)
+    if avail in (Avail.UP, Avail.MIXED) and before in FROZEN:
+        return State.FROZEN_START
     if avail is Avail.UP:
-        if before in FROZEN:
-            return State.FROZEN_START
         return before if before in (State.START_FAILED, State.STOP_FAILED) else State.STARTED
     if avail is Avail.MIXED:
-        if before in FROZEN:
-            return State.FROZEN_START
-        if before in (State.STARTED, State.STARTING, State.STOPPING):
+        if running:
             return State.STARTED
         return before if before is State.START_FAILED else State.STOP_FAILED
     if avail is Avail.DOWN:
         return before if before in _STAYS_DOWN else State.STOPPED
-    running = before in (State.STARTED, State.STARTING, State.STOPPING)
     if running:
         return State.STARTED
     if avail is Avail.UNKNOWN and before in (State.STOPPED, State.START_READY, State.UNKNOWN):
@@ -113,7 +107,9 @@ def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
     until = event.lease_until
     leased = bool(event.config.lease_links)
     is_unknown = leased if until is None else now >= until
-    return lease.inherited(until, event.lease_timeout_s, is_unknown)
+    by = "the guardian kept it" if until is not None else ""
+    # The timeout is T as the guardian counts it (0: the present one).
+    return Lease(until, None, by, is_broken=is_unknown, timeout_s=event.lease_timeout_s)
 
 
 def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
@@ -141,6 +137,8 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
 
 def _after_boot(record: StoredInstance) -> StoredInstance:
     """Return a stored record as it applies after a boot: STOPPED, or FROZEN_STOP if it was frozen."""
+    # Source: OpenHA resets every state but FROZEN_STOP to STOPPED at boot; a new service is FROZEN_STOP. An
+    # instance that was frozen while started stays frozen across a boot: FROZEN_STOP.
     is_frozen = record.state in FROZEN or record.ends_as is State.FROZEN_STOP
     state = State.FROZEN_STOP if is_frozen else State.STOPPED
     sequence = record.state_sequence + (state is not record.state)
@@ -181,15 +179,14 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
             unaware=frozenset(record.unaware) | unaware(turn.seen(), name, is_new),
         )
     )
-    limit_s = VERIFY_LIMIT_S
-    turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, before, limit_s)
+    turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, before, VERIFY_LIMIT_S)
 
 
 def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     """Set an instance's state from the agent's probe, and announce it from now on."""
     before = instance.state
     ends_as, ended = instance.ends_as, _as_it_ended(instance, avail)
-    target = adopted_state(before, False, avail) if ended is None else ended
+    target = adopted_state(before, avail) if ended is None else ended
     if instance.booted and avail is Avail.MIXED:
         # A reserved disk, a volume group or a mount that the boot brought up: nobody may start it before that
         # has ended, and it ends by itself (O12).

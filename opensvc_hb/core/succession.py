@@ -7,11 +7,12 @@ others' permission, or after their leases have expired.
 
 from __future__ import annotations
 
-from typing import List, Optional
+from typing import Optional
 
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.owners import listed
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import State
 from opensvc_hb.core.takeover_candidates import could_take
@@ -23,8 +24,9 @@ def first_before(state: NodeState, instance: Instance, now: float) -> Optional[P
     service = state.config.services[instance.service]
     if len(service.nodes) <= 2:
         return None
-    peers = [state.peers[node] for node in service.nodes if node in state.peers]
-    told = {peer.table[service.name].handed_to for peer in _heard(peers) if service.name in peer.table}
+    peers = listed(state, instance.service)
+    heard = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
+    told = {peer.table[service.name].handed_to for peer in heard if service.name in peer.table}
     if state.config.node in told:
         return None
     own = service.nodes.index(state.config.node)
@@ -50,10 +52,4 @@ def wait(turn: Turn, instance: Instance) -> Instance:
     if first is None or first.node in dict(instance.waits_for):
         return instance
     until = turn.now + turn.config.longest_timeout_s
-    instance = replace(instance, waits_for=(*instance.waits_for, (first.node, until)))
-    turn.note(instance)
-    return instance
-
-
-def _heard(peers: List[Peer]) -> List[Peer]:
-    return [peer for peer in peers if peer.liveness is Liveness.ALIVE]
+    return turn.note(replace(instance, waits_for=(*instance.waits_for, (first.node, until))))

@@ -21,8 +21,7 @@ class Part:
     entry: Optional[Entry]
     line: bytes
     record: StoredInstance  # what the store keeps of it
-    # what it adds to each group of the summary, in the order of `_GROUPS`; None for nothing
-    groups: Tuple[Any, ...]
+    groups: Mapping[str, Any]  # the groups of the summary that it is in, and what it adds to each
 
 
 @dataclass(frozen=True)
@@ -40,19 +39,19 @@ class Summary:
     table: Table
     digest: bytes  # of the table
     # the instances that need this node's lease, by name: hb name and svcname
-    guarded: Tuple[Tuple[str, str], ...]
-    ending: Tuple[str, ...]  # those that are being ended
-    asked: Tuple[str, ...]  # those with an action of `ASKING`
-    offering: Tuple[str, ...]  # with an offer out
-    handing: Tuple[str, ...]  # switched away
-    asking: Tuple[str, ...]  # whose switch another node is asked for
-    paused: Tuple[str, ...]  # whose start could not be begun, or whose disks were just taken
-    pausing: Tuple[str, ...]  # whose next restart of a resource waits
+    guarded: Tuple[Tuple[str, str], ...] = ()
+    ending: Tuple[str, ...] = ()  # those that are being ended
+    asked: Tuple[str, ...] = ()  # those with an action of `ASKING`
+    offering: Tuple[str, ...] = ()  # with an offer out
+    handing: Tuple[str, ...] = ()  # switched away
+    asking: Tuple[str, ...] = ()  # whose switch another node is asked for
+    paused: Tuple[str, ...] = ()  # whose start could not be begun, or whose disks were just taken
+    pausing: Tuple[str, ...] = ()  # whose next restart of a resource waits
     # those that run here and have monitored resources: hb name and svcname
-    watched: Tuple[Tuple[str, str], ...]
-    idle: Tuple[str, ...]  # those that a decision may start
-    unexcused: Tuple[str, ...]  # those frozen started that a peer has not acknowledged
+    watched: Tuple[Tuple[str, str], ...] = ()
+    idle: Tuple[str, ...] = ()  # those that a decision may start
+    unexcused: Tuple[str, ...] = ()  # those frozen started that a peer has not acknowledged
     # those frozen started whose service is to be on: they wait for this node's lease
-    lifting: Tuple[str, ...]
-    resting: Tuple[str, ...]  # those whose start failed, and is tried again
-    untold: Tuple[str, ...]  # those that a node may have, and does not know to be here as well
+    lifting: Tuple[str, ...] = ()
+    resting: Tuple[str, ...] = ()  # those whose start failed, and is tried again
+    untold: Tuple[str, ...] = ()  # those that a node may have, and does not know to be here as well

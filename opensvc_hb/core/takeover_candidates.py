@@ -16,21 +16,21 @@ from opensvc_hb.core.instance import Instance, obstacle
 from opensvc_hb.core.messages import UNABLE, Entry
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.remedy import typed_there
-from opensvc_hb.core.states import FROZEN, State
+from opensvc_hb.core.states import FAILED, FROZEN, State
 from opensvc_hb.core.summarise import held_off
 
 
 class TakeoverReadiness(enum.Enum):
-    """Can another node take the service?"""
+    """Can another node take the service? The best answer comes first."""
 
     # It is heard, hears us, has the service stopped and not frozen, and knows nothing against a start.
     READY = "ready"
-    NOBODY = "nobody"  # no other node may run it
-    UNHEARD = "unheard"  # silent, or heard in one direction only
-    UNABLE = "unable"  # a start there would fail: of its file, its launcher, an interface or a device
+    BUSY = "busy"  # it has it in a state from which it takes nothing, or does not say
     FROZEN = "frozen"
     FAILED = "failed"  # its start or stop failed there
-    BUSY = "busy"  # it has it in a state from which it takes nothing, or does not say
+    UNABLE = "unable"  # a start there would fail: of its file, its launcher, an interface or a device
+    UNHEARD = "unheard"  # silent, or heard in one direction only
+    NOBODY = "nobody"  # no other node may run it
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,6 @@ class Candidate:
         return f"{self.why}; there: {self.remedy}" if self.remedy else self.why
 
 
-_FAILED = frozenset({State.START_FAILED, State.STOP_FAILED})
 _HAS_IT = frozenset({State.START_READY, State.STARTING, State.STARTED, State.FROZEN_START})
 _UNHEARD: Mapping[Liveness, str] = {
     Liveness.ONE_WAY: "does not hear this node",
@@ -85,8 +84,8 @@ def why_not_there(state: NodeState, name: str, node: str) -> str:
 
 def goes_down(state: NodeState, name: str) -> str:
     """Return why no other node takes a service stopped here; "" if one runs it or could."""
-    heard = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table]
-    return "" if any(peer.table[name].state in _HAS_IT for peer in heard) else why_nobody(state, name)
+    heard = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE]
+    return "" if any(peer.state_of(name) in _HAS_IT for peer in heard) else why_nobody(state, name)
 
 
 def cannot_start(state: NodeState, instance: Instance) -> Dict[str, str]:
@@ -147,7 +146,7 @@ def _candidate(service: Service, peer: Peer) -> Candidate:
         return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {reason_of(entry)}", look)
     if entry.state is State.STOPPED:
         return Candidate(node, TakeoverReadiness.READY)
-    kind = TakeoverReadiness.FAILED if entry.state in _FAILED else TakeoverReadiness.BUSY
+    kind = TakeoverReadiness.FAILED if entry.state in FAILED else TakeoverReadiness.BUSY
     return Candidate(node, kind, f"{node} has it {entry.state.name}", remedy)
 
 

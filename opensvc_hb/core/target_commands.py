@@ -19,11 +19,11 @@ from opensvc_hb.core.records import replace
 from opensvc_hb.core.remedy import typed_there
 from opensvc_hb.core.reservations_lost import is_lost
 from opensvc_hb.core.situation import Verdict
-from opensvc_hb.core.states import FROZEN, RUNNING, UP, WISHES, State, Verb
+from opensvc_hb.core.states import FAILED, FROZEN, RUNNING, UNDER_WAY, UP, WISHES, State, Verb
 from opensvc_hb.core.summarise import resources_up, what_ails
 from opensvc_hb.core.takeover_candidates import could_take, may_tell_soon, refusal, thaw_first
 from opensvc_hb.core.target import TargetState, next_wish
-from opensvc_hb.core.target_sync import FAILED, is_bound, take
+from opensvc_hb.core.target_sync import is_bound, take
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -36,7 +36,6 @@ WORDS: Mapping[Verb, TargetState] = {
 
 ASKS = "U7"  # the row of `takeover = ask`; `on` is an operator's word, as `start` is
 
-_MOVING = frozenset({State.STARTING, State.STOPPING, State.START_READY})
 # Rows that hold a service for a bounded time: a start, or another row, follows.
 _PASSING = frozenset({"S3", "S4", "U1", "U2", "U3", "U9", "W1"})
 
@@ -49,12 +48,8 @@ _Answer = Tuple[ExitCode, str]
 def give(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Set the target that an operator orders; the `Reply` follows now or when the result is known."""
     name, wish = instance.service, instance.wish
-    has_failed = instance.state in FAILED or any(
-        peer.table[name].state in FAILED for peer in turn.peers.values() if name in peer.table
-    )
-    runs = instance.state in UP or any(
-        peer.table[name].state in UP for peer in turn.peers.values() if name in peer.table
-    )
+    states = {instance.state, *(peer.state_of(name) for peer in turn.peers.values())}
+    has_failed, runs = bool(states & FAILED), bool(states & UP)
     if event.verb is Verb.RETRY:
         if has_failed and wish is not None and wish.word is TargetState.OFF:
             # what failed is stopped again, and nothing else was asked for
@@ -128,7 +123,7 @@ def _outcome(turn: Turn, instance: Instance, word: TargetState) -> Optional[_Ans
         states[peer.node] = entry.state
     if word is TargetState.ON:
         return _is_on(turn, instance, states)
-    if instance.again or any(state in _MOVING for state in states.values()):
+    if instance.again or any(state in UNDER_WAY for state in states.values()):
         return None
     return _is_kept(turn, instance, states, silent, word)
 
@@ -204,7 +199,7 @@ def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optio
         ails = _what_ails(turn, instance, runs[0])
         told = [f"on: {states[runs[0]].name} on {runs[0]}{ails}", *notes, *_kept_from(turn, name)]
         return ExitCode.FAILED if ails else ExitCode.DONE, "; ".join(told)
-    if instance.again or any(state in _MOVING for state in states.values()):
+    if instance.again or any(state in UNDER_WAY for state in states.values()):
         return None
     rule = holding_rule(turn.seen(), instance, turn.now)
     if failed:
@@ -242,7 +237,7 @@ def _what_ails(turn: Turn, instance: Instance, node: str) -> str:
 def _retry(turn: Turn, name: str) -> str:
     """Return the command that retries a failed start; an older peer needs its own command, typed there."""
     for peer in turn.peers.values():
-        if not peer.follows_wishes and name in peer.table and peer.table[name].state in FAILED:
+        if not peer.follows_wishes and peer.state_of(name) in FAILED:
             return f", there: {typed_there(peer, name)}"
     return f": hbmgr retry {name}"
 

@@ -12,11 +12,9 @@ from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.reservations_lost import stays_away
 from opensvc_hb.core.situation import Rule
-from opensvc_hb.core.states import FROZEN, UP, State
+from opensvc_hb.core.states import FAILED, FROZEN, UP, State
 from opensvc_hb.core.target import TargetOrder, TargetState, newest
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
-
-FAILED = frozenset({State.START_FAILED, State.STOP_FAILED})
 
 
 def learn(turn: Turn, name: str) -> None:

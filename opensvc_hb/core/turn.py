@@ -20,7 +20,7 @@ from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_goin
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.snapshot import make_beat, remember_sent, stored
-from opensvc_hb.core.states import FROZEN, HAS_DISKS, UP, WISHES, ActionVerb, State, Verb
+from opensvc_hb.core.states import FROZEN, RUNS, UNDER_WAY, UP, WISHES, ActionVerb, State, Verb
 from opensvc_hb.core.summarise import still_holds, summary_of
 from opensvc_hb.core.summary import Summary
 from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, goes_down, why_nobody
@@ -100,13 +100,13 @@ class Turn:
 
     def put(self, instance: Instance) -> Instance:
         """Replace an instance, and re-evaluate it before the turn ends."""
-        self.note(instance)
         self.dirty.add(instance.service)
-        return instance
+        return self.note(instance)
 
-    def note(self, instance: Instance) -> None:
+    def note(self, instance: Instance) -> Instance:
         """Replace an instance without re-evaluating it."""
         self._own_instances()[instance.service] = instance
+        return instance
 
     def drop(self, name: str) -> Instance:
         return self._own_instances().pop(name)
@@ -280,7 +280,7 @@ def change_state(
             since=turn.now,
             offer=instance.offer if target is State.START_READY else None,
             freeze=instance.freeze if target in FROZEN else None,
-            freeze_next=instance.freeze_next if target in _UNDER_WAY or ends_as is not None else None,
+            freeze_next=instance.freeze_next if target in UNDER_WAY or ends_as is not None else None,
             frozen_at=turn.next_sequence if target is State.FROZEN_START else None,
             excused=False,
             called=instance.called and target in _MAY_OFFER,
@@ -288,7 +288,7 @@ def change_state(
             again=instance.again and {own, target} <= UP,
             booted=instance.booted and target is State.STOPPING,
             failure=instance.failure if target in _MAY_FAIL else None,
-            taken=instance.taken if {own, target} <= _MAY_LOSE_DISKS else None,
+            taken=instance.taken if {own, target} <= RUNS else None,
             given_back=False,
             dead_since=frozenset(),
             unsure_until=None,
@@ -296,7 +296,7 @@ def change_state(
             stop_next=None,
             held_by="",
             doubtful=False,
-            declared=instance.declared and target in _DECLARED,
+            declared=instance.declared and target in UP,
             ailing=(),
             whole=False,
         )
@@ -352,9 +352,6 @@ def counted_s(state: NodeState) -> float:
 
 _MAY_FAIL = frozenset({State.STOPPED, State.START_READY, State.STARTING, State.START_FAILED})
 _MAY_OFFER = frozenset({State.STOPPED, State.START_READY})
-_DECLARED = frozenset({State.STARTED, State.FROZEN_START})
-_MAY_LOSE_DISKS = HAS_DISKS | {State.STOPPING}
-_UNDER_WAY = frozenset({State.START_READY, State.STARTING, State.STOPPING})
 _ENDS = frozenset({State.STOPPING, State.STOP_FAILED})
 
 # The states that make a verb done; it exits 0 where one already holds. Not for `WISHES`.
@@ -372,7 +369,7 @@ GOALS: Mapping[Verb, FrozenSet[State]] = {
 
 def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
     """Answer the waiting operators, unless the instance is still starting or stopping."""
-    if instance.state in _UNDER_WAY or not instance.waiting:
+    if instance.state in UNDER_WAY or not instance.waiting:
         return instance
     staying: List[Waiting] = []
     for waiter in instance.waiting:
@@ -418,8 +415,7 @@ def _facts(turn: Turn, before: State, instance: Instance) -> Facts:
     target = instance.state
     for node in turn.config.services[instance.service].nodes if target is State.STARTING else ():
         peer = turn.peers.get(node)
-        entry = peer.table.get(instance.service) if peer is not None else None
-        had_it = entry is not None and entry.state in UP | {State.STARTING, State.STOPPING}
+        had_it = peer is not None and peer.state_of(instance.service) in RUNS
         if peer is not None and had_it and peer.liveness is not Liveness.ALIVE:
             return Facts(node, "", before.name, target.name, silent_s(peer, turn.now))
     return Facts(before=before.name, after=target.name)

@@ -104,11 +104,6 @@ def within_upgrade_limit(
     return replace(known, upgrading_since=since), ProbeStatus.STOPPED if is_over else answer
 
 
-def restarted(known: WatchedResource, now: float) -> WatchedResource:
-    """Record a restart, and clear the last probe result, which predates it."""
-    return replace(known, answer=None, restarts=(*known.restarts, now))
-
-
 def not_restarted(watching: Watching, at: float) -> Watching:
     """Remove the restart recorded at `at`, because it never began."""
     resources = (replace(r, restarts=tuple(m for m in r.restarts if m != at)) for r in watching.resources)

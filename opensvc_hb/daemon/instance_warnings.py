@@ -9,10 +9,10 @@ from opensvc_hb.core.fencing import is_kept_there
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState
 from opensvc_hb.core.owners import rivals
-from opensvc_hb.core.states import RUNNING, State
+from opensvc_hb.core.states import FAILED, RUNNING, State
 from opensvc_hb.core.takeover_candidates import may_tell_soon, why_nobody
 from opensvc_hb.core.target import TargetState
-from opensvc_hb.core.target_sync import FAILED, is_bound
+from opensvc_hb.core.target_sync import is_bound
 
 _UNDER_WAY = (RUNNING - FAILED) | {State.START_READY}
 

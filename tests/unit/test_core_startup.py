@@ -37,7 +37,7 @@ from opensvc_hb.core.instance import Freeze, Purpose
 from opensvc_hb.core.node_state import Liveness, Phase, new_node
 from opensvc_hb.core.outcome import QUESTION_GRACE_S
 from opensvc_hb.core.snapshot import make_beat as make_our_beat
-from opensvc_hb.core.startup import VERIFY_LIMIT_S, adopted_state
+from opensvc_hb.core.startup import VERIFY_LIMIT_S, _after_boot, adopted_state
 from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
@@ -72,32 +72,38 @@ def stored(state, **rest):
 EVERY = list(itertools.product(State, (False, True), Avail))
 
 
+def adopted(before, booted, avail):
+    """The state of an instance that was stored as `before`, once the agent has answered."""
+    record = StoredInstance(before, 0, 0, 0)
+    return adopted_state((_after_boot(record) if booted else record).state, avail)
+
+
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])
 def test_nothing_that_permits_the_peer_is_announced_while_resources_are_up(avail):
     """Whatever was stored, booted or not."""
     for before, booted in itertools.product(State, (False, True)):
-        assert adopted_state(before, booted, avail) not in PERMISSIVE
+        assert adopted(before, booted, avail) not in PERMISSIVE
 
 
 def test_nothing_transient_is_adopted():
     """No start, stop or offer goes on: nobody runs the action, nobody knows the stamp."""
     for case in EVERY:
         transient = (State.STARTING, State.STOPPING, State.START_READY)
-        assert adopted_state(*case) not in transient, case
+        assert adopted(*case) not in transient, case
 
 
 def test_a_frozen_instance_stays_frozen():
     """Whatever the agent says, and across a boot."""
     for before, booted, avail in EVERY:
         if before in FROZEN:
-            assert adopted_state(before, booted, avail) in FROZEN
+            assert adopted(before, booted, avail) in FROZEN
 
 
 def test_nothing_is_frozen_that_was_not():
     """Only an operator freezes."""
     for before, booted, avail in EVERY:
         if before not in FROZEN:
-            assert adopted_state(before, booted, avail) not in FROZEN
+            assert adopted(before, booted, avail) not in FROZEN
 
 
 @pytest.mark.parametrize(
@@ -164,7 +170,7 @@ def test_a_machine_that_may_be_a_copy_stops_nothing_before_it_knows():
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.NOT_EVALUATED, Avail.UNKNOWN])
 def test_what_ran_counts_as_running_unless_the_agent_says_down(before, avail):
     """STARTING counts as running; unknown never moves a service."""
-    assert adopted_state(before, False, avail) is State.STARTED
+    assert adopted(before, False, avail) is State.STARTED
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])
@@ -192,20 +198,20 @@ def test_a_freeze_that_was_asked_for_outlives_a_stop_that_was_broken_off(booted)
 @pytest.mark.parametrize("before", ALIVE_BEFORE)
 def test_what_ran_and_is_down_is_stopped(before):
     """The services did not run on."""
-    assert adopted_state(before, False, Avail.DOWN) is State.STOPPED
+    assert adopted(before, False, Avail.DOWN) is State.STOPPED
 
 
 @pytest.mark.parametrize("before", State)
 def test_a_boot_resets_every_state_but_frozen(before):
     """As in OpenHA, where FROZEN_STOP alone survives a boot; frozen started becomes that, too."""
     expected = State.FROZEN_STOP if before in FROZEN else State.STOPPED
-    assert adopted_state(before, True, Avail.DOWN) is expected
+    assert adopted(before, True, Avail.DOWN) is expected
 
 
 @pytest.mark.parametrize("before", [State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP])
 def test_what_an_operator_must_clear_survives_a_restart_of_the_daemon(before):
     """A restart is no repair."""
-    assert adopted_state(before, False, Avail.DOWN) is before
+    assert adopted(before, False, Avail.DOWN) is before
 
 
 @pytest.mark.parametrize("ends_as", [State.STOPPED, State.FROZEN_STOP])
@@ -266,13 +272,13 @@ def test_a_stored_confirmation_of_death_permits_nothing_before_this_daemon_has_l
 @pytest.mark.parametrize("before", [State.STOPPED, State.UNKNOWN, State.START_READY])
 def test_a_stopped_service_that_the_agent_cannot_see_is_unknown(before):
     """An announced UNKNOWN permits nothing."""
-    assert adopted_state(before, False, Avail.UNKNOWN) is State.UNKNOWN
+    assert adopted(before, False, Avail.UNKNOWN) is State.UNKNOWN
 
 
 @pytest.mark.parametrize("before", [State.STOPPED, State.START_READY, State.UNKNOWN])
 def test_a_stopped_service_found_half_up_is_a_failed_stop(before):
     """Somebody must look."""
-    assert adopted_state(before, False, Avail.MIXED) is State.STOP_FAILED
+    assert adopted(before, False, Avail.MIXED) is State.STOP_FAILED
 
 
 # -- the daemon's first moments --------------------------------------------------------------

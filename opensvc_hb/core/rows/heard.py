@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Tuple
 
 from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.rows.words import HEARD, IDLE, OFFERING, RUNS, states
+from opensvc_hb.core.rows.words import HEARD, IDLE, OFFERING, states
 from opensvc_hb.core.situation import Rule, Verdict, When
-from opensvc_hb.core.states import PERMISSIVE, Role, State
+from opensvc_hb.core.states import PERMISSIVE, RUNS, Role, State
 
 # Stopped here, the peer is heard.
 PEER_HEARD: Tuple[Rule, ...] = (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Tuple
 
-from opensvc_hb.core.rows.words import ACTIVE, HEARD, LIVES, OFFERING, RUNS, states
+from opensvc_hb.core.rows.words import ACTIVE, HEARD, LIVES, OFFERING, states
 from opensvc_hb.core.situation import (
     Ails,
     DuplicateNode,
@@ -16,7 +16,7 @@ from opensvc_hb.core.situation import (
     Verdict,
     When,
 )
-from opensvc_hb.core.states import State
+from opensvc_hb.core.states import RUNS, State
 
 # The row by which a start that failed is tried again, and the one by which it waits for that.
 AGAIN = "O14"

@@ -10,7 +10,6 @@ from opensvc_hb.core.target import TargetState
 
 IDLE = frozenset({State.STOPPED, State.UNKNOWN})
 OFFERING = frozenset({State.START_READY})
-RUNS = frozenset({State.STARTED, State.STARTING, State.STOPPING, State.FROZEN_START})
 ACTIVE = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 HEARD = frozenset({Liveness.ALIVE})
 LIVES = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
