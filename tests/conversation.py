@@ -198,7 +198,7 @@ class Play:
         host.stored = replace(host.stored, instances={**host.stored.instances, name: kept})
 
     def _do_at(self, moment):
-        self.world.run_until(float(moment))
+        self.world.timeline.run_until(float(moment))
 
     def _do_run(self, seconds):
         self.world.run(float(seconds.rstrip("s")))

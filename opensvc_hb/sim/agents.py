@@ -29,13 +29,8 @@ def action_ended(stage: Stage, node: str, action: Action, event: ActionFinished)
             look_again(stage, node, event.service)
 
 
-def look_again(stage: Stage, node: str, service: str) -> None:
-    stage.timeline.after(LOOK_TAKES_S, _look_at, stage, node, service)
-
-
-def look_behind_the_guardian(stage: Stage, node: str, service: str) -> None:
-    """Have the agent check the service after the guardian has acted on it."""
-    stage.timeline.after(LOOK_AFTER_S, _look_at, stage, node, service)
+def look_again(stage: Stage, node: str, service: str, after_s: float = LOOK_TAKES_S) -> None:
+    stage.timeline.after(after_s, _look_at, stage, node, service)
 
 
 def evaluate(stage: Stage, node: str) -> None:

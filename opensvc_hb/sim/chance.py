@@ -22,7 +22,6 @@ class Chance:
     def __init__(self, seed: Optional[int]) -> None:
         self._seed = seed
         self._counts: Dict[str, int] = {}
-        self._streams: Dict[str, int] = {}
 
     def draw(self, stream: str) -> float:
         """Return the next number of a stream, in the range [0, 1)."""
@@ -30,9 +29,7 @@ class Chance:
             return 0.0
         count = self._counts.get(stream, 0) + 1
         self._counts[stream] = count
-        start = self._streams.get(stream)
-        if start is None:
-            start = self._streams[stream] = zlib.crc32(stream.encode()) << 32 ^ self._seed
+        start = zlib.crc32(stream.encode()) << 32 ^ self._seed
         mixed = (start + count * 0x9E3779B97F4A7C15) & _MASK
         mixed = (mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9 & _MASK
         mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EB & _MASK

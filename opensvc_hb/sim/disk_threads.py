@@ -12,10 +12,10 @@ from typing import Callable, Optional
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.events import Event
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.sim.disks import Disk, Port, Reader, Writer
+from opensvc_hb.sim.disks import Disk, Port, Reader, Writer, run_thread
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.stage import Stage
-from opensvc_hb.sim.twins import OwnSlot
+from opensvc_hb.sim.twins import own_slot
 
 
 def connect(stage: Stage, host: Host) -> None:
@@ -38,7 +38,7 @@ def connect(stage: Stage, host: Host) -> None:
 
 def look_at_own_slot(stage: Stage, host: Host, link: Link) -> None:
     """Start reading a daemon's own slot for the duplicate name check."""
-    OwnSlot(link, _disk_of(stage, host, link), _port(stage, host), lambda: not host.listens).look()
+    run_thread(own_slot(link, _disk_of(stage, host, link), _port(stage, host), lambda: not host.listens))
 
 
 def promises(stage: Stage, node: str) -> bool:

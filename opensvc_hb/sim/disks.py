@@ -112,11 +112,11 @@ class Port:
             yield self.path.stuck.append
 
 
-def _run(thread: Iterator[Wait]) -> None:
+def run_thread(thread: Iterator[Wait]) -> None:
     """Let a thread continue until it waits again, or ends."""
     wait = next(thread, None)
     if wait is not None:
-        wait(partial(_run, thread))
+        wait(partial(run_thread, thread))
 
 
 class Writer:
@@ -145,7 +145,7 @@ class Writer:
             with_table = True
         self._mailbox = (beat, with_table, self._port.clock())
         if not self._busy:
-            _run(self._work())
+            run_thread(self._work())
 
     def _work(self) -> Iterator[Wait]:
         self._busy = True
@@ -273,7 +273,7 @@ class Reader:
     def begin(self) -> None:
         """Begin a read, unless one is in progress; from then on the slot is read at the usual pace."""
         if not self._is_reading:
-            _run(self._work())
+            run_thread(self._work())
 
     def _work(self) -> Iterator[Wait]:
         port = self.port

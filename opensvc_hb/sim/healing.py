@@ -15,7 +15,7 @@ from typing import Callable, Dict, List, Optional
 from opensvc_hb.core.instance import Instance, Purpose
 from opensvc_hb.core.node_state import Phase
 from opensvc_hb.core.remedy import retry_word
-from opensvc_hb.core.states import FROZEN, UP, State
+from opensvc_hb.core.states import FROZEN, UNDER_WAY, UP, State
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.target_sync import is_bound
 from opensvc_hb.sim.clocks import RATE_RATIO_MAX
@@ -38,7 +38,6 @@ SILENT_SHARE = 1.3  # after this share of T a silent node counts as silent, what
 
 OBEYED_MAX = 3  # so often operators do what is asked for: then nothing may wait for them any more
 
-_MOVING = frozenset({State.STARTING, State.STOPPING, State.START_READY})
 _FAILED = frozenset({State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP})
 
 
@@ -178,7 +177,7 @@ class Healing:
                 action = instance.action
                 # a look goes on while it is held
                 acts = action is not None and action.purpose is not Purpose.LOOK
-                if acts or instance.state in _MOVING:
+                if acts or instance.state in UNDER_WAY:
                     return f"{name} is {instance.state.name} on {node}, for ever"
         for name in self._scene.service_names:
             problem = self._down(name, is_obeyed)

@@ -57,7 +57,7 @@ def new_guardian(stage: Stage, node: str, runner: Runner) -> Guardian:
         stage.on_guardian(node, service)
         stage.give(node, GuardianActed((service,) if service else (), text))
         if service:
-            agents.look_behind_the_guardian(stage, node, service)
+            agents.look_again(stage, node, service, agents.LOOK_AFTER_S)
 
     def true(reading: float) -> float:
         return stage.hosts[node].clock.true(reading)

@@ -7,7 +7,7 @@ what a node does is not what it may say. Each goes with a trouble that shows whe
 
 from __future__ import annotations
 
-from typing import Callable, List
+from typing import Callable, List, Tuple
 
 from opensvc_hb.sim.link_plots import LinkPlots
 from opensvc_hb.sim.service_plots import ServicePlots
@@ -17,14 +17,15 @@ SHORTEST_SHARE, LONGEST_SHARE = 0.5, 3.0
 TIMEOUT_SHARES = (SHORTEST_SHARE, 0.7, 1.0, 1.5, LONGEST_SHARE)
 
 
+def delayed(line: str) -> Tuple[float, str]:
+    """Split a line of a plot, `+S line` or `line`, into its delay and the rest."""
+    word, _, rest = line.partition(" ")
+    return (float(word), rest) if line.startswith("+") else (0.0, line)
+
+
 def later(lines: List[str], seconds: float) -> List[str]:
     """Return the lines of a plot, delayed by `seconds`."""
-    shifted = []
-    for line in lines:
-        word, _, rest = line.partition(" ")
-        delay_s, said = (float(word), rest) if line.startswith("+") else (0.0, line)
-        shifted.append(f"+{delay_s + seconds:.4f} {said}")
-    return shifted
+    return [f"+{delay_s + seconds:.4f} {said}" for delay_s, said in map(delayed, lines)]
 
 
 class ReloadPlots(ServicePlots, LinkPlots):

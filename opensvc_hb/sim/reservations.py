@@ -33,27 +33,20 @@ class Reservations:
         # by service, when its disks were given back, and are nobody's since
         self.free_since: Dict[str, float] = {}
         self._forgotten: Set[str] = set()  # services whose disks are those of a node that has booted since
-        self._strangers: Dict[str, float] = {}
+        # by service, how long after each start a host outside of the cluster takes its disks
+        self.strangers: Dict[str, float] = {}
         # by (node, service), when a host outside of the cluster took them from that node
         self.stolen_at: Dict[Tuple[str, str], Tuple[float, ...]] = {}
         self._is_looking = False
 
-    def come(self, service: str, after_s: float) -> None:
-        """Make a host outside the cluster take a service's disks `after_s` after each start."""
-        self._strangers[service] = after_s
-
     def go(self, service: str) -> None:
         """Remove the host outside the cluster, and release the disks that it took."""
-        self._strangers.pop(service, None)
+        self.strangers.pop(service, None)
         self.end(STRANGER, service)
-
-    def is_fought_for(self, service: str) -> bool:
-        """Tell whether a host outside the cluster takes a service's disks after each start."""
-        return service in self._strangers
 
     def _steal(self, node: str, service: str) -> None:
         host = self._stage.hosts[node]
-        if service not in self._strangers or self._holders.get(service) != node or host.core is None:
+        if service not in self.strangers or self._holders.get(service) != node or host.core is None:
             return
         self._holders[service] = STRANGER
         self.stolen_at[node, service] = (*self.stolen_at.get((node, service), ()), self._stage.now)
@@ -71,8 +64,8 @@ class Reservations:
         before, self._holders[service] = self._holders.get(service), node
         lost_at, _ = self.lost_at.pop((node, service), (0.0, 0))
         self.free_since.pop(service, None)
-        if service in self._strangers:
-            stage.timeline.after(self._strangers[service], self._steal, node, service)
+        if service in self.strangers:
+            stage.timeline.after(self.strangers[service], self._steal, node, service)
         if before not in (None, node, STRANGER):
             assert before is not None, "just checked"
             self.taken_at[service] = (*self.taken_at.get(service, ()), stage.now)

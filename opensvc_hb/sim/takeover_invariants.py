@@ -57,7 +57,7 @@ class TakeoverWatch:
             waits = instance.state is State.STOPPED and instance.verified and instance.action is None
             waits = waits and core.last_at > instance.since + 0.2 * core.config.longest_timeout_s
             held = any(is_kept_there(core, core.peers[other], name) for other in rivals)
-            if waits and not held and not self._world.reservations.is_fought_for(name):
+            if waits and not held and name not in self._world.reservations.strangers:
                 what = f"{node} has not taken {name} {min(s for s in overs if s is not None):.1f} s too late"
                 self._must(False, what, "no takeover")
 

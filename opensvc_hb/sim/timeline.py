@@ -24,13 +24,11 @@ class Timeline:
         return self._count
 
     def after(self, delay_s: float, do: Callable[..., None], *arguments: object) -> None:
-        self._count += 1
-        heapq.heappush(self._heap, (self.now + delay_s, 0, self._count, do, arguments))
+        heapq.heappush(self._heap, (self.now + delay_s, 0, self.number(), do, arguments))
 
     def timer(self, at: float, do: Callable[..., None], *arguments: object) -> None:
         """Call `do` at the time `at`, after everything else that is due at that time."""
-        self._count += 1
-        heapq.heappush(self._heap, (at, 1, self._count, do, arguments))
+        heapq.heappush(self._heap, (at, 1, self.number(), do, arguments))
 
     def run_until(self, end: float) -> None:
         heap = self._heap

@@ -100,17 +100,18 @@ def perform(scene: Scene, deeds: Sequence[Deed], with_liveness: bool = True) -> 
         tuple(deeds),
         violation,
         world.trace.hexdigest(),
-        replace(_tally(world, watch), healing_steps=world.steps_count - trial.steps_then),
+        _tally(world, watch, trial.steps_then),
         dict(watch.rules),
         watch.is_live,
         tuple(trial.ending),
     )
 
 
-def _tally(world: World, watch: InvariantWatch) -> Tally:
+def _tally(world: World, watch: InvariantWatch, steps_then: Optional[int]) -> Tally:
     return Tally(
         trials=1,
         steps=world.steps_count,
+        healing_steps=0 if steps_then is None else world.steps_count - steps_then,
         simulated_s=world.now,
         takeovers=watch.starts_against_silence,
         claims=sum("[lease U10]" in line.text and " is ours" in line.text for line in world.log),
@@ -133,12 +134,7 @@ class Trial:
         self.hands = Hands(world, network, scene.all_services(), is_truthful=True)
         self.ending: List[Deed] = []
         self._is_retimed = False
-        self._steps_then: Optional[int] = None
-
-    @property
-    def steps_then(self) -> int:
-        """The step count at which the faults ended; the current count if they have not ended."""
-        return self.world.steps_count if self._steps_then is None else self._steps_then
+        self.steps_then: Optional[int] = None  # the step count at which the faults ended
 
     # -- safety ------------------------------------------------------------------------------
 
@@ -146,7 +142,7 @@ class Trial:
         """Play the schedule."""
         self.watch.calm_since = 0.0
         for deed in deeds:
-            self.world.run_until(deed.at)
+            self.world.timeline.run_until(deed.at)
             self.do(deed.line)
         self.world.run(self.scene.longest_timeout_s)
 
@@ -175,7 +171,7 @@ class Trial:
     def liveness(self) -> None:
         """End the faults, and check that every service runs that is allowed to."""
         self.watch.is_live = True
-        self._steps_then = self.world.steps_count
+        self.steps_then = self.world.steps_count
         Healing(self.scene, self.world, self.watch, self.do).perform(self._is_retimed)
 
 

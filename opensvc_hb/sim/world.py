@@ -18,11 +18,9 @@ from opensvc_hb.core.config import Config
 from opensvc_hb.core.node_state import new_node
 from opensvc_hb.core.start_permit import StartPermit
 from opensvc_hb.core.states import Avail, State, Verb
-from opensvc_hb.core.stored_state import Stored
 from opensvc_hb.sim.agents import report
 from opensvc_hb.sim.clocks import Clock
 from opensvc_hb.sim.disk_threads import connect
-from opensvc_hb.sim.hosts import Crash, CrashKind
 from opensvc_hb.sim.inboxes import Inboxes
 from opensvc_hb.sim.machines import new_clock, new_guardian, new_host
 from opensvc_hb.sim.openha_node import OpenHaNode
@@ -125,10 +123,6 @@ class World(Stage):
         host.core = None
         host.forget_daemon()
 
-    def crash(self, node: str, effects: int, kind: CrashKind) -> None:
-        """Schedule a crash or pause for the node's next step that stores, runs an action or exits."""
-        self.hosts[node].crash = Crash(effects, kind)
-
     def pause(self, node: str, with_clock: bool = False) -> None:
         """Pause all processes of a node, and its clock if `with_clock`; its resources stay up."""
         host = self.hosts[node]
@@ -182,12 +176,6 @@ class World(Stage):
         if host.paused and not host.asleep:
             self.resume(node)
 
-    def cut(self, link_id: str, listener: str) -> None:
-        self.cuts.add((link_id, listener))
-
-    def heal(self, link_id: str, listener: str) -> None:
-        self.cuts.discard((link_id, listener))
-
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
         """Give an operator's command on a node; return its id, the key in `replies`."""
         number, core, to = self.timeline.number(), self.hosts[node].core, ""
@@ -207,21 +195,9 @@ class World(Stage):
                 failed = ev.LinkFailed(link.id, "Address already in use", is_deaf=True)
                 self.inboxes.give(node, failed if is_deaf else ev.LinkWorks(link.id))
 
-    def confirm_dead(self, node: str, dead: str) -> int:
-        """Have an operator on `node` confirm that another node is dead."""
-        number = self.timeline.number()
-        self.inboxes.give(node, ev.PeerConfirmedDead(number, dead, "operator", "seen dead"))
-        return number
-
     def stop(self, node: str, kind: ev.StopKind) -> None:
         """Stop a daemon cleanly."""
         self.inboxes.give(node, ev.DaemonStopping(kind))
-
-    def lose_store(self, node: str) -> None:
-        """Empty a node's store, as a reinstallation does; its daemon must not run."""
-        assert self.hosts[node].core is None, f"the daemon of {node} runs"
-        self.hosts[node].stored = Stored()
-        self.say(node, "loses its store")
 
     def resources(self, node: str, service: str, avail: Avail) -> None:
         """Set the state of a service's resources, and report it to the daemon at once."""
@@ -238,9 +214,6 @@ class World(Stage):
 
     def run(self, seconds: float) -> None:
         self.timeline.run_until(self.now + seconds)
-
-    def run_until(self, moment: float) -> None:
-        self.timeline.run_until(moment)
 
     # -- how the world answers -----------------------------------------------------------
 

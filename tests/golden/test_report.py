@@ -41,9 +41,9 @@ def night():
     world.run(600)
     for cable, out_s in zip(world.hosts["n1"].config.links, (7, 25)):
         listener = "n2" if cable.node == "n1" else "n1"
-        world.cut(cable.id, listener)
+        world.cuts.add((cable.id, listener))
         world.run(out_s)
-        world.heal(cable.id, listener)
+        world.cuts.discard((cable.id, listener))
         world.run(100)
     world.manners.failing.add(("n2", "web", ActionVerb.START))
     world.kill("n1")

@@ -35,7 +35,7 @@ def perform(scene, deeds, released):
     hands = Hands(world, network, scene.all_services(), is_truthful=True)
     with released_core.decides_on(released):
         for deed in deeds:
-            world.run_until(deed.at)
+            world.timeline.run_until(deed.at)
             if deed.line.partition(" ")[0] not in WISHES:
                 hands.do(deed.line)
         hands.do("calm")

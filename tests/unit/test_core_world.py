@@ -9,7 +9,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import StopKind
 from opensvc_hb.core.states import ActionVerb, Avail, Verb
 from opensvc_hb.sim import reloads
-from opensvc_hb.sim.hosts import CrashKind
+from opensvc_hb.sim.hosts import Crash, CrashKind
 from opensvc_hb.sim.stage import Nature
 from opensvc_hb.sim.world import World
 
@@ -83,11 +83,11 @@ def test_a_cut_is_one_way_and_heals():
     world = two_nodes()
     link = world.hosts["deb1"].config.links_from("deb1")[0].id
     before = heard(world, "deb2"), heard(world, "deb1")
-    world.cut(link, "deb2")
+    world.cuts.add((link, "deb2"))
     world.run(3.0)
     assert heard(world, "deb2") == before[0]
     assert heard(world, "deb1") > before[1]
-    world.heal(link, "deb2")
+    world.cuts.discard((link, "deb2"))
     world.run(1.0)
     assert heard(world, "deb2") > before[0]
 
@@ -99,10 +99,10 @@ def test_an_outage_of_four_fifths_of_the_timeout_is_no_death():
     paths = [(world.hosts[n].config.links_from(n)[0].id, o) for n, o in (("deb1", "deb2"), ("deb2", "deb1"))]
     for _ in range(40):
         for path in paths:
-            world.cut(*path)
+            world.cuts.add(path)
         world.run(0.8 * timeout_s)
         for path in paths:
-            world.heal(*path)
+            world.cuts.discard(path)
         world.run(0.25 * timeout_s)
         assert world.where("svc1") == ["deb1"]
         world.run(0.513 * timeout_s)
@@ -181,7 +181,7 @@ def test_two_at_once_are_seen_whatever_the_cores_believe():
     """The world knows what runs; a node may not."""
     world = two_nodes()
     for link in world.hosts["deb1"].config.links:
-        world.cut(link.id, "deb1" if link.node == "deb2" else "deb2")
+        world.cuts.add((link.id, "deb1" if link.node == "deb2" else "deb2"))
     world.run(10.0)
     assert [service for _, service in world.overlaps] == ["svc1"]
     assert world.hosts["deb1"].running == world.hosts["deb2"].running == {"svc1"}
@@ -259,7 +259,7 @@ def test_a_node_may_end_between_any_two_effects():
     """What was performed before is so, what stood behind it is not."""
     for effects in range(6):
         world = leased()
-        world.crash("deb1", effects, CrashKind.MACHINE)
+        world.hosts["deb1"].crash = Crash(effects, CrashKind.MACHINE)
         stored = world.hosts["deb1"].stored
         world.command("deb1", "svc1", Verb.FREEZE_STOP)
         host = world.hosts["deb1"]
