@@ -119,7 +119,7 @@ class Links:
         self._listeners = [thread for thread in self._threads if isinstance(thread, Listener)]
         for sender in self._senders:
             if sender.link.type.is_disk:
-                sender.ask_first(partial(objection, sender.link))
+                sender.objection = partial(objection, sender.link)
         self._introduce()
 
     def _thread_of(self, link: Link) -> Union[Sender, Listener]:
@@ -146,7 +146,7 @@ class Links:
                 if isinstance(other, SlotListener) and other.link.node == listener.link.node
             ]
             if isinstance(listener, DatagramListener) and slots:
-                listener.tell(partial(_expect, slots))
+                listener.on_beat = partial(_expect, slots)
 
     def order_services(self, names: Iterable[str]) -> None:
         """Set the order in which this node's services are listed in OpenHA packets."""

@@ -47,6 +47,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.links import beat_bytes, table_bytes
 from opensvc_hb.links.beat_bytes import MalformedError
 from opensvc_hb.links.cipher import TAG_BYTES, Cipher, derive
+from opensvc_hb.links.hearing_turns import HearingTurns
 from opensvc_hb.links.table_assembly import TableAssembly
 from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
 
@@ -192,7 +193,7 @@ class Sealer:
         if len(head) <= room_bytes:
             return head
         room_bytes -= len(head) - sum(map(beat_bytes.hearing_bytes, beat.hearings))
-        named = self._tables.turns.named(beat, kind, room_bytes)
+        named = self._tables.turns.setdefault(kind, HearingTurns()).named(beat, room_bytes)
         if not named:
             raise BeatTooLargeError(f"what is heard of {len(beat.hearings)} peers has no room in a beat")
         return beat_bytes.encode_head(replace(beat, hearings=named), self._opens)
@@ -408,7 +409,7 @@ def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
         total, start = _PIECE.unpack_from(behind_head)
         piece = behind_head[_PIECE.size :]
         is_whole = start == 0 and len(piece) == total
-        return replace(beat, table=table_bytes.decode_table(piece)) if is_whole else beat
+        return replace(beat, table=table_bytes.TableDecoder().decode(piece)) if is_whole else beat
     except (MalformedError, struct.error) as error:
         return Rejected(RejectReason.MALFORMED, str(error))
 

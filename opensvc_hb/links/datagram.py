@@ -60,14 +60,30 @@ def age_s(told: Sequence[Tuple[int, int, bytes]], wall_s: float) -> float:
 SocketAddress = Union[Tuple[str, int], Tuple[str, int, int, int]]
 
 
-class DatagramCarrier(Carrier):
+class SocketCarrier(Carrier):
+    """A carrier that has one socket while it is open."""
+
+    _socket: Optional[socket.socket] = None
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+    def fileno(self) -> Optional[int]:
+        """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
+        made = self._socket
+        number = -1 if made is None else made.fileno()
+        return None if number < 0 else number
+
+
+class DatagramCarrier(SocketCarrier):
     """A UDP socket on one interface."""
 
     needs_interface: Tuple[LinkRole, ...]  # the roles that use the interface that the link names
 
     def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
         super().__init__(link, cluster_tag, shape)
-        self._socket: Optional[socket.socket] = None
         self._interface_index = 0
         self._unread = 0
         self.is_ipv6 = ipaddress.ip_address(link.address).version == 6
@@ -135,17 +151,6 @@ class DatagramCarrier(Carrier):
     def write(self, datagram: bytes) -> None:
         assert self._socket is not None, "opened before"
         self._socket.sendto(datagram, self.address())
-
-    def close(self) -> None:
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-
-    def fileno(self) -> Optional[int]:
-        """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
-        made = self._socket
-        number = -1 if made is None else made.fileno()
-        return None if number < 0 else number
 
     def refresh(self) -> None:
         """Raise OSError if our interface is gone or was replaced."""

@@ -31,14 +31,11 @@ class DatagramListener(Listener):
         self._refresh_at = 0.0
         self._emptied_at = 0.0
         self._gate = FloodGate(carrier.refuse, carrier.link.timeout_s / REFUSALS_TOLD_PER_TIMEOUT)
-        self._on_beat: Callable[[Beat], None] = lambda _beat: None
-
-    def tell(self, on_beat: Callable[[Beat], None]) -> None:
-        """Set a callback that this link's thread calls with every heartbeat; call before `start`."""
-        self._on_beat = on_beat
+        # this link's thread calls it with every heartbeat; to be set before `start`
+        self.on_beat: Callable[[Beat], None] = lambda _beat: None
 
     def _heard_beat(self, beat: Beat) -> None:
-        self._on_beat(beat)
+        self.on_beat(beat)
 
     def _look_in_s(self) -> float:
         now = self._clock()

@@ -61,7 +61,7 @@ class EtcdCarrier(SlotCarrier):
         self._distrust_s = max(distrust_s, link.timeout_s)
         self._others = [_look_at(key) for key in others]
         self._role = LinkRole.LISTENER
-        self._key = _in_json(link.address)
+        self._key = key_of(link.address)["key"]
         self._addresses: Dict[str, List[str]] = {}
         self._client: Optional[EtcdClient] = None
         # Of the key as we know it, 0 where there is none; None: not looked yet.
@@ -176,9 +176,10 @@ class EtcdCarrier(SlotCarrier):
         return bool(pairs) and int(pairs[0]["mod_revision"]) == revision
 
 
-def _in_json(key: str) -> str:
-    return base64.b64encode(key.encode()).decode()
+def key_of(name: str) -> Dict[str, str]:
+    """Return how a request names a key."""
+    return {"key": base64.b64encode(name.encode()).decode()}
 
 
 def _look_at(key: str) -> Dict[str, Any]:
-    return {"request_range": {"key": _in_json(key)}}
+    return {"request_range": key_of(key)}

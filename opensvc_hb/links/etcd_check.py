@@ -8,7 +8,6 @@ Runs in: the process of a command.
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import math
 import ssl
@@ -20,6 +19,7 @@ from typing import Any, Callable, Collection, Dict, List, Mapping, Sequence, Tup
 from urllib.parse import urlsplit
 
 from opensvc_hb.core.config import Link, LinkType, interval_within
+from opensvc_hb.links.etcd import key_of
 from opensvc_hb.links.etcd_access import Access
 from opensvc_hb.links.etcd_client import EtcdClient, RefusedError
 from opensvc_hb.linux.addresses import read_network
@@ -93,9 +93,9 @@ def _check_members(
     for url in urls:
         client = EtcdClient([url], access, ANSWER_LIMIT_S, named=urls)
         try:
-            known = client.ask("kv/range", _look(lines[0].address))
+            known = client.ask("kv/range", key_of(lines[0].address))
             began_at = time.monotonic()
-            slots = {link: client.ask("kv/range", _look(link.address)) for link in lines}
+            slots = {link: client.ask("kv/range", key_of(link.address)) for link in lines}
             took_s = (time.monotonic() - began_at) / len(lines)
             clusters[known["header"]["cluster_id"]] = url
             if len(clusters) == 1:
@@ -145,10 +145,6 @@ def _ending(name: str, at: float) -> List[str]:
     ]
 
 
-def _look(key: str) -> Dict[str, Any]:
-    return {"key": base64.b64encode(key.encode()).decode()}
-
-
 def _unwritten(url: str, slots: Slots, node: str, found: EtcdFindings) -> None:
     """Report the nodes that have not written their slots to this etcd."""
     missing = [
@@ -181,7 +177,7 @@ def _check_room(url: str, ask: Ask, slots: Slots, found: EtcdFindings) -> None:
             if int(slot["version"]) * interval_within([link.timeout_s]) < KEPT_MAX_S:
                 continue
             try:
-                ask("kv/range", {**_look(link.address), "revision": slot["create_revision"]})
+                ask("kv/range", {**key_of(link.address), "revision": slot["create_revision"]})
             except OSError:
                 continue  # compacted
             found.notes.append(

@@ -23,35 +23,24 @@ _News = Tuple[object, ...]
 
 
 class HearingTurns:
-    """Chooses the peers to list, for all links of a node."""
+    """Chooses the peers to list, in rotation, for all links of a node with the same datagram size."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._turns: Dict[int, _Turns] = {}
-
-    def named(self, beat: Beat, kind: int, room_bytes: int) -> Tuple[Hearing, ...]:
-        """Return the `Hearing` records that fit into this heartbeat, in their original order."""
-        # `kind`: of the datagrams: all links with datagrams of one kind take turns together.
-        with self._lock:
-            return self._turns.setdefault(kind, _Turns()).named(beat, room_bytes)
-
-
-class _Turns:
-    """The rotation of peers on links with the same datagram size."""
-
-    def __init__(self) -> None:
         self._beat = (0, 0)
         self._count = 0
         self._named: Tuple[str, ...] = ()
         self._last: Dict[str, Tuple[int, _News]] = {}
 
     def named(self, beat: Beat, room_bytes: int) -> Tuple[Hearing, ...]:
+        """Return the `Hearing` records that fit into this heartbeat, in their original order."""
         position = (beat.incarnation, beat.sequence)
-        if position != self._beat:
-            self._beat = position
-            self._count += 1
-            self._named = tuple(self._choose(beat.hearings, room_bytes))
-        return tuple(hearing for hearing in beat.hearings if hearing.node in self._named)
+        with self._lock:
+            if position != self._beat:
+                self._beat = position
+                self._count += 1
+                self._named = tuple(self._choose(beat.hearings, room_bytes))
+            return tuple(hearing for hearing in beat.hearings if hearing.node in self._named)
 
     def _choose(self, hearings: Sequence[Hearing], room_bytes: int) -> List[str]:
         chosen: List[str] = []

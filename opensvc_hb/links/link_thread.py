@@ -78,16 +78,13 @@ class LinkThread(ABC):
         self._retry_at = 0.0
         self._rejected: Counter[RejectReason] = Counter()
         self._failing_with = ""
-        self._objection: Callable[[], str] = lambda: ""
+        # a check that can veto opening the link; to be set before `start`
+        self.objection: Callable[[], str] = lambda: ""
         self._stop_at = 0.0
         self._stopped = threading.Event()
         self._thread = threading.Thread(
             target=self._run, name=f"{link.type.value}-{end} {link.device}:{link.address}", daemon=True
         )
-
-    def ask_first(self, objection: Callable[[], str]) -> None:
-        """Set a check that can veto opening the link; call this before `start`."""
-        self._objection = objection
 
     def start(self) -> None:
         """Start the thread; everything that may fail or hang happens in the thread."""
@@ -126,7 +123,7 @@ class LinkThread(ABC):
         self._close_carrier()
 
     def _open_carrier(self) -> None:
-        objection = self._objection()
+        objection = self.objection()
         if objection:
             raise OSError(errno.EBUSY, objection)
         self._carrier.open(self._role)

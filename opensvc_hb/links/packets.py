@@ -17,8 +17,8 @@ import socket
 import struct
 from typing import List, Optional, Tuple
 
-from opensvc_hb.links.carrier import Arrival, Carrier, LinkRole
-from opensvc_hb.links.datagram import READ_BYTES
+from opensvc_hb.links.carrier import Arrival, LinkRole
+from opensvc_hb.links.datagram import READ_BYTES, SocketCarrier
 from opensvc_hb.links.net import NetCarrier
 from opensvc_hb.links.socket_filter import Instruction, attach
 
@@ -39,13 +39,12 @@ _UDP_HEADER_BYTES = 8
 _IPV6_HEADER_BYTES = 40
 
 
-class PacketCarrier(Carrier):
+class PacketCarrier(SocketCarrier):
     """Listens for one multicast line of our own."""
 
     def __init__(self, net: NetCarrier) -> None:
         super().__init__(net.link, net.cluster_tag, net.shape)
         self._net = net
-        self._socket: Optional[socket.socket] = None
         self.looks_every_s = LOOK_SHARE * net.link.timeout_s
 
     def open(self, role: LinkRole) -> None:
@@ -80,15 +79,7 @@ class PacketCarrier(Carrier):
     def close(self) -> None:
         """Leave the group, and stop listening."""
         self._net.close()
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-
-    def fileno(self) -> Optional[int]:
-        """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
-        made = self._socket
-        number = -1 if made is None else made.fileno()
-        return None if number < 0 else number
+        super().close()
 
     def refresh(self) -> None:
         """Raise OSError if the interface is missing, down, or has no carrier."""

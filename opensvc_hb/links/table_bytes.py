@@ -55,11 +55,6 @@ _CONFIRMED = 0x20
 _Key = Tuple[bytes, bytes, bytes, str, str, int, str, str]
 
 
-def decode_table(data: bytes) -> Table:
-    """Decode a table that a `TableEncoder` has encoded; raises `MalformedError` for invalid bytes."""
-    return TableDecoder().decode(data)
-
-
 class TableEncoder:
     """Encodes this node's tables, and caches the last one.
 
@@ -67,7 +62,8 @@ class TableEncoder:
     """
 
     def __init__(self) -> None:
-        self.turns = HearingTurns()
+        # by the kind of datagrams: all links with datagrams of one kind take turns together
+        self.turns: Dict[int, HearingTurns] = {}
         self._lock = threading.Lock()
         self._table: Table = ()
         self._parts: List[bytes] = []

@@ -208,7 +208,7 @@ def test_links_a_table_of_any_bytes_is_a_table_or_malformed(data):
     """The table's decoder raises its own exception only, also behind a good compression."""
     for candidate in (data, zlib.compress(data)):
         with contextlib.suppress(beat_bytes.MalformedError):
-            assert isinstance(table_bytes.decode_table(candidate), tuple)
+            assert isinstance(table_bytes.TableDecoder().decode(candidate), tuple)
 
 
 @given(st.lists(tables, max_size=6), st.randoms(use_true_random=False))

@@ -25,7 +25,7 @@ from opensvc_hb.links.codec_native import (
     read_clear_header,
 )
 from opensvc_hb.links.keyring import ClusterKey, Keyring, opened_by, rotate
-from opensvc_hb.links.table_bytes import TableEncoder, decode_table
+from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
 
 LINK = make_link()
 
@@ -58,7 +58,7 @@ def test_links_a_steady_beat_is_small(record_property):
 def test_links_a_table_says_when_the_files_were_written(times):
     """Of those that have changed lately."""
     table = tuple(replace(entry, file_at=at) for entry, at in zip(make_table(3), times))
-    assert decode_table(TableEncoder().encode(table)) == table
+    assert TableDecoder().decode(TableEncoder().encode(table)) == table
 
 
 @pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (100, 1), (1000, 9)])

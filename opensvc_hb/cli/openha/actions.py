@@ -56,10 +56,7 @@ class Target:
 
 def action_of(word: str) -> Optional[Action]:
     """Return the action that a word names, ignoring case; None if there is none."""
-    try:
-        return Action(word.lower())
-    except ValueError:
-        return None
+    return next((action for action in Action if action.value == word.lower()), None)
 
 
 def objection(action: Action, target: Target) -> str:
