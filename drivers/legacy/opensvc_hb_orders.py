@@ -236,7 +236,7 @@ def let_programs_wait(service):
         return lambda action=None: lock(action, timeout=5 if action in ("start", "stop") else 0)
 
     for rid, resource in getattr(service, "resources_by_id", {}).items():
-        if rid.startswith("app#") and hasattr(resource, "lock"):
+        if str(rid).startswith("app#") and hasattr(resource, "lock"):  # agent 1.5 has the rid None
             resource.lock = waiting(type(resource).lock.__get__(resource))
 
 

@@ -146,7 +146,8 @@ def test_commands_work_on_either_node(lab):
     for node, words, place in steps:
         result = node.agent("web", *words.split())
         assert (result.status, _runs_on(lab)) == (0, [place]), f"{node.name}: {words}: {result}"
-    _assert_refused(n1.agent("web", "provision"), "first type hbmgr off web")
+    if not lab.is_early:  # agent 1.5 has no such action
+        _assert_refused(n1.agent("web", "provision"), "first type hbmgr off web")
     assert (len(_runs_on(lab)), lab.overlaps("web")) == (1, [])
 
 

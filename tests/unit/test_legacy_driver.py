@@ -469,7 +469,7 @@ class App(object):
     def lock(self, action=None, timeout=0, delay=1):
         sys.stdout.write("%s %d, " % (action, timeout))
 class Service(object):
-    resources_by_id = {"app#1": App(), "app#2": object()}
+    resources_by_id = {"app#1": App(), "app#2": object(), None: object()}
 for action in ("status", "stop", "start"):
     opensvc_hb_orders.let_programs_wait(Service)
     Service.resources_by_id["app#1"].lock(action)

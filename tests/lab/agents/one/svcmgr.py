@@ -77,7 +77,10 @@ class Service(object):
         if self.lockfd is None:
             return 1
         wanted = [r for r in self.resources if self.options.rid in (None, r.rid)]
-        return engine.act(wanted, verb, lambda rid, text: self.log.info("%s %s", rid, text))
+        try:
+            return engine.act(wanted, verb, lambda rid, text: self.log.info("%s %s", rid, text))
+        finally:
+            self.svcunlock()
 
     def ask_driver(self, verb):
         try:

@@ -47,6 +47,7 @@ class BaseSvc:
         return [one for rid, one in self.resources_by_id.items() if rid.partition("#")[0] == group]
 
     def action(self, action, options=None):
+        self.options = dict(self.options, **(options or {}))
         return getattr(self, action)()
 
 
@@ -57,7 +58,10 @@ class Svc(BaseSvc):
             return 1
         resources = [*self.get_resources("ip"), *self.get_resources("app")]
         wanted = [one for one in resources if self.options.get("rid") in (None, one.rid)]
-        return engine.act(wanted, verb, lambda rid, text: self.log.info("%s %s", rid, text))
+        try:
+            return engine.act(wanted, verb, lambda rid, text: self.log.info("%s %s", rid, text))
+        finally:
+            os.close(lock)
 
     def start(self):
         return self._act("start")
