@@ -142,13 +142,21 @@ def passed_on(service, verb, options, by_agent):
     if not heartbeats:
         return by_agent()
     chosen["svcname"] = heartbeats[0].in_namespace(service.name)
+    is_its_daemon = os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
+    if is_its_daemon and verb == "start" and chosen.get("rid"):
+        # If that daemon was started before our package came, it runs without `with_resources`.
+        standby = [rid for rid, each in service.resources_by_id.items() if each.is_standby]
+        options["rid"] = ",".join(rid for rid in chosen["rid"].split(",") if rid in standby)
+        if not options["rid"]:
+            service.log.info("the heartbeat's monitor decides on restarts: see hbmgr events")
+            return 0
     if verb == "shutdown":
         flag = service.freezer.node_flag
         chosen["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
     status = act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent)
     # After one "shutdown failed" the agent's daemon would wait for ever at each later shutdown.
     # It reports no failure to the person anyway: `with_checks` does.
-    return 0 if verb == "shutdown" and os.environ.get("OSVC_ACTION_ORIGIN") == "daemon" else status
+    return 0 if verb == "shutdown" and is_its_daemon else status
 
 
 COMPLETED = {

@@ -342,7 +342,7 @@ svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}}
 svc.Svc.__getattr__ = lambda self, name: lambda: print("by the agent") or 0
 svc.Svc._act = lambda self, verb: print("by the agent") or 0
 options = dict(word.partition("=")[::2] if "=" in word else (word, True) for word in sys.argv[3:])
-sys.exit(svc.Svc(sys.argv[1], options).action(sys.argv[2]))
+sys.exit(svc.Svc(sys.argv[1], options).action(sys.argv[2], options))
 """
 NODE = """
 import sys
@@ -368,6 +368,8 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "web stop local", "freeze-stop"),
         ("START_FAILED", "web stop local", "freeze-stop"),
         ("STARTED", "web stop upto=fs", "agent, changed"),
+        ("STARTED", "web start rid=app#1", "agent, changed"),
+        ("STARTED", "web start rid=app#1 by_its_daemon", ""),
         ("STARTED", "web stop node=n2", "agent"),
         ("STARTED", "web stop node=*", "off"),
         ("STOPPED", "web start local", "start"),
@@ -443,6 +445,7 @@ def test_what_an_action_of_agent_2_1_leads_to(tmp_path, state, typed, result):
         "PYTHONPATH": f"{tree}:{DRIVER.parent}",
         "OPENSVC_HB_SOCKET": daemon.path,
     }
+    environment["OSVC_ACTION_ORIGIN"] = "daemon" if "by_its_daemon" in typed else "user"
     argv = [sys.executable, "-B", "-c", OM, *typed.split()]
     ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)
     assert "Traceback" not in ended.stderr, ended.stderr
