@@ -154,7 +154,7 @@ def test_a_killed_copy_is_made_again(cluster, monkeypatch):
 
 @pytest.mark.parametrize("where", ["n1 service write", "n2 service write", "n1 service set aside"])
 def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_path, where):
-    """The stopped application no longer shows its volume; if it may have run since, it is copied again."""
+    """Somebody has started the application by hand since: it is stopped, and its files are copied again."""
     name, request = where.split(" ", 1)
     cluster.has_volume(tmp_path / "rows")
 
@@ -165,7 +165,9 @@ def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_pat
     cluster.seen[name][request] = kill
     with pytest.raises(Killed):
         cluster.add_all("--move-data")
-    later = {"later": "4"} if where == "n1 service write" else {}
+    later = {"later": "4"}
+    cluster.running.touch()
+    cluster.seen["n1"]["service places"] = True  # the plan has them
     fill(cluster.data, later)
     assert cluster.add_all("--move-data")[0] is ExitCode.DONE
     assert (files_in(cluster.disk), files_in(cluster.data), cluster.is_started) == (
@@ -175,6 +177,20 @@ def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_pat
     )
     assert files_in(cluster.disk / f".hbmgr{tmp_path}/rows") == {"n": "17"}
     assert f"mnt = {tmp_path}/rows\n" in (cluster.roots["n2"].etc / "web.env").read_text()
+
+
+def test_a_copy_whose_source_was_renamed_is_kept(cluster):
+    """The command was killed before the start; files that came into the empty directory since are no data."""
+    cluster.on_n2 = Content(1, 1)
+    cluster.seen["n2"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
+    with pytest.raises(Killed):
+        cluster.add_all("--data-from", "n1")
+    cluster.seen["n2"]["service set aside"] = {"renamed": []}
+    fill(cluster.data, {"fresh": "0"})
+    with pytest.raises(SetupRefused, match="/d has other files"):
+        cluster.add_all("--data-from", "n1")
+    cluster.add_all("--data-from", "disk")
+    assert (files_in(cluster.disk), files_in(cluster.data)) == (ROWS, {})
 
 
 def test_a_finished_copy_that_somebody_has_used_is_never_deleted(cluster):

@@ -90,6 +90,8 @@ class Daemon:
         monkeypatch.setattr(drill, "question", self.answer)
         monkeypatch.setattr(drill, "have_written", lambda _place: None)
         monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
+        self.lacks = []
+        monkeypatch.setattr(drill.node_steps, "there", lambda _node: lambda _request: {"errors": self.lacks})
         self.run = Procedure(argparse.Namespace(format="json"))
 
     def answer(self, _place, message, *_limit_s):
@@ -102,7 +104,7 @@ class Daemon:
         return {"status": {"node": "n1", "services": {"web": {"service": "web", "instances": instances}}}}
 
 
-def test_a_drill_asks_only_this_node_s_daemon(place, monkeypatch):
+def test_this_node_s_daemon_orders_both_moves(place, monkeypatch):
     """So it needs no ssh."""
     daemon = Daemon(monkeypatch)
     drill.carry_out("web", True, place, daemon.run)
@@ -113,6 +115,15 @@ def test_a_drill_moves_nothing_while_the_other_node_is_down(place, monkeypatch):
     """The refusal names the state of that node."""
     daemon = Daemon(monkeypatch, there="UNKNOWN")
     with pytest.raises(HbError, match="nothing was moved: it is UNKNOWN on n2"):
+        drill.carry_out("web", True, place, daemon.run)
+    assert daemon.switched == []
+
+
+def test_a_drill_moves_nothing_to_a_node_that_could_not_start_it(place, monkeypatch):
+    """That node's own check knows more than its daemon tells."""
+    daemon = Daemon(monkeypatch)
+    daemon.lacks.append("image app:1 is not on this node")
+    with pytest.raises(HbError, match="n2 could not start web, so nothing was moved: image app:1"):
         drill.carry_out("web", True, place, daemon.run)
     assert daemon.switched == []
 

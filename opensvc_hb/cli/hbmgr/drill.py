@@ -43,7 +43,7 @@ def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> Exi
     node_steps.must_be_root()
     status = question(place, {"request": "status"})["status"]
     home, other = _nodes_for(status, name)
-    must_stand_outside(name, mounts_of(place, status["node"], service_in(status, name)["service"]))
+    _check(place, status["node"], other, service_in(status, name)["service"], run)
 
     def switch(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
@@ -76,8 +76,34 @@ def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> Exi
     outages = drills(place, name)
     now = [outage for outage in outages if outage.begin.at_s >= began_s - 1]
     run.result.update(nodes=[home, other, home], away_s=[round(it.away_s(time.time()), 3) for it in now])
-    run.say("\n".join([*map(_line, now), *_compared([outage for outage in outages if outage not in now])]))
+    run.say(
+        "\n".join(
+            [
+                *map(_line, now),
+                *_compared(
+                    [outage for outage in outages if outage not in now and outage.source != outage.target]
+                ),
+            ]
+        )
+    )
     return ExitCode.DONE
+
+
+def _check(place: Root, own: str, other: str, svcname: str, run: Procedure) -> None:
+    """Refuse a drill whose stop or start would fail; without ssh the other node's daemon is believed."""
+    from opensvc_hb.agent.adapter import NodeAdapter
+
+    must_stand_outside(svcname, mounts_of(place, own, svcname))
+    ask = node_steps.here(place, own) if other == own else node_steps.there(other)
+    try:
+        errors = ask({"do": "service obstacles", "service": svcname})["errors"]
+    except SetupRefused:
+        errors = []
+        run.say(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
+    if errors:
+        raise SetupRefused(f"{other} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
+    for warning in NodeAdapter(place, own).local_data(svcname):
+        run.say(f"warning: {warning}")
 
 
 def _nodes_for(status: Mapping[str, Any], name: str) -> Tuple[str, str]:

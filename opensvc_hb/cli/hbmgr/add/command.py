@@ -1,9 +1,8 @@
 """`hbmgr add SVC`: a service comes to all nodes of the cluster, with its data.
 
-The order of the steps makes an interruption harmless. Until this node has the service's file, the
-application's own directories are its data, and a copy is made again. From then on the disk has them all, and
-only the cluster starts the application. The plan is kept on this node, because an application that was
-stopped no longer shows where it writes.
+The order of the steps makes an interruption harmless. Until a directory is renamed, it has the application's
+data, and its copy is made again. No node has the service's file during a copy, so none can start on a part of
+it. The plan is kept on this node, because an application that was stopped no longer shows where it writes.
 """
 
 from __future__ import annotations
@@ -56,6 +55,9 @@ def add(options: argparse.Namespace, place: Root) -> ExitCode:
 
     def work() -> ExitCode:
         asks = all_nodes(place)
+        named = [each.partition("=")[2].split() for each in options.kw if each.startswith("DEFAULT.nodes=")]
+        if named and next(iter(asks)) in named[-1] and asks.keys() >= set(named[-1]):
+            asks = {node: ask for node, ask in asks.items() if node in named[-1]}  # the others never run it
         with service_lock(place, "hbmgr add", 0.0):
             return Adding(options, place, run, asks).do()
 
@@ -93,7 +95,11 @@ class Adding:
         if is_resumed:
             self._run.say(f"an earlier hbmgr add {self._name} was interrupted: this one continues it")
             self._plan = kept
-        steps = self._missing_steps(files) if files else self._all_steps(is_resumed)
+        if files and is_resumed and kept.directories and not nodes_running(self._place, self._name):
+            # Somebody may have started the application by hand since, on the directories that were copied.
+            steps = [step._replace(is_final=True) for step in self._all_steps(is_resumed, list(files))]
+        else:
+            steps = self._missing_steps(files) if files else self._all_steps(is_resumed)
         self._run.result["file"] = self._plan.text
         asks_person = self._run.may_ask and not self._options.start and (not files or is_resumed)
         starts = self._options.start or asks_person or (is_resumed and bool(kept.restarts))
@@ -154,7 +160,8 @@ class Adding:
         steps = [*(self._write(node) for node in self._asks if node not in files), *self._renames()]
         return [step._replace(is_final=True) for step in steps]
 
-    def _all_steps(self, is_resumed: bool) -> List[Step]:
+    def _all_steps(self, is_resumed: bool, written: Sequence[str] = ()) -> List[Step]:
+        """Return the steps for a new service; an interrupted run has left its file on `written`."""
         request, plan = self._request, self._plan
         if is_resumed:
             request.disk = plan.device
@@ -190,6 +197,10 @@ class Adding:
                 else []
             ),
             *map(self._stop, reversed([node for node in self._asks if node in plan.restarts])),
+            *(
+                Step(f"take the file back on {node}", partial(self._ask, node, "remove"))
+                for node in reversed(written)
+            ),
             *copy,
             *map(self._write, self._asks),
             *self._renames(),
@@ -233,7 +244,9 @@ class Adding:
                 used.append(f"{node}: {plan.device} is in use: {seen['in_use_by']}")
         if used:
             raise SetupRefused("\n".join([*used, "nothing was written"]))
-        disk = DataDisk(self._place, self._own, self._name, plan.device, mount, bool(self._mounted))
+        disk = DataDisk(
+            self._place, self._own, self._name, plan.device, mount, bool(self._mounted), plan.suffix
+        )
         if not plan.device or self._request.is_blank:
             size_bytes = self._request.looked[self._own]["disk"].get("size_bytes", 0)
             return disk, Survey(dict.fromkeys(plan.directories, Content()), dialogue.usable_bytes(size_bytes))

@@ -2,7 +2,7 @@
 
 The directory of the mount point is the disk's root. Each further directory lies below `.hbmgr`, by its whole
 path, and the service mounts it from there. While a copy is under way, a file on the disk says so. A finished
-copy is noted on this node until the service exists. Only such copies are ever deleted.
+copy is noted on this node. Only such copies are ever deleted, and only while their source is still in place.
 The disk is mounted for all this, so no node may be using it. Runs in: `hbmgr add`, on the node with the data.
 """
 
@@ -12,6 +12,7 @@ import contextlib
 import json
 import os
 import shutil
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Dict, Iterator, List, NamedTuple, Sequence
 
@@ -19,7 +20,7 @@ from opensvc_hb.cli.hbmgr.add.directories import NO_DATA, OURS, Content, StepFai
 from opensvc_hb.cli.hbmgr.setup.questions import size_text
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux.external_manager import named
-from opensvc_hb.linux.kernel_files import all_pids, text_of
+from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
 from opensvc_hb.linux.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.processes import look_at
 from opensvc_hb.linux.written_places import is_below, written_files
@@ -42,18 +43,25 @@ def release(place: Root) -> None:
         must("umount", str(place.run / "hbmgr-add"))
 
 
+@dataclass(frozen=True)
 class DataDisk:
-    """The disk of a new service; `is_mounted`: the operator has mounted it on its mount point."""
+    """The disk of a new service."""
 
-    def __init__(
-        self, place: Root, node: str, service: str, device: str, mount: str, is_mounted: bool
-    ) -> None:
-        self._place = place
-        self._source = {"node": node, "mount": mount}
-        self._finished = note_of(place, service, "copy")
-        self._device = device
-        self._mount = mount
-        self.is_mounted = is_mounted
+    place: Root
+    node: str
+    service: str
+    device: str
+    mount: str
+    is_mounted: bool  # the operator has mounted it on its mount point
+    suffix: str  # of the new names of the directories that were copied
+
+    @property
+    def _source(self) -> Dict[str, str]:
+        return {"node": self.node, "mount": self.mount}
+
+    @property
+    def _finished(self) -> Path:
+        return note_of(self.place, self.service, "copy")
 
     def survey(self, directories: Sequence[str]) -> Survey:
         """Look into the disk; raises StepFailed if it has a part of a copy whose source is elsewhere."""
@@ -70,13 +78,21 @@ class DataDisk:
         begun = json.loads(text_of(top / _UNFINISHED) or "{}")
         if begun and begun["source"] != self._source:
             node, mount = begun["source"]["node"], begun["source"]["mount"]
-            what = f"{self._device} has only a part of the files of {node}:{mount}"
+            what = f"{self.device} has only a part of the files of {node}:{mount}"
             raise StepFailed(
-                f"{what}: repeat hbmgr add on {node}, or empty the disk: mkfs.ext4 {self._device}"
+                f"{what}: repeat hbmgr add on {node}, or empty the disk: mkfs.ext4 {self.device}"
             )
         noted = json.loads(text_of(self._finished) or "{}")
         unchanged = [each for each in noted if each in contents and Content(*noted[each]) == contents[each]]
-        return list(dict.fromkeys((*begun.get("directories", ()), *unchanged)))
+        for each in begun.get("directories", ()):
+            if contents.get(each, Content()).files and not self._is_in_place(each):
+                raise StepFailed(
+                    f"{self.device} has only a part of the files of {each}: put those back first"
+                )
+        return list(dict.fromkeys((*begun.get("directories", ()), *filter(self._is_in_place, unchanged))))
+
+    def _is_in_place(self, directory: str) -> bool:
+        return bool(names_in(directory)) and not Path(os.path.realpath(directory) + self.suffix).exists()
 
     def copy(self, directories: Sequence[str], total_bytes: int, say: Callable[[str], None]) -> None:
         """Copy directories with their owners, modes and labels; the one of the mount point comes first."""
@@ -95,7 +111,7 @@ class DataDisk:
                 Path(target).mkdir(parents=True, exist_ok=True)
                 if Path(each).is_dir():
                     # A directory that was once copied from such a disk has that disk's notes.
-                    if each == self._mount and Path(each, OURS).exists():
+                    if each == self.mount and Path(each, OURS).exists():
                         raise StepFailed(f"{each}/{OURS} is left from an earlier disk: move it away")
                     must("cp", "--archive", "--", f"{each}/.", target, meanwhile=tell)
             _must_be_unused(directories)
@@ -128,7 +144,7 @@ class DataDisk:
         must("sync", "--file-system", str(top))
 
     def _list_further(self, top: Path, directories: set[str]) -> None:
-        lines = "".join(f"{each}\n" for each in sorted(directories - {self._mount}))
+        lines = "".join(f"{each}\n" for each in sorted(directories - {self.mount}))
         if lines:
             replace_file(top / _FURTHER, os.fsencode(lines), 0o600)
         else:
@@ -145,20 +161,20 @@ class DataDisk:
             must("rm", "--recursive", "--force", "--one-file-system", "--", str(path))
 
     def _target(self, top: Path, directory: str) -> str:
-        return str(top) if directory == self._mount else f"{top}/{OURS}{directory}"
+        return str(top) if directory == self.mount else f"{top}/{OURS}{directory}"
 
     @contextlib.contextmanager
     def _mounted(self, *options: str) -> Iterator[Path]:
         if self.is_mounted:
-            yield Path(self._mount)
+            yield Path(self.mount)
             return
-        top = self._place.run / "hbmgr-add"
+        top = self.place.run / "hbmgr-add"
         top.mkdir(parents=True, exist_ok=True)
         try:
-            must("mount", *options, self._device, str(top))
+            must("mount", *options, self.device, str(top))
             yield top
         finally:
-            release(self._place)
+            release(self.place)
 
 
 def _must_be_unused(directories: Sequence[str]) -> None:

@@ -87,6 +87,8 @@ def set_aside(folder: str, suffix: str) -> bool:
     """Rename a directory that has files, and make an empty one like it; tell whether there is an old one."""
     path = Path(folder).resolve()
     old = Path(f"{path}{suffix}")
+    if old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
+        return set_aside(folder, f"{suffix}.again")  # somebody has run the application on the empty directory
     if not old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
         path.rename(old)
     if old.exists() and not path.exists():

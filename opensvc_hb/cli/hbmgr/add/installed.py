@@ -61,7 +61,7 @@ def errors_of(place: Root, agent: InstalledAgent, new: ResolvedConfig) -> Iterat
             Unit(script, run).must_be_loadable()
         elif not script.startswith(mounts) and problem_with(script):
             yield f"{script} {problem_with(script)}"
-    for svcname in list_services(place):
+    for svcname in (each for each in list_services(place) if each != new.svcname):
         with contextlib.suppress(HbError):  # nobody can start that service
             other = ResolvedConfig(read(service_file(place, svcname), words=WORDS), svcname, new.node)
             shared = units & {unit for _, each in applications_of(other) for unit in each.units}

@@ -118,7 +118,7 @@ def _judge(place: Root, node: str, request: Request) -> Dict[str, Any]:
         warnings = [waits] * (value_of(new.reading, "container#1", "type") == "kvm")
     else:
         try:
-            create_file(new.loader, new.name, new.text, new.path.suffix, dry_run=True)
+            change.must_be_right(new.loader, new.name, new.path, new.text)
         except RefusedTextError as refused:
             return {"errors": [str(error) for error in refused.errors], "warnings": [], "runs": False}
         errors, warnings = _findings(new, request)
@@ -203,6 +203,14 @@ def mounts_of(place: Root, node: str, name: str) -> List[Tuple[str, str]]:
                 how = ["--bind"] if kind in ("bind", "none") else ["-t", kind or "auto"]
                 mounts.append((shlex.join(["mount", *how, dev, mnt]), mnt))
     return mounts
+
+
+def _obstacles(place: Root, node: str, request: Request) -> Dict[str, Any]:
+    """Return why the embedded agent would fail to start a service here."""
+    is_ours = choose(place).driver is Driver.EMBEDDED and _file_of(place, request["service"])
+    members = Loader(place, node).service(request["service"]).members if is_ours else ()
+    found = (it for each in members if not (each.disable or each.optional) for it in each.resource.concerns())
+    return {"errors": [str(text) for text in found if getattr(text, "prevents", False)]}
 
 
 def _parts(place: Root, node: str, request: Request) -> Dict[str, Any]:
@@ -322,6 +330,7 @@ STEPS: Mapping[str, Callable[[Root, str, Request], Dict[str, Any]]] = {
     "service data": _users_of_disk,
     "service contents": _contents,
     "service parts": _parts,
+    "service obstacles": _obstacles,
     "service stop": _stop,
     "service restart": _restart,
     "service write": _write,

@@ -7,6 +7,8 @@ import os
 from functools import partial
 from typing import Any, Iterator, List, Mapping, Sequence
 
+from opensvc_hb.agent.service_file.change import BadNameError
+from opensvc_hb.agent.service_file.names import is_service_name
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused, all_nodes
@@ -23,6 +25,8 @@ def remove(options: argparse.Namespace, place: Root) -> ExitCode:
 
 def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
     """Check all nodes, then stop and remove; `asks` has this node first."""
+    if not is_service_name(name):
+        raise BadNameError(name)
     try:
         found = {node: ask({"do": "service parts", "service": name}) for node, ask in asks.items()}
     except HbError as error:
