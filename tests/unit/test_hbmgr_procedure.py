@@ -9,6 +9,7 @@ import signal
 
 import pytest
 
+from opensvc_hb.cli.hbmgr import command
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
 from opensvc_hb.errors import ExitCode, HbError
 
@@ -73,6 +74,13 @@ def test_nothing_is_undone_after_a_final_step():
     with pytest.raises(Unfinished, match="2 of 3 steps are done, and stay so"):
         procedure().carry_out([step(log, "a"), step(log, "b", is_final=True), step(log, "c", do=fail)])
     assert log == ["a", "b"]
+
+
+def test_a_wrong_command_line_is_a_json_document(capsys):
+    """The parser ends the command before it has begun."""
+    with pytest.raises(SystemExit):
+        command.run(["add", "--format", "json"])
+    assert json.loads(capsys.readouterr().out)["code"] == 2
 
 
 def test_an_error_is_a_json_document(capsys):

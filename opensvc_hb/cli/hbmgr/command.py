@@ -12,7 +12,7 @@ import os
 import sys
 from functools import partial
 from importlib import import_module
-from typing import Any, ContextManager, List, Mapping, NoReturn, Optional, Sequence
+from typing import Any, ContextManager, Iterator, List, Mapping, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.command_end import run_to_end
 from opensvc_hb.cli.hbmgr.arguments import Run, make_parser, understood
@@ -47,7 +47,8 @@ def main(argv: Optional[Sequence[str]] = None) -> NoReturn:
 def run(argv: Sequence[str]) -> ExitCode:
     """Run one command; return its exit code or raise an HbError."""
     parser = make_parser(RUNS)
-    options = parser.parse_args(understood(argv, parser.texts))
+    with _usage_as_json(argv):
+        options = parser.parse_args(understood(argv, parser.texts))
     place = root()
     if options.command in _OF_A_CLUSTER and options.format != "json" and is_new(place):
         raise NoCluster
@@ -55,6 +56,22 @@ def run(argv: Sequence[str]) -> ExitCode:
         os.chdir("/")  # the working directory would keep a service's file system busy
     answer: ExitCode = options.run(options, place)
     return answer
+
+
+@contextlib.contextmanager
+def _usage_as_json(argv: Sequence[str]) -> Iterator[None]:
+    """Print a document for a wrong command line, too, if the command promises one for each error."""
+    try:
+        yield
+    except SystemExit as end:
+        if (
+            end.code
+            and {"json", "--format=json"} & set(argv)
+            and {"add", "remove", "drill", "setup"} & set(argv[:1])
+        ):
+            why = "the command line is wrong: standard error says how"
+            print_json({"ok": False, "code": end.code, "changed": False, "error": why})
+        raise
 
 
 def run_there(module: str, function: str, options: argparse.Namespace, place: Root) -> ExitCode:
