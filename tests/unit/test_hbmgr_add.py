@@ -61,6 +61,7 @@ class Cluster:
         self.script.chmod(0o755)
         monkeypatch.chdir(folder)
         monkeypatch.setattr(command, "nodes_running", lambda *_: ["n1"] * self.is_started)
+        monkeypatch.setattr(command, "is_at_rest", lambda *_: not self.is_started)
         monkeypatch.setattr(command.Adding, "_start", lambda _: setattr(self, "is_started", True))
 
     def ask(self, name):

@@ -193,6 +193,28 @@ def test_a_copy_whose_source_was_renamed_is_kept(cluster):
     assert (files_in(cluster.disk), files_in(cluster.data)) == (ROWS, {})
 
 
+@pytest.mark.parametrize(
+    ("state", "wish", "rests"),
+    [("FROZEN_STOP", None, True), ("STARTING", None, False), ("FROZEN_STOP", {"word": "on"}, False)],
+)
+def test_no_copy_is_made_again_once_the_cluster_may_start_the_service(monkeypatch, state, wish, rests):
+    """The daemon goes on with a start that a killed command has ordered."""
+    service = {"service": "web", "wish": wish, "instances": {"n1": {"state": state}}}
+    monkeypatch.setattr(node, "question", lambda *_: {"status": {"services": {"web": service}}})
+    assert node.is_at_rest(None, "web") is rests
+
+
+def test_a_file_that_was_edited_since_an_interruption_stays(cluster):
+    """The plan of the interrupted command is outdated."""
+    cluster.seen["n1"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
+    with pytest.raises(Killed):
+        cluster.add_all()
+    file = cluster.roots["n1"].etc / "web.env"
+    file.write_text(f"# edited\n{file.read_text()}")
+    cluster.add_all()
+    assert file.read_text().startswith("# edited")
+
+
 def test_a_finished_copy_that_somebody_has_used_is_never_deleted(cluster):
     """Its files have changed since, so they may be the only ones."""
     cluster.seen["n1"]["service write"] = lambda _: (_ for _ in ()).throw(Killed)

@@ -22,7 +22,7 @@ from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Data, amount, total_of
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, Survey
 from opensvc_hb.cli.hbmgr.add.directories import Content, must, note_of
-from opensvc_hb.cli.hbmgr.add.node import nodes_running
+from opensvc_hb.cli.hbmgr.add.node import is_at_rest, nodes_running
 from opensvc_hb.cli.hbmgr.add.wanted import Request
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question, tell
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
@@ -91,11 +91,12 @@ class Adding:
             raise WrongInvocation(f"add --data-from: write {', '.join(self._asks)} or {DISK}")
         files = {node: seen["file"] for node, seen in self._request.looked.items() if seen["file"]}
         kept = Plan(**json.loads(text_of(self._note) or "{}"))
-        is_resumed = bool(kept.text) and self._request.is_met_by(kept.text)
+        is_edited = files.get(self._own, kept.text) != kept.text
+        is_resumed = bool(kept.text) and not is_edited and self._request.is_met_by(kept.text)
         if is_resumed:
             self._run.say(f"an earlier hbmgr add {self._name} was interrupted: this one continues it")
             self._plan = kept
-        if files and is_resumed and kept.directories and not nodes_running(self._place, self._name):
+        if files and is_resumed and kept.directories and is_at_rest(self._place, self._name):
             # Somebody may have started the application by hand since, on the directories that were copied.
             steps = [step._replace(is_final=True) for step in self._all_steps(is_resumed, list(files))]
         else:

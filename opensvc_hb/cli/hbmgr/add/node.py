@@ -62,6 +62,14 @@ def nodes_running(place: Root, name: str) -> List[str]:
     return [node for node, one in instances.items() if one["state"] in UP]
 
 
+def is_at_rest(place: Root, name: str) -> bool:
+    """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
+    service = service_in(question(place, {"request": "status"})["status"], name)
+    states = {one["state"] for one in service.get("instances", {}).values()}
+    is_wanted = (service.get("wish") or {}).get("word") == "on"
+    return not is_wanted and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
+
+
 def _file_of(place: Root, name: str) -> Optional[Path]:
     if not is_service_name(name):
         raise BadNameError(name)
