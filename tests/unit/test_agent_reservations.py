@@ -6,7 +6,7 @@ import pytest
 from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.preflight import Finding, concerns_here
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.errors import ConfigurationError
@@ -203,6 +203,6 @@ def test_concerns_of_this_machine(site):
     site.service("bad", "[DEFAULT]\n")
     site.service("svc", BASE + VG + "[vg#2]\nvgname = off\ndisable = true\n")
     place = f"{site.root.etc}/svc.env:5: vg#1.vgname"
-    assert concerns_here(site.loader) == ((f"{place}: vgs: command not found", False),)
+    assert concerns_here(site.loader) == (Finding(f"{place}: vgs: command not found"),)
     site.results["vgs"] = CommandResult((), 5, '{"report": [{"vg": []}]}', 'Volume group "web" not found')
-    assert concerns_here(site.loader) == ((f"{place}: volume group web not found", False),)
+    assert concerns_here(site.loader) == (Finding(f"{place}: volume group web not found"),)

@@ -119,7 +119,8 @@ def test_a_helper_of_the_node_is_never_the_services(tmp_path, name):
         children = [int(each.stdout.readline()) for each in begun]
         own = {begun[1].pid, children[1]}
         wait_for(lambda: {each.pid for each in started_by(runtime, "web")} == own, "only the service's own")
-        found = ServiceProcesses("/", runtime, False, runtime=runtime).find(frozenset({"web"}))
+        # With the root "/" it would also find a service web of the lab's systemd nodes.
+        found = ServiceProcesses(runtime, runtime, False, runtime=runtime).find(frozenset({"web"}))
         assert {member.process.pid for member in found["web"]} == own
     finally:
         for each in begun:
