@@ -106,7 +106,8 @@ class Places:
         """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
         if not sources or _NO_DATA.match(inner) or any(is_below(path, self._covered) for path in sources):
             return
-        path = next((path for path in sources if volume_of(path)), sources[0])
+        # If a directory is mounted on an engine's own, the engine uses the later path.
+        path = next((path for path in reversed(sources) if volume_of(path)), sources[0])
         volume = volume_of(path)
         if _NAMELESS.fullmatch(volume):
             is_empty = not any(files for _, _, files in os.walk(path))

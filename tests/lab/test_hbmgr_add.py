@@ -22,6 +22,8 @@ def containers(readers):
     try:
         for node in readers.nodes:
             groups.prepare_podman(node)
+            store = 's,^graphroot.*,graphroot = "/etc/containers/storage",'  # the same path on both
+            node.run(["sed", "--in-place", store, "/etc/containers/storage.conf"]).check()
             readers.type(node, f"podman import --change 'CMD /bin/work' {image} shop:1")
         readers.type(readers.nodes[0], f"{ON_DISK} --timeout {TIMEOUT_S}")
         for node in readers.nodes:
@@ -52,7 +54,7 @@ def test_a_named_volume_moves_to_the_disk_and_stays_there_after_remove(readers, 
 
     readers.type(n1, f"{add} --move-data")
     assert "nothing to do" in readers.type(n1, f"{add} --move-data")
-    assert "warning" not in n1.run(["hbmgr", "check"]).out
+    assert "warning" not in n1.run(["bash", "-c", "hbmgr check"]).out
     readers.type(n1, "hbmgr switch shop")
     assert readers.type(n2, "podman exec shop sh -c 'cat /data/n; echo 18 >/data/n'") == "17\n"
     assert "mount --bind /srv/shop/.hbmgr/" in readers.type(n1, "hbmgr remove shop")
@@ -60,7 +62,7 @@ def test_a_named_volume_moves_to_the_disk_and_stays_there_after_remove(readers, 
     readers.type(n1, add)  # the disk knows its further directories
     assert readers.type(n1, "podman exec shop cat /data/n") == "18\n"
     readers.type(n1, "hbmgr off shop && svcmgr -s shop delete --rid fs#2 && hbmgr reload && hbmgr on shop")
-    assert "warning: shop: data that will not move" in n1.run(["hbmgr", "check"]).out
+    assert "warning: shop: data that will not move" in n1.run(["bash", "-c", "hbmgr check"]).out
     readers.wait(
         lambda: any("(volume rows)" in note for note in n1.status()["notes"]), "the status tells", 90
     )

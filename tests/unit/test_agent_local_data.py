@@ -6,6 +6,8 @@ import re
 import pytest
 
 from opensvc_hb.agent import local_data
+from opensvc_hb.agent.resource import CommandResult, ResourceContext
+from opensvc_hb.drivers.resource.fs.bind import FsBind
 from opensvc_hb.linux import started_mark, written_places
 from opensvc_hb.linux.mounts import parse_mountinfo, read_mounts
 from opensvc_hb.linux.written_places import Place, Places, folder_around
@@ -112,3 +114,16 @@ def test_the_daemon_looks_seldom_but_obeys_the_keyword_at_once(warnings, tmp_pat
     monkeypatch.delattr(local_data, "staying")
     assert warnings(at_once=False)
     assert not warnings(f"node_paths = {tmp_path}/data", at_once=False)
+
+
+@pytest.mark.parametrize(("home", "is_wrong"), [("/var/lib/docker", False), ("/data/docker", True)])
+def test_a_moved_volume_must_be_where_this_node_s_engine_looks(home, is_wrong):
+    """Otherwise the container gets a new, empty volume after a takeover."""
+    place = "/var/lib/docker/volumes/rows/_data"
+
+    def run(argv, _limit_s):
+        return CommandResult(argv, int(argv[0] != "docker"), f"{home}\n", "")
+
+    context = ResourceContext("n1", "db", ("n1",), (), "/e", "/v", "/l", "/t", run, print, print, print)
+    bind = FsBind("fs#2", {"type": "bind", "dev": "/", "mnt": place}, context)
+    assert any(f"keeps its volumes below {home}" in text for text in bind.concerns()) is is_wrong

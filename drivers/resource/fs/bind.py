@@ -5,15 +5,16 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 from pathlib import Path
-from typing import Callable, Sequence, Tuple
+from typing import Callable, Iterator, Sequence, Tuple
 
-from opensvc_hb.agent.resource import Concern, absolute_path
+from opensvc_hb.agent.resource import ActionError, Concern, absolute_path
 from opensvc_hb.linux.mounts import Mount, location, real_path
-from opensvc_hb.linux.written_places import volume_of
+from opensvc_hb.linux.written_places import is_below, volume_of
 
 from .._commands import must
-from .._needs import installed
 from .._places import place_of
 from ._file_system import FileSystem, fs_keywords
 from ._unmounting import MOUNT_TIMEOUT_S
@@ -34,11 +35,27 @@ class FsBind(FileSystem):
 
     def make_mount_point(self) -> None:
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
-        volume = volume_of(self.mnt)
-        engine = "podman" if "/containers/storage/" in self.mnt else "docker"
-        if volume and not Path(self.mnt).exists() and installed(engine):
-            must(self.context, [engine, "volume", "create", volume], MOUNT_TIMEOUT_S)
+        if volume_of(self.mnt) and not Path(self.mnt).exists():
+            for engine in (engine for engine, home in self._engines() if is_below(self.mnt, [home])):
+                must(self.context, [engine, "volume", "create", volume_of(self.mnt)], MOUNT_TIMEOUT_S)
         super().make_mount_point()
+
+    def concerns(self) -> Tuple[str, ...]:
+        """Also report a volume's place that no engine uses here: its container would get an empty volume."""
+        homes = [home for _, home in self._engines()] if volume_of(self.mnt) else []
+        if not homes or is_below(self.mnt, homes):
+            return super().concerns()
+        what = f"this node keeps its volumes below {' and '.join(homes)}, so it would not use {self.mnt}"
+        remedy = "give the engine the same data directory on all nodes"
+        return (*super().concerns(), Concern(f"{what}: {remedy}", "mnt", prevents=True))
+
+    def _engines(self) -> Iterator[Tuple[str, str]]:
+        """Yield each container engine that answers, with its data directory."""
+        for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
+            with contextlib.suppress(ActionError):
+                done = self.context.run([engine, "info", "--format", f"{{{{.{field}}}}}"], MOUNT_TIMEOUT_S)
+                if done.status == 0 and done.stdout.startswith("/"):
+                    yield engine, os.path.realpath(done.stdout.strip())
 
     def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises bind mounts of our directory by device and inner path."""
