@@ -6,6 +6,7 @@
 import glob
 import os
 import subprocess
+import time
 
 import opensvc_hb_actions as actions
 from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, NOT_RUNNING, SOCKET, UNDETERMINED
@@ -13,6 +14,7 @@ from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
 
 STARTED = os.path.dirname(SOCKET) + "/%s.started"
 """The daemon's flag of a service that runs here: see `linux/started_mark.py`."""
+PROBED_WITHIN_S = 30
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
 IDLE = ("STOPPED", "FROZEN_STOP")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
@@ -34,8 +36,8 @@ def act(name, action, options, log, by_agent):
     try:
         if meaning == actions.REFUSED:
             raise DaemonError("%s is managed by a heartbeat: %s" % (name, instead.format(name)))
-        if meaning == actions.PART and action in ("start", "restart") and runs_elsewhere(name):
-            log.warning("%s runs on %s: what you start here runs twice" % (name, runs_elsewhere(name)))
+        if meaning == actions.PART:
+            must_not_run_twice(name, action, options)
         elif meaning == actions.WHEN_OFF:
             must_be_off(name)
         elif meaning == actions.WHEN_IDLE and runs_here(options["svcname"]):
@@ -172,9 +174,29 @@ def runs_here(svcname):
         return not mark.read().startswith(("ended", "stopped"))  # by the guardian
 
 
+def must_not_run_twice(name, action, options):
+    """Refuse to start a part of a service that runs on another node, unless it is a standby resource."""
+    rids = options.get("rid") or []
+    rids = set(rids if isinstance(rids, list) else rids.split(","))
+    resources = getattr(options.get("service"), "resources_by_id", {})
+    is_standby = action == "startstandby" or (rids and all(stays_up(resources.get(rid)) for rid in rids))
+    if "start" in action and not is_standby and runs_elsewhere(name):
+        what = "%s runs on %s, so nothing of it is started here" % (name, runs_elsewhere(name))
+        raise DaemonError("%s: type takeover to bring it here, or startstandby" % what)
+
+
+def stays_up(resource):
+    """Tell whether a resource of any agent runs on this node without its service."""
+    return getattr(resource, "is_standby", False) or os.uname()[1].lower() in getattr(resource, "always_on", ())
+
+
 def must_be_off(name):
     """Raise DaemonError unless the daemon knows that every node keeps a service stopped."""
-    instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
+    for _ in range(PROBED_WITHIN_S):  # `deploy` asks while the daemon is probing the new service
+        instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
+        if instance.get("state") != "UNKNOWN":
+            break
+        time.sleep(1)
     if instance.get("code") == NO_SUCH_SERVICE:  # it was just created, or is not the heartbeat's
         return
     if not instance.get("ok"):
@@ -249,4 +271,5 @@ def options_of(service, args, kwargs):
         options.update((name.replace("parm_", ""), value) for name, value in found.items() if value)
     if args and isinstance(args[0], list) and args[0]:  # before 1.8 the first argument is the rids
         options["rid"] = args[0]
+    options["service"] = service  # agent 2.1 builds its resources later
     return options
