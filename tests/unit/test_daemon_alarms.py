@@ -21,6 +21,7 @@ from opensvc_hb.core.node_state import Claim, Fence, Liveness
 from opensvc_hb.core.reservations_lost import WATCH
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED, RULES
 from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.target import TargetOrder, TargetState
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
 from opensvc_hb.daemon.alarms.commands import advised
@@ -401,3 +402,19 @@ def test_a_line_to_a_third_node_needs_no_interface_here(nodes, error, is_said):
     counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, failing=True, last_error=error)}
     found = alarms(AlarmInput(make_node(config, [], peer), NOW, counters=counters))
     assert any("DOWN here, and tried again" in alarm.text for alarm in found) == is_said
+
+
+@pytest.mark.parametrize(
+    ("word", "there", "is_told"),
+    [
+        (TargetState.ON, State.FROZEN_STOP, True),
+        (TargetState.ON, State.STARTED, False),
+        (TargetState.OFF, State.FROZEN_STOP, False),
+    ],
+)
+def test_a_service_that_is_to_run_but_is_frozen_on_all_nodes_is_an_alarm(word, there, is_told):
+    """An agent's `stop --local` on one node after the other leaves it so."""
+    whole = pair(State.FROZEN_STOP, make_entry(there))
+    frozen = replace(whole.instances["svc1"], wish=TargetOrder(word, 1, HERE), since=NOW - 60.0)
+    texts = told(replace(whole, instances={"svc1": frozen}))
+    assert any(text.endswith("to start it here: hbmgr unfreeze svc1") for text in texts) is is_told

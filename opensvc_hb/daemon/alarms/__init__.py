@@ -37,6 +37,7 @@ SUBJECTS: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     services.up_though_stopped,
     services.endangered,
     services.lacking,
+    services.frozen_everywhere,
     disks.stopped_for_disks,
     disks.fought_for,
     disks.unprotected,

@@ -15,6 +15,7 @@ from opensvc_hb.core.situation import Rule
 from opensvc_hb.core.split_brain import HEALED
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.takeover_candidates import candidates
+from opensvc_hb.core.target import TargetState
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand, followed_by
 from opensvc_hb.daemon.alarms.causes import cause_of
 from opensvc_hb.daemon.alarms.commands import advised
@@ -140,6 +141,19 @@ def lacking(sight: AlarmInput) -> Iterator[Alarm]:
     for name, instance in sight.state.instances.items():
         if instance.lacks and instance.state in _STOPPED and instance.action is None:
             yield Alarm(f"it could not start here: {instance.lacks}", name)
+
+
+def frozen_everywhere(sight: AlarmInput) -> Iterator[Alarm]:
+    """Report services that are to run, but that operators have frozen on one node after the other."""
+    state = sight.state
+    for name, instance in state.instances.items():
+        is_wanted = instance.wish is not None and instance.wish.word is TargetState.ON
+        is_frozen = instance.state is State.FROZEN_STOP and sight.now >= instance.since + SETTLES_S
+        if is_wanted and is_frozen and not (instance.freeze and instance.freeze.who in (HEALED, MONITOR)):
+            others = [state.peers[it] for it in state.config.services[name].nodes if it in state.peers]
+            if all(peer.state_of(name) is State.FROZEN_STOP for peer in others):
+                what = "its target is on, but it is frozen on all its nodes; to start it here:"
+                yield Alarm(TextWithCommand(what, f"hbmgr unfreeze {name}"), name)
 
 
 def without_a_file(sight: AlarmInput) -> Iterator[Alarm]:
