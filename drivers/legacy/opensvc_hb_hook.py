@@ -98,7 +98,11 @@ def with_checks(module):
 
     def action(self, verb, options=None):
         is_ours = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
-        return 1 if is_ours and refuses(verb, "leave_node", verb == "drain") else act(self, verb, options)
+        if is_ours and refuses(verb, "leave_node", verb == "drain"):
+            return 1
+        status = act(self, verb, options)
+        waits = is_ours and verb == "drain" and not status and getattr(self.options, "wait", False)
+        return 1 if waits and refuses(verb, "wait_until_drained", None) else status
 
     def create_service(self, paths, options):
         # `deploy` and `create` replace the file first; without a source, by an empty one.

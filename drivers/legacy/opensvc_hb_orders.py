@@ -9,12 +9,13 @@ import subprocess
 import time
 
 import opensvc_hb_actions as actions
-from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, NOT_RUNNING, SOCKET, UNDETERMINED
+from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, NOT_RUNNING, ORDER_S, SOCKET, UNDETERMINED
 from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
 
 STARTED = os.path.dirname(SOCKET) + "/%s.started"
 """The daemon's flag of a service that runs here: see `linux/started_mark.py`."""
 PROBED_WITHIN_S = 30
+DRAINED_WITHIN_S = 660  # longer than the usual `stop_timeout`
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
 IDLE = ("STOPPED", "FROZEN_STOP")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
@@ -130,6 +131,17 @@ def leave_node(is_drain):
             DAEMON.instance_now(name)  # without the daemon nothing is handed over
             if not is_drain:
                 shut_down(name, "om daemon shutdown", False)
+
+
+def wait_until_drained(_argument):
+    """Wait until no service runs or stops here: the agent's `drain --wait` returns before that."""
+    for _ in range(DRAINED_WITHIN_S):
+        instances = DAEMON.ask({"request": "instances"}, ORDER_S).get("instances") or {}
+        left = sorted(name for name in instances if instances[name].get("state") not in IDLE)
+        if not left:
+            return
+        time.sleep(1)
+    raise DaemonError("%s has not left this node: see hbmgr status" % ", ".join(left))
 
 
 def shut_down(name, reason, is_drained):

@@ -213,7 +213,7 @@ def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optio
             return None  # it starts there
         if instance.freeze is not None and instance.freeze.who == AGENT:
             return ExitCode.REFUSED, f"target on, but frozen {thaw_first(turn.config.services[name].svcname)}"
-        return ExitCode.REFUSED, f"target on, but frozen here{_by(instance)}: unfreeze it"
+        return ExitCode.REFUSED, f"target on, but frozen here{_by(instance)}: hbmgr unfreeze {name}"
     if rule.verdict is not Verdict.HOLD or rule.id in _PASSING:
         return None
     hindrance = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""

@@ -544,3 +544,18 @@ def test_a_node_that_agent_2_1_freezes_by_itself_is_not_frozen_by_a_person(tmp_p
     assert agent.is_frozen("web")
     agent_runs(MISSING)
     assert agent.is_frozen("web")
+
+
+DRAINED = """
+import opensvc_hb_orders as orders
+states = ["STARTED", "STOPPING", "FROZEN_STOP"]
+orders.DAEMON.ask = lambda *_: {"instances": {"web": {"state": states.pop(0)}}}
+orders.time.sleep = lambda _seconds: None
+orders.wait_until_drained(None)
+print(len(states))
+"""
+
+
+def test_a_drain_with_wait_ends_only_when_the_service_has_stopped():
+    """People type `om node drain --wait && reboot`."""
+    assert subprocess.check_output([sys.executable, "-B", "-c", DRAINED], cwd=DRIVER.parent) == b"0\n"
