@@ -134,7 +134,8 @@ class ServiceProcesses:
 
     def end(self, svcnames: FrozenSet[str], with_stops: bool = True) -> Members:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
-        withdraw(self._runtime, units_of(it for name in svcnames for it in self._declared.get(name, ())))
+        units = units_of(it for name in svcnames for it in self._declared.get(name, ()))
+        withdraw(self._runtime, units)
         stopped: Dict[Tuple[int, int], ServiceProcess] = {}
         for _ in range(ROUNDS_MAX):
             members = self.find(svcnames)
@@ -149,6 +150,7 @@ class ServiceProcesses:
         for member in stopped.values():
             self._send(member.process, signal.SIGKILL)
             doomed.setdefault(member.svcname, []).append(member)
+        withdraw(self._runtime, units)  # a status may have permitted a unit whose processes still lived
         return {svcname: tuple(several) for svcname, several in doomed.items()}
 
     # -- marks ------------------------------------------------------------------------------------

@@ -245,17 +245,24 @@ class Belongings:
                 for cached in ("pulled_in", "holdings", "lasting_containers"):
                     vars(self).pop(cached, None)
             drop_ins.ensure(self.holdings, svcname, found)
-        self._permit(svcname)
-
-    def _permit(self, svcname: str) -> None:
         for unit in (*self.units, *self.pulled_in):
             unit_groups.permit(self._runtime, unit, svcname)
 
     def adopt(self, svcname: str) -> None:
         """If the application's unit runs here, permit all its units: a restart would otherwise stop them."""
-        if any(map(self._is_permitted, self.units)) or any(map(unit_groups.processes_of, self.units)):
-            with contextlib.suppress(OSError, ActionError):  # the next status tries again
-                self._permit(svcname)
+        with contextlib.suppress(OSError, ActionError):  # the next status tries again
+            pulled_in = self.pulled_in  # first, because systemd may take seconds to answer
+            is_permitted = any(map(self._is_permitted, self.units))
+
+            def runs() -> bool:
+                return any(map(self._is_permitted if is_permitted else unit_groups.processes_of, self.units))
+
+            wanted = pulled_in if is_permitted else (*self.units, *pulled_in)
+            new = [unit for unit in wanted if not self._is_permitted(unit)] if runs() else []
+            for unit in new:
+                unit_groups.permit(self._runtime, unit, svcname)
+            if new and not runs():  # a stop or the guardian was at work: a `Restart=` must find no permit
+                unit_groups.withdraw(self._runtime, new)
 
     def protect(self, svcname: str) -> None:
         """Permit the units that were pulled in after the start, and remove the restart policies."""

@@ -1,0 +1,42 @@
+"""A status that overlaps with the end of a service must leave no unit permitted to start."""
+
+import pytest
+
+from opensvc_hb.linux import unit_groups
+from opensvc_hb.linux.belongings import Application, Belongings
+
+UNITS = ("app.service", "queue.service")
+
+
+@pytest.fixture
+def app(tmp_path):
+    """A running application that pulls in a unit which has no permit yet."""
+    unit_groups.permit(str(tmp_path), "app.service", "app")
+    made = Belongings(Application(UNITS[:1]), str(tmp_path), None)
+    made.graph.pulled_in = lambda *_: ["queue.service"]
+    return made
+
+
+def permitted(runtime):
+    return [unit for unit in UNITS if unit_groups.is_permitted(str(runtime), unit)]
+
+
+def test_a_unit_that_a_running_application_pulls_in_is_permitted(app, tmp_path):
+    """Its own `Restart=` must go on working."""
+    app.adopt("app")
+    assert permitted(tmp_path) == list(UNITS)
+
+
+def test_an_end_while_systemd_is_asked_leaves_no_permit(app, tmp_path):
+    """Otherwise `Restart=always` starts the unit again, next to the node that has taken over."""
+    app.graph.pulled_in = lambda *_: unit_groups.withdraw(str(tmp_path), UNITS) or ["queue.service"]
+    app.adopt("app")
+    assert permitted(tmp_path) == []
+
+
+def test_an_end_just_before_a_permit_is_written_leaves_none(app, tmp_path, monkeypatch):
+    """The permit is taken back at once."""
+    permit = unit_groups.permit
+    monkeypatch.setattr(unit_groups, "permit", lambda *it: unit_groups.withdraw(it[0], UNITS) or permit(*it))
+    app.adopt("app")
+    assert permitted(tmp_path) == []
