@@ -80,8 +80,8 @@ class Cluster:
             said = json.loads(json.dumps(ask(request)))
             if request["do"] == "service look":
                 said = {**said, "addresses": NODES[name], **seen}
-            if request["do"] == "service judge":  # this machine has no eth5
-                lacking = ("interface eth", "shop", "/d ", "/other ")
+            if request["do"] == "service judge":  # this machine has no eth5, and its own engines
+                lacking = ("interface eth", "shop", "/d ", "/other ", "keeps its volumes")
                 said["errors"] = [line for line in said["errors"] if not any(it in line for it in lacking)]
                 said.update(seen.get("judged", {}))
             return said
