@@ -406,6 +406,13 @@ def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, m
         removed(cluster)
 
 
+def test_remove_claims_no_stop_of_a_service_that_no_daemon_knows(cluster, monkeypatch):
+    """Its application may run on, with its disk mounted."""
+    cluster.add_all()
+    monkeypatch.setattr(node, "question", lambda *_: {"status": {"services": {}}})
+    assert removed(cluster).said[-1].endswith("nothing was stopped: look whether it still runs")
+
+
 def test_a_removed_unit_needs_its_disk_until_a_service_has_it_again(tmp_path):
     """The unit may be enabled, and a boot would start it on an empty directory."""
     drop_ins = DropIns("/run/opensvc", lambda argv, _limit_s: CommandResult(argv, 0, "", ""), tmp_path)

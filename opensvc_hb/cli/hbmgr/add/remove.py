@@ -53,6 +53,9 @@ def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
         steps.append(Step(f"remove its file on {node}", partial(_remove, asks[node], name), is_final=True))
     run.show(steps)
     run.carry_out(steps)
+    if first is None:
+        run.say(f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs")
+        return ExitCode.DONE
     for line in _what_stays(name, next(iter(found.values()))):
         run.say(line)
     return ExitCode.DONE
