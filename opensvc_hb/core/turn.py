@@ -124,7 +124,7 @@ class Turn:
     def update(self, **changes: object) -> None:
         """Change fields of the node's state; the state is copied only if a value differs."""
         if any(getattr(self.state, name) is not value for name, value in changes.items()):
-            self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # getattr checks the names
+            self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # names are checked there
 
     def all_dirty(self) -> None:
         """Re-evaluate every instance before the turn ends."""

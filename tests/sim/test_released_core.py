@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import importlib
+from types import SimpleNamespace
+
 import pytest
 import released_core
+import released_names
 
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.deeds import Hands
@@ -20,6 +24,35 @@ WISHES = ("on", "off", "hold", "retry")
 @pytest.fixture(scope="module")
 def laid_out(released_source, tmp_path_factory):
     released_core.lay_out(released_source, tmp_path_factory.mktemp("core"))
+
+
+def test_each_name_of_the_release_is_translated(laid_out):
+    """A record of the release survives the way to today and back."""
+    translator = released_core.Translator()
+    old = importlib.import_module(f"{released_core.PACKAGE}.core.node_state")
+    moved = {"yielding": old.Purpose.LEASE, "handing_until": 5.0}
+    then = old.Instance("web", old.State.STARTING, **moved)
+    today = translator.translate(then)
+    assert type(today).__module__.startswith("opensvc_hb.")
+    assert translator.translate(today) == then
+
+
+@pytest.mark.parametrize(
+    ("table", "name", "wrong"),
+    [
+        ("CLASSES", "Beat", "NoSuchClass"),
+        ("CLASSES", "ResetNode", "ResetNode"),
+        ("FIELDS", "Beat.left", "no_such_field"),
+        ("FIELDS", "NodeState.sequence", "lease.no_such_field"),
+        ("FIELDS", "Beat.never_released", "left"),
+        ("MEMBERS", "Purpose.LEASE", "NO_SUCH_MEMBER"),
+    ],
+)
+def test_a_name_without_a_partner_is_an_error(laid_out, table, name, wrong):
+    """Otherwise a renamed field would silently get its default value."""
+    names = SimpleNamespace(**{**vars(released_names), table: {**vars(released_names)[table], name: wrong}})
+    with pytest.raises(released_core.NameIsMissing, match=name):
+        released_core.Translator(names)
 
 
 def perform(scene, deeds, released):
