@@ -121,10 +121,10 @@ def answer_of_down(detail: str) -> ProbeStatus:
     return ProbeStatus.STOPPED if detail == STOPPED else ProbeStatus.UPGRADING
 
 
-def alarms_of(document: Mapping[str, Any]) -> Tuple[str, ...]:
-    """Return the alarms that resources report in a status document, whatever their status."""
+def alarms_of(document: Mapping[str, Any]) -> Tuple[Tuple[str, str], ...]:
+    """Return the rid and the text of each alarm that a resource reports, whatever its status."""
     return tuple(
-        f"{rid}: {text[len(ALARM) :]}"
+        (rid, text[len(ALARM) :])
         for rid, resource in document.get("resources", {}).items()
         for text in _messages(str(resource.get("log", "")))
         if text.startswith(ALARM)

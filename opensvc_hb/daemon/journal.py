@@ -75,12 +75,12 @@ class JournalStatistics:
 
     unwritten: int  # entries that wait for the disk
     lost: int  # since the start
-    waited_s: float = field(default=0.0, compare=False)  # the oldest; infinite where a write has failed
+    waited_s: float = field(default=0.0, compare=False)  # the oldest; infinite if writes fail or overflow
 
     @property
     def is_in_trouble(self) -> bool:
-        """Tell whether entries were lost, or have waited too long to be written."""
-        return self.lost > 0 or (self.unwritten > 0 and self.waited_s > PATIENCE_S)
+        """Tell whether entries have waited too long to be written; earlier losses do not count."""
+        return self.unwritten > 0 and self.waited_s > PATIENCE_S
 
 
 def wall_text(at_s: Optional[float] = None) -> str:
@@ -293,7 +293,7 @@ class JournalThread:
         with self._changed:
             waiting = len(self._queue) + self._of_writer.unwritten
             waited_s = self._writer.clock() - self._queue[0].at_s if self._queue else 0.0
-            if self._of_writer.unwritten:
+            if self._of_writer.unwritten or len(self._queue) >= self._queue_max:
                 waited_s = float("inf")
             return JournalStatistics(waiting, self._dropped + self._of_writer.lost, waited_s)
 

@@ -18,9 +18,9 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Seque
 
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import ResourcesReported
-from opensvc_hb.core.health import alarms_of
 from opensvc_hb.core.states import Avail
-from opensvc_hb.daemon.alarms.services import standby_alarms
+from opensvc_hb.daemon.alarms.alarm_input import Alarm
+from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.daemon.status_schedule import MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
@@ -53,7 +53,7 @@ class _Document:
     made: str
     began_at: float
     report: ResourcesReported  # what the monitor is told of it
-    alarms: Tuple[str, ...] = ()  # what it wants somebody to look at
+    alarms: Tuple[Alarm, ...] = ()  # what it wants somebody to look at
     holds: Optional[List[str]] = None  # what belongs to the service now; None if that is unknown
     warnings: Tuple[str, ...] = ()  # lines for the status that are no alarms
 
@@ -120,10 +120,9 @@ class Statuses:
         documents, now = self._snapshot.items(), self.clock()
         return {name: FreshStatus(it.unpacked(), max(0.0, now - it.began_at)) for name, it in documents}
 
-    def alarms(self) -> Mapping[str, Tuple[str, ...]]:
-        """Return the problems that the resources of each service report, by hb name."""
-        documents = self._snapshot.values()
-        return {known.report.service: known.alarms for known in documents if known.alarms}
+    def alarms(self) -> List[Alarm]:
+        """Return the problems that the resources of all services report."""
+        return [alarm for _svcname, known in sorted(self._snapshot.items()) for alarm in known.alarms]
 
     def warnings(self) -> List[str]:
         return sorted(line for known in self._snapshot.values() for line in known.warnings)
@@ -192,7 +191,7 @@ class Statuses:
             document = read_status(answer.text)
             known = _Document(
                 *(says, made, began - answer.age_s, report_of(name, document)),
-                alarms=(*alarms_of(document), *standby_alarms(answer.svcname, document)),
+                alarms=tuple(resource_alarms(name, answer.svcname, document)),
                 holds=document.get("holds"),
                 warnings=tuple(document.get("warnings", ())),
             )

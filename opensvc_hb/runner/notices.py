@@ -32,6 +32,8 @@ _VARIABLES = {
     "OPENSVC_FROM": "from",
     "OPENSVC_TO": "to",
     "OPENSVC_PEER": "peer",
+    "OPENSVC_ALARM": "alarm",
+    "OPENSVC_SEVERITY": "severity",
 }
 
 

@@ -14,7 +14,7 @@ from opensvc_hb.agent.status.looking import look_at
 from opensvc_hb.cli import mass_command
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.alarms.alarm_input import Notices
-from opensvc_hb.daemon.alarms.services import standby_alarms
+from opensvc_hb.daemon.alarms.services import resource_alarms
 
 UNIT = Path(__file__).parents[2] / "conf.d/systemd/opensvc-hb-boot.service"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -52,17 +52,17 @@ def test_a_standby_script_is_an_alarm_until_the_boot_has_started_it(tmp_path):
     script.chmod(0o755)
     app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
     site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
-    (alarm,) = standby_alarms("svc", look_at(site.loader, "svc"))
-    assert (alarm[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
-    notices = Notices(resources={"svc1": (alarm,)})
+    (alarm,) = resource_alarms("svc1", "svc", look_at(site.loader, "svc"))
+    assert (alarm.text[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
+    notices = Notices(resources=[alarm])
     for state, age_s, is_told in [
         (State.STOPPED, 60, True),
         (State.STOPPED, 1, False),
         (State.STARTED, 60, False),
     ]:
-        assert (alarm in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
+        assert (alarm.line in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
     assert (boot(site), site.journal) == (0, [])
-    assert standby_alarms("svc", look_at(site.loader, "svc")) == ()
+    assert not list(resource_alarms("svc1", "svc", look_at(site.loader, "svc")))
 
 
 def test_a_halt_stops_the_services_without_a_heartbeat(tmp_path, monkeypatch):

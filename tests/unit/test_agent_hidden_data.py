@@ -56,7 +56,7 @@ def test_it_is_an_alarm_and_a_start_ends_it(data, tmp_path):
     folder, program = data
     site = Site(tmp_path)
     site.service("svc", BASE + MOUNTED.format(mnt=folder))
-    (alarm,) = alarms_of(look_at(site.loader, "svc"))
+    ((_rid, alarm),) = alarms_of(look_at(site.loader, "svc"))
     assert f"process {program.pid} " in alarm
     assert f"below {folder}" in alarm
     run_action(site.loader, site.loader.service("svc"), "start", Options())

@@ -144,7 +144,7 @@ def test_whom_the_peer_hears_is_another_machine():
     assert rule(state) == "T1"
     (entry,) = [entry for entry in only(effects, fx.Journal) if entry.kind == "alarm"]
     assert entry.text == "another machine uses the name deb1"
-    texts = [alarm.text for alarm in alarms(AlarmInput(state, NOW + 1.0))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW + 1.0))]
     assert any(text.startswith("another machine uses the name deb1 (deb2 hears it)") for text in texts)
 
 
@@ -251,7 +251,7 @@ def test_the_original_is_told_by_its_peer_and_goes_on():
     assert (after.instances["svc1"].state, after.look, after.twin_at) == (State.STARTED, None, NOW)
     (entry,) = [entry for entry in only(effects, fx.Journal) if entry.kind == "alarm"]
     assert entry.text == "another machine was switched on as deb1"
-    texts = [alarm.text for alarm in alarms(AlarmInput(after, NOW))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(after, NOW))]
     assert (
         "another machine sends heartbeats as deb1: rename it; first type there: systemctl stop opensvc-hb"
         in texts

@@ -672,7 +672,7 @@ def test_what_was_guarded_stays_so_while_its_file_cannot_be_read():
     state, effects = step(state, SlotWritten(OWN_SLOT, 7, state.sequence, NOW + 0.5), NOW + 0.6)
     assert state.phase is Phase.RUNNING
     assert only(effects, fx.ArmGuardian)[-1].services == (("db", "db"), ("web", "web"))
-    told = [alarm.text for alarm in alarms(AlarmInput(state, NOW + 0.6)) if alarm.service == "web"]
+    told = [alarm.line for alarm in alarms(AlarmInput(state, NOW + 0.6)) if alarm.service == "web"]
     assert told[0].startswith("it ran here when this daemon started, and its file cannot be read")
 
     mended, effects = step(state, ConfigurationChanged(made), NOW + 0.7)
@@ -972,6 +972,6 @@ def test_a_boot_alone_tells_what_is_waited_for(links, end):
     made = make_config(links=links, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)
     state = make_node(made, [make_instance(State.STOPPED)], peer, started_at=NOW - 6.0)
-    texts = [alarm.text for alarm in alarms(AlarmInput(state, NOW))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW))]
     begin = f"{peer.node} was not heard since this daemon started: {end}"
     assert f"{begin}; if its daemon does not run, type there: systemctl start opensvc-hb" in texts

@@ -272,7 +272,7 @@ def test_a_node_with_a_watchdog_is_reset_before_it_says_or_stops_anything():
     assert "this node was reset" in [entry.text for entry in only(effects, fx.Journal)]
     assert not only(effects, fx.Persist)[0].stored.peers["deb2"].has_reset_us, "said once"
     (alarm,) = takeovers(AlarmInput(booted, NOW + 5.0))
-    assert alarm.text.startswith("deb2 had taken over, so this node was reset")
+    assert alarm.line.startswith("deb2 had taken over, so this node was reset")
 
 
 def test_a_reset_that_is_refused_is_forgotten():
@@ -378,14 +378,14 @@ def test_both_nodes_show_it_for_an_hour():
     """Whoever is called for it finds who took over, and when."""
     woken, _ = receive(node(), word(node()))
     (alarm,) = takeovers(AlarmInput(woken, NOW + 60.0))
-    assert "deb2 had taken over" in alarm.text
-    assert "60 s ago" in alarm.text
+    assert "deb2 had taken over" in alarm.line
+    assert "60 s ago" in alarm.line
     assert not list(takeovers(AlarmInput(woken, NOW + SHOWN_S)))
     taker = node(taken=AcquiredLease(THEIR_LIFE, (7, 250)))
     taker, _ = receive(taker, word(taker, taken=False))
     (alarm,) = takeovers(AlarmInput(taker, NOW + 1.0))
-    assert alarm.text.startswith("deb2 came back 1 s ago, and still ran")
-    assert "paused" not in alarm.text, "it may have been cut off"
+    assert alarm.line.startswith("deb2 came back 1 s ago, and still ran")
+    assert "paused" not in alarm.line, "it may have been cut off"
 
 
 def test_the_word_travels_in_a_flag_that_older_releases_read_over():

@@ -64,8 +64,8 @@ def test_it_ends_at_once_and_takes_nothing_back():
     state, effects = ended(state, effects)
     assert state.instances["svc1"].state is State.FROZEN_STOP
     (alarm,) = [alarm for alarm in alarms(AlarmInput(state, NOW + 1)) if alarm.service == "svc1"]
-    assert TAKEN.what in alarm.text
-    assert "hbmgr confirm-dead deb2" in alarm.text
+    assert TAKEN.what in alarm.line
+    assert "hbmgr confirm-dead deb2" in alarm.line
     state, _ = command(state, Verb.UNFREEZE, NOW + 2, force=True)
     assert state.instances["svc1"].state in (State.STOPPED, State.STARTING)
 
@@ -184,7 +184,7 @@ def test_of_two_silent_nodes_each_must_be_called_dead():
     state = make_node(made, [instance], peers=peers)
     state, _ = step(state, PeerConfirmedDead(7, "deb2", "joe", "its plug is pulled"), NOW)
     assert rule_ids(state, NOW) == {"K4"}
-    (text,) = [alarm.text for alarm in alarms(AlarmInput(state, NOW)) if alarm.service == "svc1"]
+    (text,) = [alarm.line for alarm in alarms(AlarmInput(state, NOW)) if alarm.service == "svc1"]
     assert ("confirm-dead deb3" in text, "confirm-dead deb2" in text) == (True, False)
     state, _ = step(state, PeerConfirmedDead(8, "deb3", "joe", "its plug is pulled"), NOW + 1)
     assert state.instances["svc1"].state is State.STARTING
@@ -206,7 +206,7 @@ def test_a_node_that_was_heard_since_it_was_called_dead_may_have_the_disks_again
 def test_nobody_is_told_to_confirm_a_node_dead_that_is_heard():
     """It does not hear this one, and would be taken for dead."""
     for liveness, is_told in ((Liveness.ONE_WAY, False), (Liveness.UNKNOWN, True)):
-        texts = [alarm.text for alarm in alarms(AlarmInput(away(liveness), NOW)) if alarm.service == "svc1"]
+        texts = [alarm.line for alarm in alarms(AlarmInput(away(liveness), NOW)) if alarm.service == "svc1"]
         assert [("confirm-dead" in text, "hbmgr links" in text) for text in texts] == [(is_told, True)]
 
 
@@ -332,8 +332,8 @@ def test_a_stranger_that_takes_the_disks_again_and_again_is_fought_three_times(l
     state = lost_to(stopped, links, (NOW - 120, NOW - 60))
     assert rule_ids(state, NOW + 1) == {"O4"}
     (alarm,) = [alarm for alarm in alarms(AlarmInput(state, NOW + 1)) if alarm.service == "svc1"]
-    assert TAKEN.what in alarm.text
-    assert "hbmgr unfreeze svc1" in alarm.text
+    assert TAKEN.what in alarm.line
+    assert "hbmgr unfreeze svc1" in alarm.line
     state, _ = command(state, Verb.UNFREEZE, NOW + 1.1)
     assert state.instances["svc1"].strange_at == ()
 

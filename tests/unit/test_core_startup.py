@@ -435,7 +435,7 @@ def test_a_service_that_ran_when_it_was_removed_is_an_alarm_until_it_is_back():
     state, _ = changed(running(), "svc2", is_final=True)
     assert state.abandoned == {"svc1": State.STARTED}
     (alarm,) = [a for a in alarms(AlarmInput(state, NOW)) if a.service == "svc1"]
-    assert "it was STARTED here: it is unmanaged now" in alarm.text
+    assert "it was STARTED here: it is unmanaged now" in alarm.line
     state, _ = changed(state, "svc1", "svc2")
     assert state.abandoned == {}
 
@@ -445,7 +445,7 @@ def test_a_service_that_was_renamed_while_it_ran_is_an_alarm_until_an_operator_f
     state, _ = changed(running(), "svc2", is_final=True)
     state, _ = changed(state, "svc2")
     (alarm,) = [a for a in alarms(AlarmInput(state, NOW)) if a.service == "svc1"]
-    assert alarm.text.endswith("has another name now: hbmgr reload --force")
+    assert alarm.line.endswith("has another name now: hbmgr reload --force")
     state, _ = changed(state, "svc2", is_final=True)
     assert state.abandoned == {}
 

@@ -144,7 +144,7 @@ def test_on_names_the_word_that_thaws_what_the_agents_of_all_nodes_have_frozen()
 def test_the_word_that_the_alarm_of_a_failure_names_is_taken(own, wish):
     """It is typed at night, as it stands there."""
     before = node(own, wish)
-    [alarm] = [alarm.text for alarm in alarms(AlarmInput(before, NOW)) if alarm.service]
+    [alarm] = [alarm.line for alarm in alarms(AlarmInput(before, NOW)) if alarm.service]
     word = Verb(re.search(r"hbmgr (\w+) svc1$", alarm).group(1))
     _, effects = command(before, word)
     assert announced(effects) is State.STOPPING
@@ -221,7 +221,7 @@ def test_a_failure_on_a_node_of_the_first_release_is_mended_by_a_word_that_it_kn
         is_up = ActionFinished("svc1", look.action_id, look.verb, ActionResult.DONE, Avail.UP, 0)
         state, effects = step(state, is_up, NOW)
     assert "there: hbmgr force-stop svc1" in text_of(effects)
-    [alarm] = [alarm.text for alarm in alarms(AlarmInput(state, NOW)) if alarm.service]
+    [alarm] = [alarm.line for alarm in alarms(AlarmInput(state, NOW)) if alarm.service]
     assert alarm.endswith(": hbmgr force-stop svc1")
 
 

@@ -36,7 +36,28 @@ OTHER = b"another!"
 def told(state, notices=None):
     """What is told of the service."""
     found = alarms(AlarmInput(state, NOW, notices or Notices()))
-    return [alarm.text for alarm in found if alarm.service == "svc1"]
+    return [alarm.line for alarm in found if alarm.service == "svc1"]
+
+
+def test_the_alarm_of_a_damaged_store_ends_after_an_hour():
+    """The damage is a past event: no repair could end its alarm."""
+    state, notices = pair(State.STARTED), Notices(damaged="no copy can be read")
+    for age_s, is_shown in [(3599, True), (3600, False)]:
+        found = alarms(AlarmInput(replace(state, started_at=NOW - age_s), NOW, notices))
+        assert ("store-damaged" in [alarm.id for alarm in found]) is is_shown
+
+
+def test_a_configuration_error_has_its_service_or_file_as_subject():
+    """A line number is no part of the subject, so an edit above the error sends no new notification."""
+    errors = ("/etc/opensvc/web.env:3: x", "db: its file is gone", "/etc/opensvc/hb/hb.conf:7: x")
+    found = alarms(AlarmInput(pair(State.STARTED), NOW, Notices(services=errors)))
+    subjects = [alarm.subject for alarm in found if alarm.id == "configuration-error"]
+    assert subjects == ["web", "db", "/etc/opensvc/hb/hb.conf"]
+
+
+def advice(*arguments):
+    """The text of a rule's alarm, with its command."""
+    return " ".join(advised(*arguments)).rstrip()
 
 
 def pair(own, *entries, ours="abc", digest=b"same    ", liveness=Liveness.ALIVE, links=("net",)):
@@ -86,7 +107,7 @@ def test_a_reset_by_the_guardian_is_told_for_an_hour_after_the_boot():
     state = replace(pair(State.STOPPED), started_at=NOW - 3000.0)
     notices = Notices(reset="this node was reset by its guardian: /srv/web was held")
     for now, texts in [(NOW, [f"{notices.reset}; what happened before: hbmgr events"]), (NOW + 700.0, [])]:
-        found = [alarm.text for alarm in alarms(AlarmInput(state, now, notices))]
+        found = [alarm.line for alarm in alarms(AlarmInput(state, now, notices))]
         assert [text for text in found if "reset" in text] == texts
 
 
@@ -212,14 +233,14 @@ def test_every_row_that_alarms_ends_with_a_command():
     state = pair(State.STOPPED, liveness=Liveness.UNKNOWN)
     for rule in RULES:
         if rule.alarm:
-            typed = advised(state, "svc1", rule).rpartition("; ")[2].rpartition(": ")[2]
+            typed = advice(state, "svc1", rule).rpartition("; ")[2].rpartition(": ")[2]
             assert typed.startswith(("hbmgr ", "svcmgr ")), rule.id
 
 
 def test_a_cable_is_not_mended_by_a_start():
     """Users reach the service on the other node."""
     [rule] = [rule for rule in RULES if rule.id == "O9"]
-    text = advised(pair(State.STARTED), "svc1", rule, f"ip#1 is down ({UNREACHED}interface eth0 has no link)")
+    text = advice(pair(State.STARTED), "svc1", rule, f"ip#1 is down ({UNREACHED}interface eth0 has no link)")
     assert text.endswith("to have it where users reach it: hbmgr switch svc1")
 
 
@@ -227,7 +248,7 @@ def test_nobody_is_told_to_type_what_would_be_refused():
     """To ask a daemon that has ended in order."""
     rows = {rule.id: rule for rule in RULES}
     left = pair(State.STOPPED, make_entry(State.STOP_FAILED), liveness=Liveness.LEFT)
-    assert advised(left, "svc1", rows["U5"]).endswith("look there: svcmgr -s svc1 print status")
+    assert advice(left, "svc1", rows["U5"]).endswith("look there: svcmgr -s svc1 print status")
 
 
 def test_a_planned_halt_does_not_read_as_a_failure():
@@ -235,7 +256,7 @@ def test_a_planned_halt_does_not_read_as_a_failure():
     state = pair(State.STARTED, liveness=Liveness.UNKNOWN)
     silent = state.peers[THERE]
     left = replace(state, peers={THERE: replace(silent, left_until=NOW - TIMEOUT_S)})
-    texts = [" ".join(alarm.text for alarm in alarms(AlarmInput(each, NOW))) for each in (state, left)]
+    texts = [" ".join(alarm.line for alarm in alarms(AlarmInput(each, NOW))) for each in (state, left)]
     assert f"{THERE} is silent on every link" in texts[0]
     assert (
         f"{THERE} left cleanly, and takes nothing over until its daemon runs again; type there: "
@@ -252,7 +273,7 @@ def test_who_is_left_alone_hears_what_a_hang_of_its_disk_would_do(state):
 
     def told(peer):
         found = alarms(AlarmInput(replace(alone, peers={THERE: peer}), NOW))
-        return [alarm for alarm in found if "is stopped if /dev/" in alarm.text]
+        return [alarm for alarm in found if "is stopped if /dev/" in alarm.line]
 
     assert [alarm.command for alarm in told(peer)] == (
         [f"hbmgr confirm-dead {THERE} --reason 'planned work'"] if state is State.STARTED else []
@@ -273,7 +294,7 @@ def test_a_node_that_does_not_hear_us_for_want_of_the_key_is_told_from_a_cut_pat
     state = pair(State.STARTED, liveness=Liveness.ONE_WAY)
     deaf = replace(state.peers[THERE], opens=b"old.".ljust(16, b"\0"))
     seen = AlarmInput(replace(state, peers={THERE: deaf}), NOW, Notices(keys=keys))
-    assert said in " ".join(alarm.text for alarm in alarms(seen))
+    assert said in " ".join(alarm.line for alarm in alarms(seen))
 
 
 def test_a_service_whose_disks_were_taken_names_the_silent_nodes_alone():
@@ -286,9 +307,10 @@ def test_a_service_whose_disks_were_taken_names_the_silent_nodes_alone():
             for node, liveness in {"deb2": Liveness.ALIVE, **dict.fromkeys(silent, Liveness.UNKNOWN)}.items()
         }
         away = make_instance(State.FROZEN_STOP, freeze=Freeze(WATCH, "deb3 has its disks", ""))
-        (text,) = [each for each in told(make_node(config, [away], peers=peers)) if "given back" in each]
-        assert f"until {' and '.join(silent)} and this node hear each other" in text
-        assert text.command == " && ".join(
+        found = alarms(AlarmInput(make_node(config, [away], peers=peers), NOW))
+        (alarm,) = [each for each in found if each.id == "reservation-lost"]
+        assert f"until {' and '.join(silent)} and this node hear each other" in alarm.text
+        assert alarm.command == " && ".join(
             f"hbmgr confirm-dead {node} --reason 'powered off'" for node in silent
         )
 
@@ -296,22 +318,22 @@ def test_a_service_whose_disks_were_taken_names_the_silent_nodes_alone():
 def test_nobody_is_told_to_confirm_a_node_dead_that_may_live():
     """The condition stands with the command, and where the node is seen to live there is no such command."""
     state = pair(State.STOPPED, liveness=Liveness.UNKNOWN)
-    texts = [advised(state, "svc1", rule) for rule in RULES]
+    texts = [advice(state, "svc1", rule) for rule in RULES]
     assert all("if you know that deb2 is powered off: hbmgr confirm-dead" in t for t in texts if "-dead" in t)
     peer = replace(state.peers[THERE], claim=Claim(NOW, NOW, refused="the slot of deb2 changed", lives=True))
     refused = next(rule for rule in RULES if rule.id == CLAIM_REFUSED)
-    assert "confirm-dead" in advised(state, "svc1", refused)
-    assert "confirm-dead" not in advised(replace(state, peers={THERE: peer}), "svc1", refused)
+    assert "confirm-dead" in advice(state, "svc1", refused)
+    assert "confirm-dead" not in advice(replace(state, peers={THERE: peer}), "svc1", refused)
     unfenced = next(rule for rule in RULES if rule.id == NOT_FENCED)
     peer = replace(peer, fence=Fence(NOW, refused="fence#1 (fence_ipmilan) says that it is on", is_on=True))
-    text = advised(replace(state, peers={THERE: peer}), "svc1", unfenced)
+    text = advice(replace(state, peers={THERE: peer}), "svc1", unfenced)
     assert "confirm-dead" not in text
     assert text.endswith("repair the networks: hbmgr links")
     peer = replace(peer, claim=Claim(NOW, NOW, before="the slot of deb2: never written"))
-    text = advised(replace(state, peers={THERE: peer}), "svc1", refused)
+    text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert text.endswith("if its daemon was never started, type there: systemctl start opensvc-hb")
     peer = replace(peer, claim=Claim(NOW, NOW, refused="the slot of deb2: torn"))
-    text = advised(replace(state, peers={THERE: peer}), "svc1", refused)
+    text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert "may still run there (the slot of deb2: torn): repair the disk" in text
 
 
@@ -324,9 +346,9 @@ def test_two_nodes_that_reach_two_etcds_are_told_so():
     def said(**changes):
         counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, **changes)}
         return [
-            a.text
+            a.line
             for a in alarms(AlarmInput(state, NOW, counters=counters))
-            if "must use the same etcd" in a.text
+            if "must use the same etcd" in a.line
         ]
 
     (text,) = said(note="never written")
@@ -343,7 +365,7 @@ def test_a_node_with_openha_costs_the_lease_where_there_is_one(links, typed):
     theirs = config.links_from(THERE)[0]
     counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, structure_at=NOW)}
     [text] = [
-        a.text for a in alarms(AlarmInput(make_node(config), NOW, counters=counters)) if "OpenHA" in a.text
+        a.line for a in alarms(AlarmInput(make_node(config), NOW, counters=counters)) if "OpenHA" in a.line
     ]
     assert text.endswith(f"then: {typed}")
 
@@ -364,7 +386,7 @@ def test_a_link_is_missed_when_it_was_due(since_s, link, is_told):
     net, dio = peer.links
     links = {**peer.links, dio: replace(peer.links[dio], up=False, **link)}
     state = make_node(config, [], replace(peer, links=links))
-    texts = [alarm.text for alarm in alarms(AlarmInput(state, NOW, Notices()))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, Notices()))]
     assert any(f"is not heard on {dio}" in text for text in texts) is is_told
     assert not any(net in text for text in texts)
 
@@ -378,7 +400,7 @@ def test_a_network_on_which_nothing_ever_came_is_told_with_its_port():
     for heard_at, is_told in [(None, True), (NOW - TIMEOUT_S, False)]:
         links = {**peer.links, net: replace(peer.links[net], up=False, heard_at=heard_at)}
         texts = [
-            a.text
+            a.line
             for a in alarms(AlarmInput(make_node(config, [], replace(peer, links=links)), NOW, Notices()))
         ]
         (text,) = [text for text in texts if f"is not heard on {net}" in text]
@@ -401,7 +423,7 @@ def test_a_line_to_a_third_node_needs_no_interface_here(nodes, error, is_said):
     peer = replace(peer, links={link.id: replace(peer.links[link.id], heard_at=None, error=error)})
     counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, failing=True, last_error=error)}
     found = alarms(AlarmInput(make_node(config, [], peer), NOW, counters=counters))
-    assert any("DOWN here, and tried again" in alarm.text for alarm in found) == is_said
+    assert any("DOWN here, and tried again" in alarm.line for alarm in found) == is_said
 
 
 @pytest.mark.parametrize(

@@ -348,6 +348,12 @@ def test_an_entry_on_its_way_to_the_disk_is_no_trouble(path):
     assert thread.statistics().is_in_trouble
 
 
+def test_the_trouble_ends_when_the_journal_is_written_again():
+    """Entries that were lost earlier stay counted, but keep no alarm alive."""
+    assert JournalStatistics(3, 7, float("inf")).is_in_trouble
+    assert not JournalStatistics(0, 7).is_in_trouble
+
+
 def test_statistics_show_what_waits_for_space(path):
     """What the thread could not write shows in its statistics."""
     path.parent.write_text("no directory")

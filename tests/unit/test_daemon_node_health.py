@@ -81,7 +81,7 @@ def test_a_peer_that_says_so_is_an_alarm_while_it_is_heard(liveness, count):
     """Of a dead node nobody knows what ails it."""
     state = make_node(make_config())
     peers = {name: replace(peer, ails=True, liveness=liveness) for name, peer in state.peers.items()}
-    texts = [alarm.text for alarm in alarms(AlarmInput(replace(state, peers=peers), NOW))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(replace(state, peers=peers), NOW))]
     assert len([text for text in texts if "services may fail to start on" in text]) == count * len(peers)
 
 
@@ -93,14 +93,14 @@ def test_links_that_fail_are_one_alarm_for_each_cause():
         link.id: LinkCounters(link.id, LinkRole.SENDER, failing=link in (first, second), last_error="gone")
         for link in (first, second, *others)
     }
-    texts = [alarm.text for alarm in alarms(AlarmInput(state, NOW, counters=counters))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, counters=counters))]
     assert f"{first.id}, {second.id}: DOWN here, and tried again: gone; look: hbmgr links" in texts
 
 
 def test_each_cause_is_an_alarm_of_its_own():
     """With the file system that is meant."""
     notices = Notices(room=WHY, spared="hb.store: cannot be written")
-    texts = [alarm.text for alarm in alarms(AlarmInput(make_node(make_config()), NOW, notices))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(make_node(make_config()), NOW, notices))]
     assert any(WHY in text for text in texts)
     assert any("kept in memory alone" in text for text in texts)
 

@@ -291,7 +291,9 @@ def test_what_a_resource_wants_looked_at_is_an_alarm(bench):
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", document))
     bench.next_report()
-    assert bench.statuses.alarms() == {"hb-svc1": ("fs#1: /etc/fstab:3 mounts it",)}
+    assert [alarm[:5] for alarm in bench.statuses.alarms()] == [
+        ("resource-danger", "fs#1: /etc/fstab:3 mounts it", "", "hb-svc1", "fs#1")
+    ]
 
 
 def test_what_says_the_same_is_told_again_and_has_its_own_age(bench):

@@ -228,7 +228,7 @@ def test_a_device_with_a_wrong_section_leaves_the_others_to_be_asked(tmp_path):
 def test_an_alarm_says_whether_a_takeover_is_in_danger(look, text):
     """And ends with what to type."""
     told = " ".join(
-        alarm.text for alarm in without_power_device(AlarmInput(None, 0.0, Notices(fences={"n2": look})))
+        alarm.line for alarm in without_power_device(AlarmInput(None, 0.0, Notices(fences={"n2": look})))
     )
     assert text in told
     assert told.endswith("hbmgr fence test n2") is bool(text)

@@ -97,9 +97,9 @@ def test_who_waits_what_is_old_and_what_is_split_are_alarms():
 
     def texts(state):
         return [
-            alarm.text
+            alarm.line
             for alarm in alarms(AlarmInput(state, NOW))
-            if "cop" in alarm.text or "old" in alarm.text
+            if "cop" in alarm.line or "old" in alarm.line
         ]
 
     assert "confirm-dead deb2" in texts(node(liveness=Liveness.UNKNOWN))[0]

@@ -169,8 +169,16 @@ def test_what_concerns_many_services_is_told_once():
 
 
 def test_files_that_are_gone_are_told_once():
-    """Such an alarm is of the configuration, and begins with the service's name."""
-    alarms = [{"service": "", "text": f"{name}: its file is gone: put it back"} for name in ("web", "db")]
+    """Such an alarm is of the configuration, and has the service as its subject."""
+    alarms = [
+        {
+            "id": "configuration-error",
+            "subject": name,
+            "service": "",
+            "text": f"{name}: its file is gone: put it back",
+        }
+        for name in ("web", "db")
+    ]
     told = alarm_lines({"alarms": alarms, "services": {"db": {}, "web": {}}})
     assert told == ["ALARM web, db: its file is gone: put it back"]
 

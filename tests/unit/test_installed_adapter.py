@@ -349,7 +349,7 @@ def test_an_agent_that_answers_late_is_called_slow(tmp_path):
     assert known.complaint("web: svcmgr: command not found")
     state = SimpleNamespace(config=SimpleNamespace(links=()), peers={})
     [alarm] = ailing(SimpleNamespace(notices=Notices(slow_agent=slow), state=state))
-    assert f"the agent of this node is slow, and so are its starts and stops: {slow}" in alarm.text
+    assert f"the agent of this node is slow, and so are its starts and stops: {slow}" in alarm.line
 
 
 @pytest.mark.parametrize(

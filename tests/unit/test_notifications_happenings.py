@@ -14,9 +14,10 @@ import pytest
 from waiting import wait_for
 
 from opensvc_hb.core.journal_entry import JournalRecord
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
-from opensvc_hb.daemon.alarms.notifications import NOTIFY_FAILS, untold
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, Notices
+from opensvc_hb.daemon.alarms.notifications import untold
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.daemon.control.report import alarm_document
 from opensvc_hb.daemon.notifications.happenings import (
     ALARM,
     ALARM_OVER,
@@ -103,8 +104,8 @@ def test_a_sentence_is_one_line_whatever_a_script_printed():
     assert event["text"] == "web Bcc: all@example.com on n2: STARTING -> STARTED"
 
 
-def alarm(text, service=""):
-    return {"service": service, "text": text}
+def alarm(text, service="", kind="peer-silent", subject="n1"):
+    return alarm_document(Alarm(kind, text, service=service, subject=subject))
 
 
 def test_an_alarm_is_told_when_it_stands_and_once():
@@ -124,6 +125,45 @@ def test_an_alarm_is_told_when_it_stands_and_once():
     ]
     assert not changes.is_in_doubt
     assert look() == [(ALARM_OVER, "over: web: failed")]
+
+
+def announced(*rounds):
+    """Return the events of several checks; each check is made twice, so that its alarms count."""
+    changes = AlarmChanges("n2")
+    return [event for alarms in rounds for _ in range(2) for event in changes.look(alarms, 1.0, "")]
+
+
+def test_an_alarm_whose_text_changes_is_announced_once():
+    """The ID, the service and the subject identify it; both of its events carry them."""
+    events = announced([alarm("1 entries wait")], [alarm("2 entries wait")], [alarm("other words")], [])
+    assert [event["text"] for event in events] == ["1 entries wait", "over: 1 entries wait"]
+    assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
+
+
+def test_equal_texts_with_another_id_or_subject_are_other_alarms():
+    """A second node that falls silent is news."""
+    alarms = [alarm("x"), alarm("x", subject="n3"), alarm("x", kind="peer-dead")]
+    assert [event["event"] for event in announced(alarms[:1], alarms)] == [ALARM] * 3
+
+
+def test_two_problems_of_one_subject_begin_and_end_separately():
+    """A resource may report several dangers, in any order."""
+    first, second = alarm("first"), alarm("second")
+    events = announced([first], [second, first], [second], [])
+    assert [event["text"] for event in events] == ["first", "second", "over: first", "over: second"]
+
+
+def test_the_metrics_alarm_ends_when_no_file_is_wanted_any_more(tmp_path):
+    """Without a directory and a command the observer checks nothing, so it cannot clear the problem later."""
+    ear = Ear()
+    ear.command = None
+    observer = Observer("n2", status, ear, tmp_path / "missing", settle_s=0.01)
+    observer.start()
+    observer.wake()
+    wait_for(lambda: observer.problem, "the write fails")
+    observer.use(None)
+    assert observer.problem == ""
+    observer.close()
 
 
 def test_an_alarm_of_a_moment_is_not_told():
@@ -160,7 +200,7 @@ def status(*alarms):
 
 def test_the_observer_tells_alarms_and_writes_metrics(tmp_path):
     """A directory that is not there is a problem until it is; that the command fails is not told to it."""
-    document = status(alarm("n1 is silent"), alarm(f"{NOTIFY_FAILS}: exit status 1"))
+    document = status(alarm("n1 is silent"), alarm("exit status 1", kind="notify-fails"))
     ear, folder = Ear(), tmp_path / "textfile"
     observer = Observer("n2", lambda: document, ear, folder, settle_s=0.01)
     observer.start()
@@ -190,7 +230,7 @@ def test_what_reaches_nobody_is_an_alarm_with_its_remedy():
         "problem": "exit status 7",
     }
     notices = Notices(notify=told, metrics="/nowhere: No such file or directory")
-    assert [alarm.text for alarm in untold(AlarmInput(None, 0.0, notices))] == [
+    assert [alarm.line for alarm in untold(AlarmInput(None, 0.0, notices))] == [
         "the command of notify fails, 5 events reached nobody: exit status 7: try it by hand: "
         "OPENSVC_TEXT=test /usr/local/bin/tell",
         "metrics are out of date: /nowhere: No such file or directory: fix metrics_directory in "

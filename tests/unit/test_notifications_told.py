@@ -96,6 +96,19 @@ def test_a_command_that_hangs_is_ended_with_all_that_it_started(make, tmp_path):
     wait_for(lambda: all(map(is_gone, pids)), "nothing of it is left")
 
 
+def test_a_reload_sends_the_last_lost_event_again_which_ends_the_problem(make, tmp_path):
+    """In a quiet cluster no further event would show that the command works again."""
+    teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
+    teller.tell(happening())
+    wait_for(lambda: teller.figures().failed, "the event is given up")
+    teller.use(script(tmp_path, NOTE))
+    wait_for(lambda: not teller.figures().problem, "the event is delivered")
+    teller.use(teller.command)
+    teller.tell(happening(2))
+    wait_for(lambda: teller.figures().told >= 2, "the next event is delivered")
+    assert [json.loads(line)["text"] for line in lines(tmp_path / "events")] == ["change 1", "change 2"]
+
+
 def test_a_command_that_fails_is_tried_again(make, tmp_path):
     """Its last line is kept for people, until a try ends well."""
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"

@@ -62,7 +62,7 @@ def test_those_of_a_container_are_not_this_nodes(tmp_path):
 def test_openha_that_runs_is_found(place):
     """It would start services a second time, and nobody would notice."""
     assert openha_beside(place, ()) == []
-    [found] = openha_beside(place, [(17, "nmond"), (19, "heartd")])
+    [found] = [alarm.line for alarm in openha_beside(place, [(17, "nmond"), (19, "heartd")])]
     assert "OpenHA runs here (nmond, process 17)" in found
     assert found.endswith("kill 17 19")
 
@@ -70,7 +70,7 @@ def test_openha_that_runs_is_found(place):
 def test_a_node_that_openha_still_runs_is_not_to_lose_it(place):
     """Who checks before the move must not be told to end what cares for the services."""
     install(place)
-    [found] = openha_beside(place, [(17, "nmond")], we_run=False)
+    [found] = [alarm.line for alarm in openha_beside(place, [(17, "nmond")], we_run=False)]
     assert "hbmgr migrate" in found
     assert "kill" not in found
 
@@ -81,7 +81,7 @@ def test_openha_that_starts_at_boot_is_found(place, link):
     path = place.top / link
     path.parent.mkdir(parents=True)
     path.symlink_to("/nowhere")
-    [found] = openha_beside(place, ())
+    [found] = [alarm.line for alarm in openha_beside(place, ())]
     assert f"OpenHA starts at boot ({path})" in found
     assert "remove that link" in found
 
@@ -90,7 +90,7 @@ def test_openha_that_starts_at_boot_is_found(place, link):
 def test_what_is_switched_off_does_not_start(place, where):
     """Its own programs alone lose the right to be run, and get it back as it was."""
     directory = install(place, where)
-    [found] = openha_beside(place, ())
+    [found] = [alarm.line for alarm in openha_beside(place, ())]
     assert f"cd {directory} && chmod a-x hb service nmond heart*" in found
     before = modes(directory)
 
@@ -127,12 +127,12 @@ def test_who_asks_again_is_told_the_same_for_a_while(place, caplog):
     for _ in range(3):
         now[0] += 10
         assert len(lookout.look()) == 1
-    assert [record.getMessage() for record in caplog.records] == lookout.look()
+    assert [record.getMessage() for record in caplog.records] == [alarm.line for alarm in lookout.look()]
 
 
 def test_it_is_an_alarm_of_the_daemon():
     """Whoever looks at the status sees it, with what to do."""
-    lines = ("OpenHA runs here (nmond, process 17)",)
+    alarm = Alarm("openha-runs", "OpenHA runs here (nmond, process 17)")
     state = new_node(make_config())
-    assert Alarm(lines[0]) in alarms(AlarmInput(state, 0.0, Notices(openha=lines)))
-    assert Alarm(lines[0]) not in alarms(AlarmInput(state, 0.0))
+    assert alarm in alarms(AlarmInput(state, 0.0, Notices(openha=[alarm])))
+    assert alarm not in alarms(AlarmInput(state, 0.0))

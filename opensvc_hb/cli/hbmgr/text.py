@@ -90,9 +90,8 @@ def _gathered(
     for alarm in alarms:
         service, command = alarm["service"], alarm.get("command", "")  # an older daemon sends none
         text = alarm["text"].removesuffix(command).rstrip()
-        name, colon, rest = text.partition(": ")
-        if not service and colon and name in known:  # what is wrong with a service's file
-            service, text = name, rest
+        if alarm.get("id") == "configuration-error" and alarm["subject"] in known:
+            service, text = alarm["subject"], text.removeprefix(f"{alarm['subject']}: ")
         if service:
             named = re.compile(rf"(?<![\w.-]){re.escape(service)}(?![\w-])")
             text, command = named.sub(_NAME, text), named.sub(_NAME, command)

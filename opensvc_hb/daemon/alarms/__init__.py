@@ -1,7 +1,7 @@
 """What should an operator look at? A file for each subject, and the order in which they are told.
 
-Each alarm names a cause and says what to do. To add one, yield it from a function of the file that it
-belongs to, and name a new function in `SUBJECTS`.
+Each alarm names a cause and says what to do. To add one, yield `Alarm("its-id", text, command, service)`
+in the file of its subject, name a new function in `SUBJECTS`, and list the ID in docs/alarms.md.
 
 Pure. Called by the control thread, on the state that the monitor thread published last.
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 from opensvc_hb.daemon.slow_actions import long_actions
 
 
@@ -19,4 +19,5 @@ def long_ones(sight: AlarmInput) -> Iterator[Alarm]:
         tool = f", and waits for {waits_for}" if waits_for else ""
         what = f"its {verb} has run for {running_s:.0f} s{tool}"
         left = f"it is ended in {max(0.0, limit_s - running_s):.0f} s ({verb}_timeout)"
-        yield Alarm(TextWithCommand(f"{what}; {left}; at once:", f"hbmgr stop {name} --force"), name)
+        what += f"; {left}; at once:"
+        yield Alarm("action-slow", what, f"hbmgr stop {name} --force", name, subject=verb, severity=WARNING)

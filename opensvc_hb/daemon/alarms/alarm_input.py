@@ -6,6 +6,7 @@ Pure: frozen records of the core, the links and the shell.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import Enum
 from functools import cached_property
 from typing import Any, Dict, FrozenSet, Mapping, NamedTuple, Optional, Sequence
 
@@ -15,35 +16,30 @@ from opensvc_hb.core.situation import Rule
 from opensvc_hb.links.base import LinkCounters
 
 
-class TextWithCommand(str):
-    """A text that ends with a command; the command is also kept separately, so that it is copied whole."""
+class Severity(Enum):
+    """How urgent an alarm is."""
 
-    command: str
-
-    def __new__(cls, matter: str, command: str) -> TextWithCommand:
-        typed = super().__new__(cls, f"{matter} {command}")
-        typed.command = command
-        return typed
+    ERROR = "error"  # a service is down or in danger, or a takeover would fail
+    WARNING = "warning"  # services run and can be taken over, but something needs repair
 
 
-def followed_by(before: str, text: str) -> str:
-    """Join two texts; the command of the second one stays separate."""
-    command = getattr(text, "command", "")
-    return (
-        TextWithCommand(f"{before}: {text[: -len(command) - 1]}", command) if command else f"{before}: {text}"
-    )
+ERROR, WARNING = Severity.ERROR, Severity.WARNING
 
 
 class Alarm(NamedTuple):
-    """One thing that somebody has to look at."""
+    """A problem for an operator. While `id`, `service` and `subject` stay equal, it is the same alarm."""
 
-    text: str  # the cause, and last what to do; `TextWithCommand` where that is a command
-    service: str = ""  # whose alarm it is, "" for the node's
+    id: str  # the kind of problem: a literal that docs/alarms.md lists, and that never changes
+    text: str  # the cause and the advice, for people only; it leads up to the command
+    command: str = ""  # the command to type, if there is one
+    service: str = ""  # the service's name in the heartbeat; "" for an alarm of the node
+    subject: str = ""  # the node, link, resource, file or rule concerned; never a count or a time
+    severity: Severity = ERROR
 
     @property
-    def command(self) -> str:
-        """The command to type; "" if there is none."""
-        return getattr(self.text, "command", "")
+    def line(self) -> str:
+        """The text, followed by the command."""
+        return f"{self.text} {self.command}" if self.command else self.text
 
 
 class FenceLook(NamedTuple):
@@ -74,7 +70,7 @@ class Notices:
     reset: str = ""  # how the guardian ended the last boot, "" when it did not, or when that was told before
     guardian: str = ""  # why nothing that needs the guardian can start, "" when it answers
     state_files: str = ""  # why OpenHA's state files are not kept in step, "" when they are, or none are kept
-    openha: Sequence[str] = ()  # where OpenHA runs on this node, or would after a boot
+    openha: Sequence[Alarm] = ()  # where OpenHA runs on this node, or would after a boot
     pid: int = 0  # the daemon's process
     # by hb name, why the reserved disks of what runs here may not be this node's alone
     disks: Mapping[str, str] = field(default_factory=dict)
@@ -85,8 +81,8 @@ class Notices:
     # how telling the site's command goes, None where there is none
     notify: Optional[Mapping[str, Any]] = None
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
-    # by hb name, what resources want somebody to look at, whatever their status
-    resources: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    # the alarms that resources report, whatever their status
+    resources: Sequence[Alarm] = ()
     conf_files: FrozenSet[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 
 

@@ -14,8 +14,9 @@ from opensvc_hb.core.remedy import retry_word, typed_there
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.situation import Rule
 from opensvc_hb.core.watching import UNREACHED
-from opensvc_hb.daemon.alarms.alarm_input import TextWithCommand
 from opensvc_hb.links.slot import SlotProblem
+
+Advice = Tuple[str, str]  # the text of an alarm, and its command
 
 _WHY = ("why:", "hbmgr events {name}")
 _LOOK = ("look:", "svcmgr -s {svcname} print status")
@@ -62,15 +63,15 @@ COMMANDS: Mapping[str, Tuple[str, str]] = {
 _SAYS_WHAT_TO_DO = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
 
 
-def only_if_dead(matter: str, *peers: str) -> TextWithCommand:
+def only_if_dead(matter: str, *peers: str) -> Advice:
     """Append the command that confirms these nodes dead, with its condition, to a problem's text."""
     condition, command = _ONLY_IF_DEAD
     named = peers[0] if len(peers) == 1 else f"each of {' and '.join(peers)}"
     typed = " && ".join(command.format(peer=peer) for peer in peers)
-    return TextWithCommand(f"{matter}; {condition.format(peer=named)}", typed)
+    return f"{matter}; {condition.format(peer=named)}", typed
 
 
-def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> str:
+def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> Advice:
     """Return a rule's sentence with the cause, if known, and the command to type."""
     service, peers = state.config.services[name], rivals(state, state.instances[name])
     if rule.id == CLAIM_REFUSED:
@@ -87,7 +88,7 @@ def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> str:
     sentence = _with_reason(sentence, cause) if cause else sentence
     for peer in peers:
         if rule.id == "S5" and not peer.follows_wishes:
-            return TextWithCommand(f"{sentence}; after the repair, on {peer.node}:", typed_there(peer, name))
+            return f"{sentence}; after the repair, on {peer.node}:", typed_there(peer, name)
     known = {
         "name": name,
         "svcname": service.svcname,
@@ -102,32 +103,26 @@ def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> str:
     elif rule.id == "O9" and UNREACHED in cause:
         when, command = "to have it where users reach it:", "hbmgr switch {name}"
     if not command:
-        return sentence
-    return TextWithCommand(f"{sentence}; {when.format(**known)}".rstrip(), command.format(**known))
+        return sentence, ""
+    return f"{sentence}; {when.format(**known)}".rstrip(), command.format(**known)
 
 
-def _of_a_device(peer: Peer, refused: str, sentence: str) -> str:
+def _of_a_device(peer: Peer, refused: str, sentence: str) -> Advice:
     """Return the alarm text for a fence device that has not proven the silent node to be off."""
     node = peer.node
     if peer.fence is not None and peer.fence.is_on:
-        return TextWithCommand(
-            f"{node} has power and may run it ({refused}); repair the networks:", "hbmgr links"
-        )
+        return f"{node} has power and may run it ({refused}); repair the networks:", "hbmgr links"
     return only_if_dead(_with_reason(sentence, refused), node)
 
 
-def _of_a_lease(peer: Peer, refused: str, sentence: str) -> str:
+def _of_a_lease(peer: Peer, refused: str, sentence: str) -> Advice:
     """Return the alarm text for a silent node whose lease could not be acquired."""
     node = peer.node
     if peer.claim is not None and peer.claim.lives:
-        return TextWithCommand(
-            f"{node} is alive and may run it, only the networks have failed; look:", "hbmgr links"
-        )
+        return f"{node} is alive and may run it, only the networks have failed; look:", "hbmgr links"
     if refused.endswith(SlotProblem.NEVER_WRITTEN.value):
         what = f"{node} has never written its slot, so nothing proves that it does not run there"
-        return TextWithCommand(
-            f"{what}; if its daemon was never started, type there:", "systemctl start opensvc-hb"
-        )
+        return f"{what}; if its daemon was never started, type there:", "systemctl start opensvc-hb"
     return only_if_dead(_with_reason(sentence, refused), node)
 
 

@@ -6,7 +6,7 @@ from typing import Iterator
 
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.reservations_lost import STRANGER, WATCH, is_dead
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.commands import only_if_dead
 
 
@@ -21,10 +21,8 @@ def stopped_for_disks(sight: AlarmInput) -> Iterator[Alarm]:
                 f"it was stopped here, and stays stopped until {node} and this node hear each other, or its "
                 f"disks are given back ({instance.freeze.reason}): repair the networks:"
             )
-            text = TextWithCommand(what, "hbmgr links")
-            if silent:
-                text = only_if_dead(text, *silent)
-            yield Alarm(text, name)
+            advice = only_if_dead(f"{what} hbmgr links", *silent) if silent else (what, "hbmgr links")
+            yield Alarm("reservation-lost", *advice, name)
 
 
 def fought_for(sight: AlarmInput) -> Iterator[Alarm]:
@@ -35,10 +33,11 @@ def fought_for(sight: AlarmInput) -> Iterator[Alarm]:
                 "it is frozen here, because a host outside this cluster keeps taking its disks "
                 f"({instance.freeze.reason}): keep that host from them, then type here:"
             )
-            yield Alarm(TextWithCommand(what, f"hbmgr unfreeze {name}"), name)
+            yield Alarm("reservation-contested", what, f"hbmgr unfreeze {name}", name)
 
 
 def unprotected(sight: AlarmInput) -> Iterator[Alarm]:
     """Report services whose disks may not be reserved for this node; they keep running."""
     for name, why in sorted(sight.notices.disks.items()):
-        yield Alarm(f"its disks may not be reserved for this node: {why}", name)
+        what = f"its disks may not be reserved for this node: {why}"
+        yield Alarm("reservation-uncertain", what, service=name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 # Another machine of a node's name stays among the alarms for so long after its last trace.
 TWIN_SHOWN_S = 60.0
@@ -16,11 +16,11 @@ def duplicate_names(sight: AlarmInput) -> Iterator[Alarm]:
     state, name = sight.state, sight.state.config.node
     if state.look is not None and state.look.trace_at is not None:
         what = f"another machine uses the name {name} ({state.look.trace}), so nothing starts here"
-        yield Alarm(TextWithCommand(f"{what}: rename one of the two; first type there:", _END))
+        yield Alarm("duplicate-node", f"{what}: rename one of the two; first type there:", _END, subject=name)
     elif state.twin_at is not None and sight.now - state.twin_at < TWIN_SHOWN_S:
         what = f"another machine sends heartbeats as {name}: rename it"
-        yield Alarm(TextWithCommand(f"{what}; first type there:", _END))
+        yield Alarm("duplicate-node", f"{what}; first type there:", _END, subject=name)
     for peer in state.peers.values():
         if peer.twin_at is not None and sight.now - peer.twin_at < TWIN_SHOWN_S:
             what = f"two machines use the name {peer.node}: rename the one that runs nothing"
-            yield Alarm(TextWithCommand(f"{what}; first type there:", _END))
+            yield Alarm("duplicate-node", f"{what}; first type there:", _END, subject=peer.node)

@@ -6,7 +6,7 @@ from typing import Iterator
 
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import ERROR, WARNING, Alarm, AlarmInput
 from opensvc_hb.links.slot import SlotProblem
 
 
@@ -15,12 +15,11 @@ def without_power_device(sight: AlarmInput) -> Iterator[Alarm]:
     for node, look in sight.notices.fences.items():
         if look.is_well:
             continue
-        what = "could not be powered off, so nothing would be taken over from it"
+        what, severity = "could not be powered off, so nothing would be taken over from it", ERROR
         if look.is_able:
-            what = "can be powered off, but not by all of its devices"
-        yield Alarm(
-            TextWithCommand(f"{node} {what} ({look.text}): fix that, then:", f"hbmgr fence test {node}")
-        )
+            what, severity = "can be powered off, but not by all of its devices", WARNING
+        what = f"{node} {what} ({look.text}): fix that, then:"
+        yield Alarm("fence-device-fails", what, f"hbmgr fence test {node}", subject=node, severity=severity)
 
 
 def at_another_etcd(sight: AlarmInput) -> Iterator[Alarm]:
@@ -34,6 +33,8 @@ def at_another_etcd(sight: AlarmInput) -> Iterator[Alarm]:
             continue
         if counters.note == SlotProblem.NEVER_WRITTEN.value:
             yield Alarm(
+                "etcd-differs",
                 f"{link.node} is alive, but does not write to the etcd at {link.device}: neither node "
-                "could take over from the other: both must use the same etcd. Type hbmgr check on both"
+                "could take over from the other: both must use the same etcd. Type hbmgr check on both",
+                subject=link.node,
             )

@@ -6,7 +6,7 @@ from typing import Dict, Iterator, List
 
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.node_state import Liveness, NodeState
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 
 HEARD = (Liveness.ALIVE, Liveness.ONE_WAY)
 
@@ -28,32 +28,32 @@ def without_a_path(sight: AlarmInput) -> Iterator[Alarm]:
         if counters is not None and counters.failing and not is_for_another(sight.state, link):
             causes.setdefault(counters.last_error, []).append(link.id)
     for cause, links in causes.items():
-        yield Alarm(
-            TextWithCommand(f"{', '.join(links)}: DOWN here, and tried again: {cause}; look:", "hbmgr links")
-        )
+        names = ", ".join(links)
+        what = f"{names}: DOWN here, and tried again: {cause}; look:"
+        yield Alarm("link-unusable", what, "hbmgr links", subject=names, severity=WARNING)
 
 
 def ailing(sight: AlarmInput) -> Iterator[Alarm]:
     """Report why services may fail to start here, and which peers report such trouble."""
     notices = sight.notices
     if notices.room:
-        yield Alarm(f"programs cannot write their files here, and services may fail to start: {notices.room}")
+        what = f"programs cannot write their files here, and services may fail to start: {notices.room}"
+        yield Alarm("disk-full", what)
     if notices.agent:
-        yield Alarm(
-            TextWithCommand(f"this node can start nothing: {notices.agent}; look:", "hbmgr agent check")
-        )
+        what = f"this node can start nothing: {notices.agent}; look:"
+        yield Alarm("agent-unusable", what, "hbmgr agent check")
     if notices.slow_agent:
         what = f"the agent of this node is slow, and so are its starts and stops: {notices.slow_agent}"
-        yield Alarm(TextWithCommand(f"{what}; see what else runs:", "top -b -n 1 | head -20"))
+        yield Alarm("agent-slow", f"{what}; see what else runs:", "top -b -n 1 | head -20", severity=WARNING)
     if notices.spared and not notices.store:
         what = "states are kept in memory alone, and a power cut would undo what is ordered now"
-        yield Alarm(TextWithCommand(f"{what}: {notices.spared}; look:", "dmesg | tail -20"))
+        yield Alarm("store-in-memory", f"{what}: {notices.spared}; look:", "dmesg | tail -20")
     for peer in sight.state.peers.values():
         if peer.ails and peer.liveness in HEARD:
             what = f"services may fail to start on {peer.node}, so it says"
-            yield Alarm(TextWithCommand(f"{what}; there:", "hbmgr status"))
+            yield Alarm("peer-degraded", f"{what}; there:", "hbmgr status", subject=peer.node)
 
 
 def openha_runs_here(sight: AlarmInput) -> Iterator[Alarm]:
     """Report OpenHA on this node, because it may start a service a second time."""
-    yield from map(Alarm, sight.notices.openha)
+    yield from sight.notices.openha

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
-
-NOTIFY_FAILS = "the command of notify fails"  # so begins the one alarm that this command is not told
+from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 
 
 def untold(sight: AlarmInput) -> Iterator[Alarm]:
@@ -15,8 +13,8 @@ def untold(sight: AlarmInput) -> Iterator[Alarm]:
     if told is not None and told["problem"]:
         lost = told["failed"] + told["dropped"]
         so_far = f", {lost} events reached nobody" if lost else ""
-        what = f"{NOTIFY_FAILS}{so_far}: {told['problem']}: try it by hand:"
-        yield Alarm(TextWithCommand(what, f"OPENSVC_TEXT=test {told['command']}"))
+        what = f"the command of notify fails{so_far}: {told['problem']}: try it by hand:"
+        yield Alarm("notify-fails", what, f"OPENSVC_TEXT=test {told['command']}", severity=WARNING)
     if sight.notices.metrics:
         what = f"metrics are out of date: {sight.notices.metrics}: fix metrics_directory in hb.conf, then:"
-        yield Alarm(TextWithCommand(what, "hbmgr reload"))
+        yield Alarm("metrics-outdated", what, "hbmgr reload", severity=WARNING)

@@ -11,7 +11,7 @@ from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink
 from opensvc_hb.core.silence_times import refused_until
 from opensvc_hb.core.situation import ProofState
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.service_files import absent, is_different
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.keyring import opened_by
@@ -37,19 +37,19 @@ def not_understood(sight: AlarmInput) -> Iterator[Alarm]:
             f"{node} runs OpenHA, which protocol = native does not understand. It believes that this "
             "node is dead, and starts what runs here; set protocol = both in hb.conf, then:"
         )
-        yield Alarm(TextWithCommand(what, f"hbmgr reload{insists}"))
+        yield Alarm("peer-runs-openha", what, f"hbmgr reload{insists}", subject=node)
 
 
 def unheard(sight: AlarmInput) -> Iterator[Alarm]:
     """Report each node that is not heard on every link, or does not hear us."""
     for peer in sight.state.peers.values():
-        text = _liveness(sight, peer)
-        if text:
-            yield Alarm(text)
+        alarm = _liveness(sight, peer)
+        if alarm is not None:
+            yield alarm._replace(subject=peer.node)
         if peer.liveness is Liveness.UNKNOWN and peer.left_until is not None:
             yield from _stands_on_a_slot(sight.state, peer)
         if is_different(sight.state, peer) and not absent(sight.state, peer):
-            yield Alarm(_difference(sight.state, peer))
+            yield _difference(sight.state, peer)
         config = sight.state.config
         others = {link.id for link in config.links if config.is_for_one(link)}
         down = [
@@ -58,8 +58,9 @@ def unheard(sight: AlarmInput) -> Iterator[Alarm]:
             if _is_down(peer, link, sight.now) and not (name in others and link.heard_at is None)
         ]
         if down and peer.liveness is Liveness.ALIVE:
-            what = f"{peer.node} is not heard on {', '.join(down)}{_blocked(sight, peer, down)}"
-            yield Alarm(TextWithCommand(f"{what}; look:", "hbmgr links"))
+            names = ", ".join(down)
+            what = f"{peer.node} is not heard on {names}{_blocked(sight, peer, down)}"
+            yield Alarm("link-down", f"{what}; look:", "hbmgr links", subject=names, severity=WARNING)
 
 
 def _stands_on_a_slot(state: NodeState, peer: Peer) -> Iterator[Alarm]:
@@ -69,7 +70,8 @@ def _stands_on_a_slot(state: NodeState, peer: Peer) -> Iterator[Alarm]:
         device = state.config.lease_links[state.config.node].device
         what = f"while {peer.node} is away, what runs here is stopped if {device} hangs or fails"
         remedy = f"hbmgr confirm-dead {peer.node} --reason 'planned work'"
-        yield Alarm(TextWithCommand(f"{what}; once {peer.node} is powered off, this prevents it:", remedy))
+        what += f"; once {peer.node} is powered off, this prevents it:"
+        yield Alarm("lease-on-one-device", what, remedy, subject=peer.node, severity=WARNING)
 
 
 def _is_down(peer: Peer, link: PeerLink, now: float) -> bool:
@@ -91,57 +93,55 @@ def _blocked(sight: AlarmInput, peer: Peer, down: Sequence[str]) -> str:
     )
 
 
-def _difference(state: NodeState, peer: Peer) -> str:
+def _difference(state: NodeState, peer: Peer) -> Alarm:
     more = sorted(set(peer.table) - set(state.instances))
     if more and len(state.config.nodes) <= 2 and peer.liveness is Liveness.ALIVE:
         what = f"{peer.node} has {', '.join(more)}, which this node does not have, and cannot take over"
-        return TextWithCommand(f"{what}; there:", "hbmgr status")
+        return Alarm("configuration-differs", f"{what}; there:", "hbmgr status", subject=peer.node)
     if len(state.config.nodes) > 2:
         what = f"{peer.node} has other files in /etc/opensvc/hb than this node: compare nodes and monitor"
-        return TextWithCommand(f"{what}, then on both:", "hbmgr reload")
+        return Alarm("configuration-differs", f"{what}, then on both:", "hbmgr reload", subject=peer.node)
     what = f"{peer.node} has another configuration: compare /etc/opensvc/hb and services on both"
-    return TextWithCommand(f"{what};", "hbmgr check")
+    return Alarm("configuration-differs", f"{what};", "hbmgr check", subject=peer.node)
 
 
-def _liveness(sight: AlarmInput, peer: Peer) -> str:
+def _liveness(sight: AlarmInput, peer: Peer) -> Optional[Alarm]:
     refused = [link.refused for link in peer.links.values() if link.refused_at is not None]
     lines = (link for link in sight.state.config.links if link.node == peer.node)
     if any(speaks_openha(link, sight.counters.get(link.id), sight.now) for link in lines):
-        return ""  # see `not_understood`
+        return None  # see `not_understood`
     if refused and refused_until(sight.state, peer) > sight.now and peer.liveness is not Liveness.ALIVE:
         what = (
             f"heartbeats of {peer.node} arrive, but the key here cannot read them ({refused[0]}): copy "
             "/etc/opensvc/hb/key from one node to the other, then there:"
         )
-        return TextWithCommand(what, "hbmgr reload --force")
+        return Alarm("peer-key-differs", what, "hbmgr reload --force")
     if peer.liveness is Liveness.UNKNOWN and peer.confirmed_dead and peer.left_until is not None:
-        return TextWithCommand(
-            f"{peer.node} left cleanly, and is known to be off; after the work, type there:", _START
-        )
+        what = f"{peer.node} left cleanly, and is known to be off; after the work, type there:"
+        return Alarm("peer-left", what, _START)
     if peer.liveness is Liveness.UNKNOWN and peer.confirmed_dead:
-        return f"{peer.node} is known to be dead: find out why it fell silent (hbmgr events), then boot it"
+        what = f"{peer.node} is known to be dead: find out why it fell silent (hbmgr events), then boot it"
+        return Alarm("peer-dead", what)
     if peer.liveness is Liveness.UNKNOWN and not peer.heard:
         what = f"{peer.node} was not heard since this daemon started"
-        return TextWithCommand(f"{what}; if its daemon does not run, type there:", _START)
+        return Alarm("peer-never-heard", f"{what}; if its daemon does not run, type there:", _START)
     if peer.liveness is Liveness.UNKNOWN and peer.left_until is not None:
-        return TextWithCommand(
-            f"{peer.node} left cleanly, and takes nothing over until its daemon runs again; type there:",
-            _START,
-        )
+        what = f"{peer.node} left cleanly, and takes nothing over until its daemon runs again; type there:"
+        return Alarm("peer-left", what, _START)
     if peer.liveness is Liveness.UNKNOWN:
         what = f"{peer.node} is silent on every link: check its power and networks"
-        return TextWithCommand(f"{what}; there:", _START)
+        return Alarm("peer-silent", f"{what}; there:", _START)
     if peer.liveness is Liveness.NOT_LISTENED:
         why = "; ".join(f"{i}: {link.error}" for i, link in peer.links.items() if link.error)
         what = f"this node could not listen{f' ({why})' if why else ''}"
-        return TextWithCommand(f"{peer.node} is not heard, because {what}; look:", "hbmgr links")
+        return Alarm("cannot-listen", f"{peer.node} is not heard, because {what}; look:", "hbmgr links")
     sealing = dict(list(sight.notices.keys.items())[:1])
     if peer.liveness is Liveness.ONE_WAY and sealing and opened_by(peer.opens, sealing) == ():
         what = f"{peer.node} cannot read this node's heartbeats, because it lacks the newest key"
-        return TextWithCommand(f"{what}: copy /etc/opensvc/hb/key there, then there:", "hbmgr reload")
+        return Alarm("peer-lacks-key", f"{what}: copy /etc/opensvc/hb/key there, then there:", "hbmgr reload")
     if peer.liveness is Liveness.ONE_WAY:
         what = "is heard but does not hear this node: check this node's links and its firewall"
-        return TextWithCommand(f"{peer.node} {what}; look:", "hbmgr links")
+        return Alarm("peer-one-way", f"{peer.node} {what}; look:", "hbmgr links")
     if peer.liveness is Liveness.WAITING:
         what = "its slot tells what may start here"
         guard = guard_answer(sight.state, peer, sight.now)
@@ -151,5 +151,5 @@ def _liveness(sight: AlarmInput, peer: Peer) -> str:
             left_s = sight.state.started_at + sight.state.config.policies.wait_for_peer_s - sight.now
             what = f"waiting for it for another {max(0.0, left_s):.0f} s"
         what = f"{peer.node} was not heard since this daemon started: {what}"
-        return TextWithCommand(f"{what}; if its daemon does not run, type there:", _START)
-    return ""
+        return Alarm("peer-never-heard", f"{what}; if its daemon does not run, type there:", _START)
+    return None

@@ -34,13 +34,16 @@ def replicas(sight: AlarmInput) -> Iterator[Alarm]:
     state = sight.state
     for name, instance, replica, there in _replicated(state):
         if replica.told.is_split:
-            yield Alarm(_SPLIT.format(here=state.config.node, there=there), name)
+            what = _SPLIT.format(here=state.config.node, there=there)
+            yield Alarm("replica-split-brain", what, service=name)
         elif instance.state not in RUNNING:
             if replica.lacks:
-                yield Alarm(f"it could not start here: {replica.lacks}", name)
+                yield Alarm("replica-unusable", f"it could not start here: {replica.lacks}", service=name)
         elif _waits(sight, name, replica):
             what = f"its writes wait: the copy on {there} is not connected, and that node not known to be off"
-            yield Alarm(only_if_dead(f"{what}; repair the networks: hbmgr links", there), name)
+            yield Alarm(
+                "replica-writes-wait", *only_if_dead(f"{what}; repair the networks: hbmgr links", there), name
+            )
 
 
 def ways_out(state: NodeState) -> List[str]:

@@ -17,7 +17,7 @@ from opensvc_hb.core.owners import unnamed
 from opensvc_hb.core.remedy import retry_word, typed_there
 from opensvc_hb.core.states import State
 from opensvc_hb.core.takeover_candidates import may_tell_soon, reason_of
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 _TELLING = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 _RUNS = frozenset({State.STARTED, State.FROZEN_START})
@@ -34,16 +34,17 @@ def on_other_nodes(sight: AlarmInput) -> Iterator[Alarm]:
             file = f"{svcname}.{'conf' if svcname in sight.notices.conf_files else 'env'}"
             if "@" in svcname:
                 file = "namespaces/{1}/svc/{0}.conf".format(*svcname.split("@"))
-            text = _wrong_there(state, instance, peer, file) if peer is not None else ""
-            if text:
-                yield Alarm(text, name)
+            alarm = _wrong_there(state, instance, peer, file) if peer is not None else None
+            if alarm is not None:
+                yield alarm._replace(service=name, subject=node)
         for peer in unnamed(state, instance):
             service = state.config.services[name]
             what = (
                 f"{peer.node} also has this service, but the file here does not name that node. Only one "
                 "of the two runs it: name both nodes in both files, or remove one file; compare:"
             )
-            yield Alarm(TextWithCommand(what, f"svcmgr -s {service.svcname} get --param nodes"), name)
+            command = f"svcmgr -s {service.svcname} get --param nodes"
+            yield Alarm("node-not-listed", what, command, name, subject=peer.node)
 
 
 def same_file(state: NodeState, instance: Instance, peer: Peer) -> Optional[bool]:
@@ -89,14 +90,15 @@ def is_different(state: NodeState, peer: Peer) -> bool:
     return peer.heard and bool(peer.config_digest) and peer.config_digest != state.config.digest
 
 
-def _wrong_there(state: NodeState, instance: Instance, peer: Peer, file: str) -> str:
+def _wrong_there(state: NodeState, instance: Instance, peer: Peer, file: str) -> Optional[Alarm]:
     service, node = state.config.services[instance.service], peer.node
     entry = peer.table.get(instance.service)
     if instance.service in absent(state, peer):
         if service.file[:1] in ("", LINE):
-            return f"{node} does not know it, and cannot take it over: compare /etc/opensvc/hb/services"
+            what = f"{node} does not know it, and cannot take it over: compare /etc/opensvc/hb/services"
+            return Alarm("peer-lacks-service", what)
         what = f"{node} does not have {file}, or has it disabled, and cannot take it over"
-        return TextWithCommand(f"{what}: send it with:", _send(instance, service, node, file))
+        return Alarm("peer-lacks-service", f"{what}: send it with:", _send(instance, service, node, file))
     if entry is not None and entry.state in _FAILED and instance.state in _RUNS and peer.liveness in _TELLING:
         verb = "start" if entry.state is State.START_FAILED else "stop"
         may = "may fail to take it over" if verb == "start" else "does not take it over"
@@ -104,41 +106,45 @@ def _wrong_there(state: NodeState, instance: Instance, peer: Peer, file: str) ->
         again = f"hbmgr {retry_word(instance)} {instance.service}"
         if not peer.follows_wishes:
             again = typed_there(peer, instance.service)
-        return TextWithCommand(f"{what}; after the repair there:", again)
+        return Alarm("peer-action-failed", f"{what}; after the repair there:", again)
     if entry is not None and entry.file == CANNOT_START and peer.liveness in _TELLING:
-        return TextWithCommand(f"{node} cannot start it: {reason_of(entry)}; there:", "hbmgr check")
+        what = f"{node} cannot start it: {reason_of(entry)}; there:"
+        return Alarm("peer-cannot-start", what, "hbmgr check")
     if entry is not None and entry.file == COPY_IS_OLD and instance.state in _RUNS:
-        return f"{node} cannot take it over: {reason_of(entry)}" if peer.liveness in _TELLING else ""
+        what = f"{node} cannot take it over: {reason_of(entry)}"
+        return Alarm("peer-replica-outdated", what) if peer.liveness in _TELLING else None
     is_untold = entry is not None and entry.state is State.UNKNOWN and instance.state in _RUNS
     if is_untold and peer.liveness in _TELLING:
         what = f"{node} does not know whether it runs there, so it does not take it over"
-        return TextWithCommand(f"{what}; there:", f"svcmgr -s {service.svcname} print status")
+        return Alarm("peer-status-unknown", f"{what}; there:", f"svcmgr -s {service.svcname} print status")
     if same_file(state, instance, peer) is not False or peer.liveness not in _TELLING:
-        return ""
+        return None
     assert entry is not None, "its mark is another one"
     if service.file.startswith(LINE):
-        return f"{node} has another line for it: compare /etc/opensvc/hb/services"
+        what = f"{node} has another line for it: compare /etc/opensvc/hb/services"
+        return Alarm("service-file-differs", what)
     runs_there = entry.state in _RUNS and instance.state not in _RUNS
     who = f"{node}, where it runs," if runs_there else node
     sync = _SYNC.format(service.svcname)
     tells_times = entry.file_at or peer.cards  # a node of an older release tells neither
     if service.file_at == entry.file_at or not tells_times:
         if runs_there:
-            return TextWithCommand(f"{who} has another version of {file}; if that is right, there:", sync)
+            what = f"{who} has another version of {file}; if that is right, there:"
+            return Alarm("service-file-differs", what, sync)
         send = _send(instance, service, node, file)
-        return TextWithCommand(f"{who} has another version of {file}; if the one here is right:", send)
+        what = f"{who} has another version of {file}; if the one here is right:"
+        return Alarm("service-file-differs", what, send)
     times = f"there {_wall(entry.file_at)}, here {_wall(service.file_at)}"
     if service.file_at > entry.file_at:
         send = _send(instance, service, node, file)
         send = f"{send} && ssh {node} {sync}" if runs_there else send
-        return TextWithCommand(
-            f"{who} has an older version of {file} ({times}); if the one here is right:", send
-        )
+        what = f"{who} has an older version of {file} ({times}); if the one here is right:"
+        return Alarm("service-file-differs", what, send)
     what = f"{who} has a newer version of {file} ({times}); if that is right"
     if runs_there:
-        return TextWithCommand(f"{what}, there:", sync)
+        return Alarm("service-file-differs", f"{what}, there:", sync)
     take = f"scp -p {node}:/etc/opensvc/{file} /etc/opensvc/"
-    return TextWithCommand(f"{what}:", f"{take} && {sync}" if instance.state in _RUNS else take)
+    return Alarm("service-file-differs", f"{what}:", f"{take} && {sync}" if instance.state in _RUNS else take)
 
 
 _SYNC = "svcmgr -s {} syncnodes --force"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Iterator, Mapping, Tuple
+from typing import Any, Iterator, Mapping
 
-from opensvc_hb.core.health import Reported, named, parts_of
+from opensvc_hb.core.health import Reported, alarms_of, named, parts_of
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.monitoring import MONITOR, monitor_rows
 from opensvc_hb.core.negotiation import held_back_by, unwatched
@@ -16,12 +16,11 @@ from opensvc_hb.core.split_brain import HEALED
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.takeover_candidates import candidates
 from opensvc_hb.core.target import TargetState
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, TextWithCommand, followed_by
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.causes import cause_of
 from opensvc_hb.daemon.alarms.commands import advised
 
 SETTLES_S = 10.0  # who is asked again has so long for an answer
-_STANDBY = "down, but must stay up on this node without the service (always_on)"
 _STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})
 _UP = frozenset({Avail.UP, Avail.MIXED})
 _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
@@ -33,27 +32,30 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
     for name, rule in sight.rules.items():
         instance = state.instances[name]
         if _is_tried(instance, rule, sight.now):
-            yield Alarm(_of_tries(state, instance, sight.now), name)
+            yield _of_tries(state, instance, sight.now)
         elif instance.state is State.STOPPED and instance.failure is not None:
-            yield Alarm(_of_before(state, instance), name)
+            yield _of_before(state, instance)
         elif rule.alarm:
             if instance.state.name.endswith("FAILED"):
                 # what is down after that is down because of it
                 cause = f"hbmgr events {name} tells why"  # that was an earlier daemon
                 if instance.detail:
                     cause = cause_of(instance.detail, state.config.services[name].svcname)
-                yield Alarm(advised(state, name, rule, cause), name)
+                advice = advised(state, name, rule, cause)
+                is_stop = instance.state is State.STOP_FAILED
+                yield Alarm("stop-failed" if is_stop else "start-failed", *advice, name, rule.id)
             else:
                 ails = named(unwatched(state.config.services[name], instance))
-                yield Alarm(followed_by(ails or instance.state.name, advised(state, name, rule)), name)
+                what, command = advised(state, name, rule)
+                yield Alarm("service-rule", f"{ails or instance.state.name}: {what}", command, name, rule.id)
         if instance.freeze is not None and instance.freeze.who == HEALED:
             what = "both nodes ran it, and it was stopped here: check its data, then type here:"
-            yield Alarm(TextWithCommand(what, f"hbmgr unfreeze {name}"), name)
+            yield Alarm("frozen-after-split-brain", what, f"hbmgr unfreeze {name}", name)
         if instance.freeze is not None and instance.freeze.who == MONITOR:
             what = (
                 f"{instance.freeze.reason}, so the resource monitor stopped it: repair that, then type here:"
             )
-            yield Alarm(TextWithCommand(what, f"hbmgr unfreeze {name}"), name)
+            yield Alarm("frozen-by-monitor", what, f"hbmgr unfreeze {name}", name)
         for resource, row in monitor_rows(state, instance, sight.now):
             if row.alarm:
                 known = instance.watching.resource(resource.rid)
@@ -61,7 +63,8 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
                 others = candidates(state, name) if row.taker is not None else ()
                 nobody = "; ".join(each.why for each in others if each.why)
                 why = f" ({nobody})" if nobody else ""
-                yield Alarm(f"{resource.rid} is {known.answer_text}{detail}: {row.sentence}{why}", name)
+                what = f"{resource.rid} is {known.answer_text}{detail}: {row.sentence}{why}"
+                yield Alarm("resource-failed", what, service=name, subject=f"{resource.rid} {row.id}")
 
 
 def _is_tried(instance: Instance, rule: Rule, now: float) -> bool:
@@ -71,8 +74,8 @@ def _is_tried(instance: Instance, rule: Rule, now: float) -> bool:
     return rule.id == TRIED_AGAIN or (tries and failure is not None and is_lately(failure, now))
 
 
-def _of_tries(state: NodeState, instance: Instance, now: float) -> str:
-    """Return the alarm text for a failed start: its cause, the attempts so far, and the next retry."""
+def _of_tries(state: NodeState, instance: Instance, now: float) -> Alarm:
+    """Return the alarm for a failed start: its cause, the attempts so far, and the next retry."""
     failure, name = instance.failure, instance.service
     assert failure is not None, "it is tried again"
     cause = cause_of(instance.detail, state.config.services[name].svcname)
@@ -81,15 +84,15 @@ def _of_tries(state: NodeState, instance: Instance, now: float) -> str:
     blocked = held_back_by(state, instance, now)
     left_s = max(0.0, (failure.until or now) - now)
     when = f"not now: {blocked}" if blocked else f"the next try in {left_s:.0f} s"
-    return TextWithCommand(f"{what}, tried {times}; {when}; at once:", f"hbmgr retry {name}")
+    return Alarm("start-retried", f"{what}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
 
 
-def _of_before(state: NodeState, instance: Instance) -> str:
-    """Return the alarm text for a service that failed to start here, and now runs on another node."""
+def _of_before(state: NodeState, instance: Instance) -> Alarm:
+    """Return the alarm for a service that failed to start here, and now runs on another node."""
     name = instance.service
     cause = cause_of(instance.detail, state.config.services[name].svcname)
     what = f"its last start here failed{f' ({cause})' if cause else ''}, and is tried again when it is needed"
-    return TextWithCommand(f"{what}; if that is fixed:", f"hbmgr retry {name}")
+    return Alarm("start-failed-earlier", f"{what}; if that is fixed:", f"hbmgr retry {name}", name)
 
 
 def untold(sight: AlarmInput) -> Iterator[Alarm]:
@@ -100,7 +103,7 @@ def untold(sight: AlarmInput) -> Iterator[Alarm]:
             why = f" ({instance.detail})" if instance.detail else ""
             svcname = sight.state.config.services[name].svcname
             what = f"whether it runs here is unknown{why}, so this node does not take it over:"
-            yield Alarm(TextWithCommand(what, f"svcmgr -s {svcname} print status"), name)
+            yield Alarm("status-unknown", what, f"svcmgr -s {svcname} print status", name)
 
 
 def up_though_stopped(sight: AlarmInput) -> Iterator[Alarm]:
@@ -114,33 +117,34 @@ def up_though_stopped(sight: AlarmInput) -> Iterator[Alarm]:
                 f"it is stopped here, but {how} of it is up: if the other node runs it, both write to its "
                 f"data; svcmgr -s {svcname} print status shows what is up; to stop it here:"
             )
-            yield Alarm(TextWithCommand(what, f"svcmgr -s {svcname} --cluster stop"), name)
+            yield Alarm("up-though-stopped", what, f"svcmgr -s {svcname} --cluster stop", name)
 
 
 def endangered(sight: AlarmInput) -> Iterator[Alarm]:
     """Report problems that resources find on this machine, such as a disk that the system mounts."""
-    for name, texts in sorted(sight.notices.resources.items()):
-        instance = sight.state.instances.get(name)
+    for alarm in sight.notices.resources:
+        instance = sight.state.instances.get(alarm.service)
         # Where the service runs, its rules report what is down. After a boot, the start takes a moment.
         is_idle = instance is not None and instance.state in _STOPPED and instance.action is None
-        is_due = is_idle and sight.now >= sight.state.started_at + SETTLES_S
-        yield from (Alarm(text, name) for text in texts if is_due or _STANDBY not in text)
+        if alarm.id != "standby-down" or (is_idle and sight.now >= sight.state.started_at + SETTLES_S):
+            yield alarm
 
 
-def standby_alarms(svcname: str, document: Mapping[str, Any]) -> Tuple[str, ...]:
-    """Return the alarm for the `always_on` resources that are down in a status document, if any."""
-    down = [part.rid for part in parts_of(document) if part.standby and part.says is Reported.DOWN]
-    if not down or document.get("in_hand"):
-        return ()
-    what = f"{', '.join(down)}: {_STANDBY}; to start it:"
-    return (TextWithCommand(what, f"svcmgr -s {svcname} startstandby"),)
+def resource_alarms(name: str, svcname: str, document: Mapping[str, Any]) -> Iterator[Alarm]:
+    """Report the dangers in a service's status document, and its `always_on` resources that are down."""
+    for rid, text in alarms_of(document):
+        yield Alarm("resource-danger", f"{rid}: {text}", service=name, subject=rid)
+    down = ", ".join(part.rid for part in parts_of(document) if part.standby and part.says is Reported.DOWN)
+    if down and not document.get("in_hand"):
+        what = f"{down}: down, but must stay up on this node without the service (always_on); to start it:"
+        yield Alarm("standby-down", what, f"svcmgr -s {svcname} startstandby", name, down)
 
 
 def lacking(sight: AlarmInput) -> Iterator[Alarm]:
     """Report services that this node could not take over, because something is missing here."""
     for name, instance in sight.state.instances.items():
         if instance.lacks and instance.state in _STOPPED and instance.action is None:
-            yield Alarm(f"it could not start here: {instance.lacks}", name)
+            yield Alarm("cannot-start", f"it could not start here: {instance.lacks}", service=name)
 
 
 def frozen_everywhere(sight: AlarmInput) -> Iterator[Alarm]:
@@ -153,7 +157,7 @@ def frozen_everywhere(sight: AlarmInput) -> Iterator[Alarm]:
             others = [state.peers[it] for it in state.config.services[name].nodes if it in state.peers]
             if all(peer.state_of(name) is State.FROZEN_STOP for peer in others):
                 what = "its target is on, but it is frozen on all its nodes; to start it here:"
-                yield Alarm(TextWithCommand(what, f"hbmgr unfreeze {name}"), name)
+                yield Alarm("frozen-everywhere", what, f"hbmgr unfreeze {name}", name)
 
 
 def without_a_file(sight: AlarmInput) -> Iterator[Alarm]:
@@ -164,11 +168,12 @@ def without_a_file(sight: AlarmInput) -> Iterator[Alarm]:
             f"its file is gone, or has no heartbeat section any more, and it was {was.name} here: it "
             "is unmanaged now. Put the file back; or, if it has ended or has another name now:"
         )
-        yield Alarm(TextWithCommand(what, "hbmgr reload --force"), name)
+        yield Alarm("service-unmanaged", what, "hbmgr reload --force", name)
     unread = [name for name, _svcname in state.left_guarded if name not in state.instances]
     for name in unread if state.phase is Phase.RUNNING else ():
         yield Alarm(
+            "service-file-unreadable",
             "it ran here when this daemon started, and its file cannot be read: the guardian stops "
             "it when the lease expires. Fix the file, then check the service",
-            name,
+            service=name,
         )

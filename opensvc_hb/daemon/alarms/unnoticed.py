@@ -24,4 +24,4 @@ def takeovers(sight: AlarmInput) -> Iterator[Alarm]:
     else:
         what = f"{had.node} came back {ago}, and still ran what runs here: it was told to end it"
         look = "check the data, and whether the machine was stalled or its stop took too long"
-    yield Alarm(f"{what}; {look}")
+    yield Alarm("takeover-unnoticed", f"{what}; {look}", subject=had.node)

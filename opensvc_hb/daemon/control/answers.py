@@ -202,7 +202,7 @@ class Answers:
         if asked is not None and not isinstance(asked, list):
             raise _Refused(ExitCode.USAGE, "services: a list of names, or null for all")
         sight = AlarmInput(state, self._sources.clock(), counters=self._sources.counters())
-        unheard = [alarm.text for alarm in not_understood(sight)]
+        unheard = [alarm.line for alarm in not_understood(sight)]
         if unheard and verb in _LETS_START and not request.get("force"):
             raise _Refused(ExitCode.REFUSED, f"{verb.value}: {'; '.join(unheard)}")
         services = state.config.services

@@ -26,7 +26,7 @@ from opensvc_hb.core.takeover_candidates import cannot_start
 from opensvc_hb.core.target import TargetOrder
 from opensvc_hb.daemon.advice import UNGUARDED, guards, lasting_notes
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, Notices
 from opensvc_hb.daemon.alarms.node import is_for_another
 from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import copy_words, newer_copies
@@ -68,14 +68,16 @@ def status_document(
             name: service_document(state, instance, sight.rules.get(name), now)
             for name, instance in sorted(state.instances.items())
         },
-        "alarms": [
-            {"service": alarm.service, "text": alarm.text, "command": alarm.command}
-            for alarm in alarms(sight)
-        ],
+        "alarms": [alarm_document(alarm) for alarm in alarms(sight)],
         "notes": [*notices.warnings, *lasting_notes(state.config)],
         "takeovers": notices.takeovers,
         "notify": notices.notify,
     }
+
+
+def alarm_document(alarm: Alarm) -> Dict[str, str]:
+    """Return an alarm as programs read it; its text ends with its command."""
+    return {**alarm._asdict(), "text": alarm.line, "severity": alarm.severity.value}
 
 
 def _age(at: Optional[float], now: float) -> Optional[float]:

@@ -9,8 +9,8 @@ Pure. Called by the monitor thread (`Happenings.of_record`) and the observer thr
 
 from __future__ import annotations
 
-import re
-from typing import Any, Dict, FrozenSet, List, Mapping, Optional, Sequence, Set, Tuple
+import itertools
+from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.core.history import Historian
 from opensvc_hb.core.journal_entry import JournalRecord
@@ -21,12 +21,14 @@ VERSION = 1
 TEXT_MAX = 2000  # letters of a sentence, which is one line: it may become the subject of a mail
 STATE, ALARM, ALARM_OVER = "state", "alarm", "alarm-over"
 TAKEOVER = "takeover"  # from a node that is gone: the start begins here, or has ended, well or not
-_SECONDS = re.compile(r"\b\d+(\.\d+)? (s|min|h|d|times?)\b")
 # States of a service whose start is tried again: its alarm says so, and nobody is told of each try.
 _TRIES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"})
 _KEPT = 16  # so many runs and failures of a service are enough to know its last outage
 
 Event = Dict[str, Any]  # the object that the command reads from its standard input
+_Key = Tuple[
+    str, str, str, int
+]  # an alarm's ID, service and subject, and a number among alarms that share them
 
 
 def event_of(
@@ -48,7 +50,7 @@ def event_of(
         "to": record.facts.after,
         "peer": peer,
         "away_s": away_s,
-        "command": "",
+        **dict.fromkeys(("command", "alarm", "subject", "severity"), ""),
     }
 
 
@@ -89,21 +91,24 @@ class Happenings:
 class AlarmChanges:
     """Detects new and cleared alarms. Used by one thread.
 
-    An alarm counts after two checks in a row. A changed number of seconds in its text is not a new alarm.
+    An alarm counts after two checks in a row. A changed text is not a new alarm.
     """
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self._told: Dict[Tuple[str, str], Mapping[str, str]] = {}
-        self._seen: FrozenSet[Tuple[str, str]] = frozenset()
+        self._told: Dict[_Key, Mapping[str, str]] = {}
+        self._seen: Dict[_Key, Mapping[str, str]] = {}
         self.is_in_doubt = False  # something was seen once: another look is due soon
 
     def look(self, alarms: Sequence[Mapping[str, str]], at_s: float, wall: str) -> List[Event]:
         """Return events for the new alarms, then for the cleared alarms."""
-        now = {(alarm["service"], _SECONDS.sub("", alarm["text"])): alarm for alarm in alarms}
+        now = {key: alarm for key, alarm in self._seen.items() if alarm in alarms}
+        for alarm in [alarm for alarm in alarms if alarm not in now.values()]:
+            keys = ((alarm["id"], alarm["service"], alarm["subject"], n) for n in itertools.count())
+            now[next(key for key in keys if key not in now)] = alarm
         begun = {key: alarm for key, alarm in now.items() if key in self._seen and key not in self._told}
         ended = {key: alarm for key, alarm in self._told.items() if key not in now}
-        self._seen = frozenset(now)
+        self._seen = now
         self._told = {key: alarm for key, alarm in {**self._told, **begun}.items() if key in now}
         self.is_in_doubt = len(self._told) < len(now)
 
@@ -111,9 +116,9 @@ class AlarmChanges:
             service, text = alarm["service"], alarm["text"]
             record = JournalRecord(at_s, wall, self._node, service, kind, "", text, "")
             line = f"{service}: {text}" if service else text
-            if kind == ALARM_OVER:
-                return event_of(kind, record, service, f"over: {line}")
-            return {**event_of(kind, record, service, line), "command": alarm.get("command", "")}
+            line, command = (line, alarm["command"]) if kind == ALARM else (f"over: {line}", "")
+            facts = {"alarm": alarm["id"], "subject": alarm["subject"], "severity": alarm["severity"]}
+            return {**event_of(kind, record, service, line), **facts, "command": command}
 
         return [
             *(tell(ALARM, alarm) for alarm in begun.values()),

@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable, List, Mapping, Optional
 
-from opensvc_hb.daemon.alarms.notifications import NOTIFY_FAILS
 from opensvc_hb.daemon.journal import wall_s, wall_text
 from opensvc_hb.daemon.notifications.happenings import AlarmChanges
 from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text
@@ -58,6 +57,7 @@ class Observer:
             before, self.directory = self.directory, directory
             if before is not None and before != directory:
                 self._left.append(before / FILE_NAME)
+                self.problem = ""
             self._has_news = True
             self._changed.notify()
 
@@ -106,7 +106,7 @@ class Observer:
         document = self.status()
         if document is None or document["phase"] != "running":
             return
-        alarms = [alarm for alarm in document["alarms"] if not alarm["text"].startswith(NOTIFY_FAILS)]
+        alarms = [alarm for alarm in document["alarms"] if alarm["id"] != "notify-fails"]
         for event in self._alarms.look(alarms, boottime(), wall_text()):
             self.teller.tell(event)
         directory = self.directory

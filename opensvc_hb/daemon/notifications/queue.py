@@ -61,15 +61,22 @@ class Teller:
         self._number = 0
         self._unsaid = 0  # events dropped since the last one that was told
         self._figures = Told()
+        self._lost: Optional[Event] = None  # the last event, if it was given up
+        self._resend_at = 0.0  # the earliest time to send it again, because reloads can be frequent
         self._stopping = False
 
     def use(self, command: Optional[Path], user: str = "") -> None:
-        """Send events to this command from now on, as this user."""
+        """Send events to this command from now on, as this user; try the last lost event once more."""
         with self._lock:
             self.command, self.user = command, user
             if command is None:
                 self._queue.clear()
                 self._figures = Told()
+            elif self._lost is not None:  # only a delivery ends the alarm about the command
+                self._ahead += 1
+                self._try(self._lost, len(self.pauses_s) + 2, self._resend_at)
+                self._resend_at = max(boottime(), self._resend_at) + PAUSES_S[-1]
+            self._lost = None
 
     def tell(self, event: Event) -> None:
         """Queue an event. Never waits, never fails."""
@@ -117,11 +124,13 @@ class Teller:
         with self._lock:
             is_over = is_told or attempt > len(self.pauses_s) or self._stopping or self.command is None
             if is_over:
+                self._lost = None if is_told else event
                 self._ahead -= 1
                 self._hand_over()
             else:
                 self._try(event, attempt + 1, boottime() + self.pauses_s[attempt - 1])
-            self._count("" if is_told else finished.detail, told=is_told, failed=is_over and not is_told)
+            is_lost = is_over and not is_told and attempt <= len(self.pauses_s) + 1  # counted only once
+            self._count("" if is_told else finished.detail, told=is_told, failed=is_lost)
         if not is_told:
             what = "given up" if is_over else "tried again"
             log.warning("%s: %s: %s (%s)", self.command, finished.detail, event["text"], what)

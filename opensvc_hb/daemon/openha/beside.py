@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, List, Sequence, Tuple
 
-from opensvc_hb.daemon.alarms.alarm_input import TextWithCommand
+from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.paths import Root
 
@@ -71,28 +71,34 @@ def can_run(directory: Path) -> bool:
     return bool((directory / MONITOR).stat().st_mode & 0o111)
 
 
-def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[str]:
+def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[Alarm]:
     """Return a warning with a remedy if OpenHA runs on this node, or would start at boot."""
     # `we_run`: so does our daemon; where it does not, OpenHA cares for the services, and is to go on.
     if programs and not we_run:
-        return ["OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"]
-    found: List[str] = []
+        what = "OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"
+        return [Alarm("openha-runs", what)]
+    found: List[Alarm] = []
     if programs:
         pid, name = programs[0]
         pids = " ".join(str(each) for each, _ in programs)
         what = f"OpenHA runs here ({name}, process {pid}), and starts services a second time"
-        found.append(TextWithCommand(f"{what}: end its daemons, which stops no service:", f"kill {pids}"))
+        found.append(
+            Alarm("openha-runs", f"{what}: end its daemons, which stops no service:", f"kill {pids}")
+        )
     links = [path for pattern in START_LINKS for path in sorted(place.top.glob(pattern))]
     directories = program_places(place)
     able = [directory for directory in directories if can_run(directory)]
     if links and able:
         what = f"OpenHA starts at boot ({links[0]}), and would start services a second time: switch it off:"
-        found.append(TextWithCommand(what, f"cd {able[0]} && chmod a-x hb service nmond heart*"))
-    elif links and not directories:
         found.append(
+            Alarm("openha-starts-at-boot", what, f"cd {able[0]} && chmod a-x hb service nmond heart*")
+        )
+    elif links and not directories:
+        what = (
             f"OpenHA starts at boot ({links[0]}), and would start services a second time: remove that link; "
             "'systemctl disable' does it for a unit, but never with --now, which stops services"
         )
+        found.append(Alarm("openha-starts-at-boot", what))
     return found
 
 
@@ -107,22 +113,22 @@ class Lookout:
     def __post_init__(self) -> None:
         self._lock = threading.Lock()
         self._looked_at = -LOOK_S
-        self._found: Sequence[str] = ()
+        self._found: Sequence[Alarm] = ()
 
-    def look(self) -> Sequence[str]:
+    def look(self) -> Sequence[Alarm]:
         """Return the result of `openha_beside`, cached for a moment."""
         with self._lock:
             now = self.clock()
             if now - self._looked_at >= LOOK_S:
                 self._looked_at = now
                 before, self._found = self._found, self._look()
-                for line in self._found:
-                    if line not in before:
-                        log.error("%s", line)
+                for alarm in self._found:
+                    if alarm not in before:
+                        log.error("%s", alarm.line)
             return self._found
 
-    def _look(self) -> Sequence[str]:
+    def _look(self) -> Sequence[Alarm]:
         try:
             return openha_beside(self.place, self.programs())
         except OSError as error:
-            return [f"whether OpenHA runs here is unknown: {error}"]
+            return [Alarm("openha-unknown", f"whether OpenHA runs here is unknown: {error}")]

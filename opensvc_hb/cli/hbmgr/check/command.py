@@ -192,7 +192,7 @@ class _Check:
         why = "its file disables it, or its heartbeat: it is not taken over here"
         self._notes += [f"{svcname}: {why}" for svcname in disabled]
         has_daemon = is_locked(str(self._place.lock))
-        self._obstacles += openha_beside(self._place, running_programs(), has_daemon)
+        self._obstacles += [it.line for it in openha_beside(self._place, running_programs(), has_daemon)]
         self._obstacles += left_out_at_a_boot(self._place)
         for name in (path.stem for path in self._place.var.glob("hb/adding/*.plan")):
             self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")

@@ -308,7 +308,7 @@ def _obstacles(place: Root, stage: Root, node: str) -> List[str]:
     from opensvc_hb.links.etcd_check import addresses_here, check_etcd
 
     files = read_cluster_files(stage, node)
-    found = openha_beside(place, running_programs(), is_locked(str(place.lock)))
+    found = [alarm.line for alarm in openha_beside(place, running_programs(), is_locked(str(place.lock)))]
     found += disk_obstacles(stage, files, node)
     found += check_etcd(files.links, node, files.settings.etcd, addresses_here()).obstacles
     return found + [line for fence in files.settings.fences for line in misconfigured(fence)]

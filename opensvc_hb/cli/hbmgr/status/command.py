@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
-import re
 import sys
 from typing import Any, Dict, Mapping, Optional, Sequence
 
@@ -81,11 +80,8 @@ def _of_services(document: Mapping[str, Any], wanted: Sequence[str]) -> Dict[str
     called = {name for name in names if names[name] in chosen}
 
     def concerns(alarm: Mapping[str, Any]) -> bool:
-        # what is wrong with a file is told with its name
-        files = re.split(r"[\s:/]+", alarm["text"])
-        return alarm["service"] in chosen or any(
-            word.removesuffix(".env").removesuffix(".conf") in called for word in files
-        )
+        is_of_its_file = alarm.get("id") == "configuration-error" and alarm["subject"] in called
+        return alarm["service"] in chosen or is_of_its_file
 
     alarms = [alarm for alarm in document["alarms"] if concerns(alarm)]
     return {
