@@ -5,13 +5,16 @@ Runs in: any thread; a file system that hangs holds it up.
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 from typing import Callable, Iterable, Set
 
-from opensvc_hb.linux.mounts import parse_mountinfo
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.mounts import Mount, parse_mountinfo
 
 ROOM_BYTES = 1 << 20  # with less than this a program that writes when it starts may fail
+_UNUSED_ATTRIBUTE = "user.opensvc_hb.never_set"
 
 
 def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
@@ -21,11 +24,11 @@ def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_resu
         try:
             place = next((each for each in (folder, *folder.parents) if each.exists()), folder)
             facts, device = look_at(place), place.stat().st_dev
-            is_given_up = device not in whole and _is_given_up(device)
+            is_refused = device not in whole and _is_folder_given_up(place, device)
             whole.add(device)
         except OSError as error:
             return f"{folder}: {error.strerror}"
-        if facts.f_flag & os.ST_RDONLY or is_given_up:
+        if facts.f_flag & os.ST_RDONLY or is_refused:
             return f"{folder} is read-only: fix its file system, and mount it again; look: dmesg | tail -20"
         if facts.f_bavail * facts.f_frsize < ROOM_BYTES:  # what is root's alone helps no database
             return f"{folder} is full; look: df -h {folder}"
@@ -34,9 +37,25 @@ def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_resu
     return ""
 
 
-def _is_given_up(device: int) -> bool:
-    """Tell whether the kernel refuses writes to a device's file system after an error."""
+def _is_folder_given_up(folder: Path, device: int) -> bool:
+    """Tell whether the kernel refuses writes to a folder's file system after an error."""
     place = f" {os.major(device)}:{os.minor(device)} "
     table = Path("/proc/self/mountinfo").read_text(errors="replace")
     lines = [line for line in table.splitlines() if place in line]
-    return any(mount.is_given_up for mount in parse_mountinfo("\n".join(lines)))
+    return any(is_given_up(m._replace(mount_point=str(folder))) for m in parse_mountinfo("\n".join(lines)))
+
+
+def is_given_up(mount: Mount, sys_path: Path = Path("/sys")) -> bool:
+    """Tell whether the kernel refuses writes to a mount after an error, even if the mount table says `rw`."""
+    if mount.is_given_up or "ro" in mount.options or mount.fs_type not in ("ext2", "ext3", "ext4", "xfs"):
+        return mount.is_given_up
+    disk = sys_path / "dev/block" / mount.device
+    try:
+        # In Linux 6.1 only a change reveals an aborted ext4 journal. A change waits while the file system is
+        # frozen, so it is tried only after an error. The kernel counts no errors of a lost or read-only disk.
+        errors = text_of(sys_path / "fs/ext4" / disk.resolve().name / "errors_count")
+        is_suspect = mount.fs_type != "xfs" and (errors, text_of(disk / "ro")) != ("0", "0")
+        (os.removexattr if is_suspect else os.getxattr)(mount.mount_point, _UNUSED_ATTRIBUTE)
+    except OSError as error:
+        return error.errno in (errno.EIO, errno.EROFS)
+    return False

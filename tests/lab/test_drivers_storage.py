@@ -80,7 +80,9 @@ def scenario_loop_then_xfs(work):
             below.stop()
         sh("xfs_io", "-x", "-c", "shutdown", str(work / "mnt"))
         assert made.status() is Status.DOWN
-        assert made.resource.messages == ["Input/output error: shut down by the kernel, see its log"]
+        assert made.resource.messages == [
+            "fs is not writable: the kernel has given it up after an error, see its log"
+        ]
         assert made.start()[1] == f"umount {work}/mnt"
         assert made.status() is Status.UP
         made.stop()

@@ -70,7 +70,7 @@ class DeviceFileSystem(FileSystem):
     silence_s: ClassVar[float] = 5.0
     # Several disks with one name are copies, and no parts of one file system.
     is_one_disk: ClassVar[bool] = True
-    # The mount table says when the kernel has shut the file system down; else its root is asked.
+    # `is_given_up` detects that the kernel has shut the file system down; otherwise `stat` probes its root.
     tells_shutdown: ClassVar[bool] = True
 
     # The devices of a label, and until when they are taken for known.
@@ -140,13 +140,11 @@ class DeviceFileSystem(FileSystem):
             raise ActionError("; ".join(users))
 
     def health(self, mount: Mount) -> Tuple[Status, str]:
-        """Also detect a hung device, and a shutdown that the mount table hides, as with xfs."""
-        status, why = super().health(mount)
-        if why:
+        """Also detect a hung device, and a shutdown that only `stat` reveals."""
+        silence = "" if mount.is_given_up else self._silence(mount)
+        status, why = (Status.WARN, silence) if silence else super().health(mount)
+        if why or self.tells_shutdown:
             return status, why
-        silence = self._silence(mount)
-        if silence or self.tells_shutdown:
-            return (Status.WARN if silence else Status.UP), silence
         try:
             answer = self.context.run(["stat", "-c", "%i", mount.mount_point], ANSWER_TIMEOUT_S)
         except ActionError:

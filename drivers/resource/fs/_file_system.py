@@ -1,7 +1,7 @@
 """The common part of all file system drivers: status, mount, unmount, and what blocks an unmount.
 
-A status reads the mount table. Anything else is asked by a program that can be killed, so a status can report
-that the storage hangs. Each driver says how it recognises its own mounts, and what it checks before mounting.
+A status reads the mount table. Whatever may hang is asked by a process that can be killed, so a status can
+report that. Each driver says how it recognises its own mounts, and what it checks before mounting.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from opensvc_hb.linux.mounts import (
     read_mounts,
     real_path,
 )
+from opensvc_hb.linux.writable import is_given_up
 
 from .._commands import attempt, begun, must, must_end
 from .._needs import installed
@@ -312,7 +313,7 @@ class FileSystem(Resource):
 
     def health(self, mount: Mount) -> Tuple[Status, str]:
         """Return a mount's status and the reason: down if the kernel has disabled it, warn if it hangs."""
-        if mount.is_given_up and "ro" not in self.mount_options:
+        if "ro" not in self.mount_options and is_given_up(mount, self.sys_path):
             return Status.DOWN, "fs is not writable: the kernel has given it up after an error, see its log"
         return Status.UP, ""
 
