@@ -17,7 +17,7 @@ NO_SUCH_SERVICE = 3
 
 ANSWER_S = 0.5
 """How long a status waits for the daemon."""
-ORDER_S = 3600.0
+ORDER_S = 7 * 86400.0
 """How long an order waits: for the end of the actions that it causes, which have limits of their own."""
 BELIEVED_S = 1.0
 """How long the daemon's answer is cached."""

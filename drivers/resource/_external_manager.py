@@ -134,7 +134,7 @@ class ExternallyManagedResource(Resource):
                 self.context.info(f"{name} is already started")
                 return
             began = boottime()
-            external_manager.start(self.thing, self._limit_s("start_timeout"), self.context.warning)
+            external_manager.start(self.thing, self._limit_s("start"), self.context.warning)
             self.activated = True
             self.context.info(f"{name} started in {boottime() - began:.1f} s")
 
@@ -159,8 +159,8 @@ class ExternallyManagedResource(Resource):
     def held(self) -> Tuple[str, ...]:
         return external_manager.held_of(self.thing)
 
-    def _limit_s(self, keyword: str) -> float:
-        return self._own_limit_s(keyword) or float(self.context.default(keyword) or 600.0)
+    def _limit_s(self, verb: str) -> float:
+        return self._own_limit_s(f"{verb}_timeout") or self.context.limit_s(verb)
 
     def _own_limit_s(self, keyword: str) -> float:
         return float(self.options.get(keyword) or self.options.get("timeout") or 0.0)

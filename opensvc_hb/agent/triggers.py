@@ -9,7 +9,7 @@ from __future__ import annotations
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service_file.service import ServiceResource
 
-TRIGGER_LIMIT_S = 300.0  # how long a trigger may take
+TRIGGER_LIMIT_S = 300.0  # for the trigger of a copy; other triggers have the limit of their start or stop
 
 
 def run_triggers(member: ServiceResource, moment: str, verb: str, dry_run: bool = False) -> bool:
@@ -28,8 +28,10 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
         context.info(f"exec trigger {list(argv)}")
         return True
     context.info(f"exec trigger {argv[0]}")  # its arguments may be passwords
+    verb = name.rpartition("_")[2]
+    limit_s = context.limit_s(verb) if verb in ("start", "stop") else TRIGGER_LIMIT_S
     try:
-        result = context.run(argv, timeout_s=TRIGGER_LIMIT_S, environment=dict(context.environment))
+        result = context.run(argv, timeout_s=limit_s, environment=dict(context.environment))
     except ActionError as error:
         context.error(str(error))
         return False

@@ -21,7 +21,7 @@ from opensvc_hb.agent.sync import remote
 from opensvc_hb.errors import ExitCode
 
 # The daemon answers when the actions that it causes have ended, which have limits of their own.
-COMMAND_LIMIT_S = 3600.0
+COMMAND_LIMIT_S = 7 * 86400.0
 # What a start on another node may take longer than its own limit: ssh, and the wait for its lock.
 SSH_EXTRA_S = 120.0
 

@@ -61,6 +61,9 @@ class Notifier:
         """Report that the daemon is ending."""
         self._send("STOPPING=1", *_status_line(status))
 
+    def extend_timeout(self, seconds: float) -> None:
+        self._send(f"EXTEND_TIMEOUT_USEC={seconds * 1e6:.0f}")
+
     def feed_watchdog(self) -> None:
         """Report that the event loop runs; do nothing without a watchdog."""
         if self.watchdog_s is not None:

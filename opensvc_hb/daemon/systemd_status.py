@@ -36,6 +36,8 @@ class Outward:
     def tell(self, state: NodeState) -> None:
         """Report to systemd that the daemon is ready, and its status from time to time."""
         now = boottime()
+        if state.phase is Phase.LEAVING:  # `leave_within` may be longer than the unit's TimeoutStopSec
+            self.notifier.extend_timeout(STATUS_REST_S)
         if not self.is_ready and state.phase is Phase.RUNNING:
             self.is_ready = True
             self.notifier.ready(_status_line(state, now))

@@ -15,7 +15,6 @@ from urllib.parse import quote
 from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
 
 LOOK_LIMIT_S = 10.0  # how long a whole look may take: a status has a bounded time
-START_LIMIT_S = 180.0  # how long the daemon may take to start a container: all of a node may start at once
 # The same for everything else, beyond the grace of a stop: one that hangs holds up no switch.
 ACT_LIMIT_S = 60.0
 SHORT_ID_DIGITS = 12
@@ -131,8 +130,8 @@ class Engine:
         with answers_of_docker():
             return None if told is None else container_of(told)
 
-    def start(self, container_id: str) -> None:
-        self._talk(START_LIMIT_S).ask("POST", f"/containers/{container_id}/start")
+    def start(self, container_id: str, limit_s: float) -> None:
+        self._talk(limit_s).ask("POST", f"/containers/{container_id}/start")
 
     def lives_on(self, container_id: str, for_s: float) -> bool:
         try:

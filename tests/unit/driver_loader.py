@@ -39,6 +39,10 @@ RECORDERS = []
 """Those of the test that runs."""
 
 
+# These commands may be slow on a large disk, so they get the service's whole limit, by default 600 s.
+SLOW_TOOLS = ("e2fsck", "mount ", "vgchange", "mdadm --assemble", "mdadm --stop", "drbdadm primary")
+
+
 class Recorder:
     """A context's log lines, and its `run` fed by a transcript: [(argv, CommandResult or status)].
 
@@ -50,6 +54,7 @@ class Recorder:
         self.lines = []
         self.transcript = list(transcript)
         self.ran = []
+        self.limits_s = []
 
     def log(self, level):
         return lambda text: self.lines.append((level, text))
@@ -61,7 +66,8 @@ class Recorder:
         """Answer by the transcript, in order; a command that it does not hold is a failure of the test."""
         self.environment = environment
         argv = tuple(str(word) for word in argv)
-        assert timeout_s > 0
+        assert timeout_s >= 600 if " ".join(argv).startswith(SLOW_TOOLS) else timeout_s > 0
+        self.limits_s.append(timeout_s)
         self.ran.append(" ".join(argv))
         assert self.transcript, f"unexpected command: {argv}"
         expected, answer = self.transcript.pop(0)

@@ -110,6 +110,13 @@ def test_openha_more_services_than_fit_are_told(site):
     assert too_much(root, files, compose("n1", files, services(129))) == ()
 
 
+@pytest.mark.parametrize(("hb_conf", "within_s"), [("", 3000.0), ("leave_within = 30", 30.0)])
+def test_a_node_that_leaves_waits_for_the_longest_stop_timeout(site, hb_conf, within_s):
+    """Only a `leave_within` that the operator has set is shorter."""
+    slow = tuple(replace(service, stop_limit_s=3000.0) for service in services(1))
+    assert compose("n1", read(site(hb_conf)), slow).policies.leave_within_s == within_s
+
+
 def test_openha_the_missing_guard_is_told_with_what_helps(site):
     """A disk link would not help as long as the protocol knows no lease."""
     [note] = guard_notes(compose("n1", read(site("protocol = both")), services(1)))

@@ -6,10 +6,14 @@ import socket
 import time
 
 import pytest
+from core_builders import make_config, make_node
 from waiting import LIMIT_S
 
+from opensvc_hb.core.node_state import Phase
+from opensvc_hb.core.records import replace
 from opensvc_hb.daemon.logging_setup import LEVELS, change_level, is_journald, set_up_logging
 from opensvc_hb.daemon.sd_notify import Notifier
+from opensvc_hb.daemon.systemd_status import Outward
 
 
 @pytest.fixture(params=["path", "abstract"])
@@ -50,6 +54,13 @@ def test_the_manager_hears_each_step_of_a_life(manager):
     assert said(receiver) == ["WATCHDOG=1"]
     notifier.stopping("services run on")
     assert said(receiver) == ["STOPPING=1", "STATUS=services run on"]
+
+
+def test_systemd_does_not_kill_a_daemon_whose_services_still_stop(manager):
+    """`leave_within` may be longer than the limit in the daemon's unit."""
+    receiver, address = manager
+    Outward(Notifier(address)).tell(replace(make_node(make_config()), phase=Phase.LEAVING))
+    assert said(receiver) == ["EXTEND_TIMEOUT_USEC=60000000"]
 
 
 def test_the_variables_are_not_inherited_by_children():

@@ -1,5 +1,7 @@
 """The fs drivers: the mount table read as text, and the tools' commands by transcript."""
 
+import errno
+import os
 import struct
 import threading
 
@@ -210,6 +212,54 @@ def test_read_only_is_a_warning_and_after_an_error_down(machine, options, asked,
     machine.write(f"{TABLE}40 22 253:9 / /m {options}\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m", mnt_opt=asked)
     assert (made.status(), made.messages) == (status, messages)
+
+
+@pytest.mark.parametrize(
+    ("errors", "read_only", "on_reading", "on_changing", "status"),
+    [
+        ("0", "0", errno.ENODATA, None, Status.UP),  # a change would hang in a frozen file system
+        ("0", "0", errno.EIO, None, Status.DOWN),
+        ("2", "0", errno.ENODATA, errno.ENODATA, Status.UP),  # errors=continue
+        ("2", "0", errno.ENODATA, errno.EROFS, Status.DOWN),
+        ("0", "1", errno.ENODATA, errno.EROFS, Status.DOWN),
+        ("2", "0", errno.ENODATA, errno.EACCES, Status.UP),  # the caller is not root
+    ],
+)
+def test_ext4_that_was_given_up_is_down_although_the_table_says_rw(
+    machine, monkeypatch, *, errors, read_only, on_reading, on_changing, status
+):
+    """The answers are those of Linux 6.1 and 6.12."""
+    machine.write(f"{TABLE}40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
+    for name, text in (("dev/block/253:9/ro", read_only), ("fs/ext4/253:9/errors_count", errors)):
+        (machine.sys / name).parent.mkdir(parents=True)
+        (machine.sys / name).write_text(f"{text}\n")
+
+    def fail(number):
+        assert number is not None
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "getxattr", lambda *_: fail(on_reading))
+    monkeypatch.setattr(os, "removexattr", lambda *_: fail(on_changing))
+    assert machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m").status() is status
+
+
+def test_check_mount_and_unmount_get_the_limits_of_the_service(machine):
+    """The check of a large disk takes hours."""
+    image, place = machine.tmp_path / "image", machine.tmp_path / "m"
+    image.touch()
+    machine.loop(image)
+    recorder = Recorder(
+        [
+            (f"e2fsck -p {image}", (0, "", "")),
+            (f"mount -t ext4 -o loop {image} {place}", machine.add(f"40 22 7:0 / {place} rw - ext4 x rw")),
+        ]
+    )
+    made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt=str(place))
+    made.context = made.context._replace(default={"start_timeout": 7200.0, "stop_timeout": 900.0}.get)
+    made.start()
+    recorder.transcript.append((f"umount {place}", machine.remove(str(place))))
+    made.run_umount(str(place))
+    assert recorder.limits_s == [7200.0, 7200.0, 900.0]
 
 
 def test_other_device_on_the_mount_point(machine):

@@ -17,7 +17,7 @@ SHUT_DOWN = "import fcntl, os; fcntl.ioctl(os.open('/srv/db', 0), 0x8004587D, by
 def test_file_system_that_the_kernel_gave_up_is_down_until_a_start(
     vm_image, vm_workdir, installed_disk, tell
 ):
-    """The disk of an xfs, then of an ext4, fails for a moment. Harmless errors and a freeze are no failure."""
+    """The disk of an xfs, then of an ext4, fails for a moment. A freeze or a harmless error is no failure."""
     folder = vm_workdir / "file-system-error"
     with Bed(vm_image, folder) as bed:
         node = bed.deb1
@@ -49,10 +49,8 @@ def test_file_system_that_the_kernel_gave_up_is_down_until_a_start(
 
 
 def map_disk(node, target):
-    node.run(
-        f"dmsetup suspend --nolockfs --noflush data && dmsetup load data --table '0 {DISK_MIB << 11} {target}'"
-        " && dmsetup resume data"
-    ).check()
+    load = f"dmsetup load data --table '0 {DISK_MIB << 11} {target}'"
+    node.run(f"dmsetup suspend --nolockfs --noflush data && {load} && dmsetup resume data").check()
 
 
 def is_down_until_a_start(node):

@@ -83,7 +83,8 @@ class OcfApp(SimpleApp):
         scoped(
             "timeout",
             "Seconds after which a call of the agent is killed, with what it started. By default "
-            "start_timeout and stop_timeout of [DEFAULT], otherwise the agent's own limits.",
+            "start_timeout and stop_timeout of [DEFAULT], otherwise the agent's own limits. "
+            "A check gets at most 30.",
             convert=seconds,
         ),
     )

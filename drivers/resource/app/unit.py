@@ -183,7 +183,7 @@ class UnitApp(ExternallyManagedResource):
             )
         if found.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
-        own_s, ours_s = seconds_of(found.get("TimeoutStopUSec", "")), self._limit_s("stop_timeout")
+        own_s, ours_s = seconds_of(found.get("TimeoutStopUSec", "")), self._limit_s("stop")
         if own_s > ours_s:
             limit = "no limit" if own_s == float("inf") else f"{own_s:.0f} s"
             yield f"systemd gives {name} {limit} to stop, the service {ours_s:.0f} s: then it is killed"

@@ -39,18 +39,12 @@ from ._processes import EngineProcess, EngineProcesses, Role, end_in_order, kill
 from ._settings import Settings, option, settings_of
 from ._storage import leftover_mounts, missing_file_system, moves_with_service
 
-# From its start to its first answer: a daemon reads all of its containers first, and after a crash of the
-# other node it recreates their networks, during the rest of the takeover: 140 s on half a processor.
-START_LIMIT_S = 240.0
 # How long to wait while another service creates its bridge, which takes moments.
 NETWORK_LIMIT_S = 30.0
 UNSEEN_S = 2.0  # while a process becomes another program it shows no command line for a moment
 END_LIMIT_S = 15.0  # from SIGTERM to SIGKILL, as long as the later agents wait
 KILL_LIMIT_S = 10.0
-# Of a service's own daemon: another container of it may wait for its turn, then start the daemon.
-LOCK_LIMIT_S = START_LIMIT_S + 60.0
 KNOCK_LIMIT_S = 5.0
-UMOUNT_LIMIT_S = 30.0
 STEP_S = 0.02
 # Between two looks at all processes, which on a busy node take the processor from what they wait for.
 LOOK_EVERY_S = 1.0
@@ -302,7 +296,7 @@ class PrivateDaemon:
         return is_listening(socket_path(self.places.exec_root))
 
     def _wait_for(self, name: str, role: Role, answers: Callable[[], bool]) -> None:
-        deadline = boottime() + START_LIMIT_S
+        deadline = boottime() + self.context.limit_s("start")
         look_at = boottime()
         unseen_since: Optional[float] = None
         while not answers():
@@ -316,7 +310,7 @@ class PrivateDaemon:
                 elif boottime() - unseen_since > UNSEEN_S:
                     raise ActionError(f"{name} has ended: {self._last_words()}")
             if boottime() >= deadline:
-                raise ActionError(f"{name} does not answer within {START_LIMIT_S:g} s of its start")
+                raise ActionError(f"{name} does not answer within start_timeout")
             time.sleep(STEP_S)  # nothing tells that it listens
 
     def _make(self, path: Path, mode: int) -> None:
@@ -352,7 +346,7 @@ class PrivateDaemon:
 
     def _unmount_leftovers(self) -> None:
         for point in self._leftover_mounts():
-            result = self.context.run(["umount", point], UMOUNT_LIMIT_S)
+            result = self.context.run(["umount", point], self.context.limit_s("stop"))
             if result.status != 0:
                 self.context.warning(" ".join(result.stderr.split()))
 
@@ -362,9 +356,9 @@ class PrivateDaemon:
     # -- locks -----------------------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def _locked(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = LOCK_LIMIT_S) -> Iterator[None]:
+    def _locked(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = 0.0) -> Iterator[None]:
         descriptor = self._open_lock(path)
-        deadline = boottime() + limit_s
+        deadline = boottime() + (limit_s or max(map(self.context.limit_s, ("start", "stop"))))
         try:
             while not lock_now(descriptor, kind):
                 if boottime() >= deadline:

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import time
 
-from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.resource import ActionError, ResourceContext
 from opensvc_hb.linux.docker_api import EngineSilentError
 from opensvc_hb.linux.docker_engine import Container, Engine
 from opensvc_hb.linux.processes import boottime
 
-UP_LIMIT_S = 600.0
 STEP_S = 0.2
 
 
-def wait_until_up(engine: Engine, container: Container, svcname: str) -> None:
+def wait_until_up(engine: Engine, container: Container, context: ResourceContext) -> None:
     """Wait until the container runs; raises ActionError if it has ended or the time is over."""
-    deadline = boottime() + UP_LIMIT_S
+    deadline = boottime() + context.limit_s("start")
     while True:
         try:
             now = engine.inspect(container.id)
@@ -30,10 +29,10 @@ def wait_until_up(engine: Engine, container: Container, svcname: str) -> None:
         if now.state in ("exited", "dead"):
             raise ActionError(
                 f"container {container.short_id} has ended at once with exit code {now.exit_code}: "
-                f"see svcmgr -s {svcname} docker logs {container.name}"
+                f"see svcmgr -s {context.svcname} docker logs {container.name}"
             )
         if boottime() >= deadline:
-            raise ActionError(f"container {container.short_id} is {now.state} after {UP_LIMIT_S:g} s")
+            raise ActionError(f"container {container.short_id} is {now.state} after start_timeout")
         time.sleep(STEP_S)
 
 

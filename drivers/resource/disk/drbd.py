@@ -153,11 +153,11 @@ class DiskDrbd(Resource):
 
     def start(self) -> None:
         """Connect to the peer, then become primary as soon as DRBD allows it."""
-        attempt(self.context, ["drbdadm", "adjust", self.name], CHANGE_TIMEOUT_S)
+        attempt(self.context, ["drbdadm", "adjust", self.name], self.context.limit_s("start"))
         self._wait_until_whole()
         until = time.monotonic() + PROMOTE_S
         while True:
-            said = attempt(self.context, ["drbdadm", "primary", self.name], CHANGE_TIMEOUT_S)
+            said = attempt(self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start"))
             if said.status == 0:
                 return
             reason = " ".join(said.stderr.split())
@@ -173,7 +173,7 @@ class DiskDrbd(Resource):
             self.context.info(f"{self.name} is already secondary")
             return
         for left in reversed(range(DEMOTE_COUNT)):
-            said = attempt(self.context, ["drbdadm", "secondary", self.name], CHANGE_TIMEOUT_S)
+            said = attempt(self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop"))
             if not self.held():
                 return
             if left:

@@ -25,8 +25,6 @@ from .._places import place_of, siblings_of
 from .._reserved import must_be_reserved
 from ..fs._unmounting import Unmounting
 
-LOSETUP_TIMEOUT_S = 30.0
-
 
 def image_file(text: str) -> str:
     if not text.startswith("/"):
@@ -78,7 +76,7 @@ class DiskLoop(Resource):
         if not Path(self.file).exists():
             raise ActionError(f"file does not exist {self.file}")
         must_be_reserved(self)
-        must(self.context, ["losetup", "-f", self.file], LOSETUP_TIMEOUT_S)
+        must(self.context, ["losetup", "-f", self.file], self.context.limit_s("start"))
         devices = devices_of(self.file, self.sys_path)
         if not devices:
             raise ActionError(f"no loop device is bound to {self.file}, though losetup succeeded")
@@ -115,7 +113,7 @@ class DiskLoop(Resource):
             self.context.warning(f"{numbers[mount.device]} is mounted on {mount.mount_point}")
         unmounting.unmount(table, mounted, siblings)
         for device in devices:
-            must(self.context, ["losetup", "-d", device], LOSETUP_TIMEOUT_S)
+            must(self.context, ["losetup", "-d", device], self.context.limit_s("stop"))
         # losetup succeeds on a device in use: the kernel then releases it at its last user's end
         left = self._left()
         if left:

@@ -30,8 +30,6 @@ from .._commands import checked, must, until_free
 from .._needs import installed
 from .._reserved import must_be_reserved
 
-ASSEMBLE_TIMEOUT_S = 120.0
-STOP_TIMEOUT_S = 60.0
 LOOK_TIMEOUT_S = 30.0
 STOP_COUNT = 5  # udev, or the last user, may still have the device open
 NAME_CHARS = 16  # of the UUID, in the name by which mdadm knows the array
@@ -139,7 +137,11 @@ class DiskMd(Resource):
             self.context.info(f"{self.label} is already up")
             return
         device = f"/dev/md/{self.uuid.replace(':', '')[:NAME_CHARS]}"
-        must(self.context, ["mdadm", "--assemble", device, f"--uuid={self.uuid}"], ASSEMBLE_TIMEOUT_S)
+        must(
+            self.context,
+            ["mdadm", "--assemble", device, f"--uuid={self.uuid}"],
+            self.context.limit_s("start"),
+        )
         for _ in range(STOP_COUNT):
             self.activated = self._found()[1] not in _GONE
             if self.activated:
@@ -155,7 +157,7 @@ class DiskMd(Resource):
             self.context.info(f"{self.label} is already down")
             return
         argv = ["mdadm", "--stop", f"/dev/{name}"]
-        checked(until_free(self.context, argv, STOP_TIMEOUT_S, self.retry_s, STOP_COUNT))
+        checked(until_free(self.context, argv, self.context.limit_s("stop"), self.retry_s, STOP_COUNT))
         if self._found()[1] not in _GONE:
             raise ActionError(f"{self.label} is still here, though mdadm has stopped it")
 

@@ -30,8 +30,6 @@ from .._commands import attempt, must, until_free
 from .._reserved import disks_of_arrays, must_be_reserved
 from . import _lvm as lvm
 
-CHANGE_TIMEOUT_S = 60.0
-KPARTX_TIMEOUT_S = 30.0
 _NAME_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-")
 
 
@@ -242,7 +240,9 @@ class DiskVg(Resource):
         if group.tags != (self.tag,):
             removed = [word for tag in foreign for word in ("--deltag", f"@{tag}")]
             must(
-                self.context, ["vgchange", *removed, "--addtag", f"@{self.tag}", self.name], CHANGE_TIMEOUT_S
+                self.context,
+                ["vgchange", *removed, "--addtag", f"@{self.tag}", self.name],
+                self.context.limit_s("start"),
             )
         self._must_be_ours(self._existing())
 
@@ -258,7 +258,7 @@ class DiskVg(Resource):
 
     def _activate(self) -> None:
         """Activate the group, and check the tag again: this node may have been stalled."""
-        must(self.context, ["vgchange", "-a", "y", self.name], CHANGE_TIMEOUT_S)
+        must(self.context, ["vgchange", "-a", "y", self.name], self.context.limit_s("start"))
         group = self._existing()
         self._must_be_ours(group)
         if not group.is_up:
@@ -278,7 +278,7 @@ class DiskVg(Resource):
 
     def _deactivate(self) -> None:
         argv = ["vgchange", "-a", "n", self.name]
-        result = until_free(self.context, argv, CHANGE_TIMEOUT_S, self.retry_s)
+        result = until_free(self.context, argv, self.context.limit_s("stop"), self.retry_s)
         if result.status != 0:
             raise ActionError(f"{self.name} cannot be deactivated: {' '.join(result.stderr.split())}")
 
@@ -289,7 +289,7 @@ class DiskVg(Resource):
         self.context.warning(f"{lost}: its volumes are removed from the kernel")
         while left:
             answers = [
-                attempt(self.context, ["dmsetup", "remove", "--retry", name], CHANGE_TIMEOUT_S)
+                attempt(self.context, ["dmsetup", "remove", "--retry", name], self.context.limit_s("stop"))
                 for name in left
             ]
             before, left = left, lvm.active_devices(self.name, self.sys_path)
@@ -299,7 +299,9 @@ class DiskVg(Resource):
 
     def _remove_tag(self) -> None:
         """Remove our tag; if that fails, only a start by hand on another node is refused."""
-        result = attempt(self.context, ["vgchange", "--deltag", f"@{self.tag}", self.name], CHANGE_TIMEOUT_S)
+        result = attempt(
+            self.context, ["vgchange", "--deltag", f"@{self.tag}", self.name], self.context.limit_s("stop")
+        )
         if result.status != 0:
             self.context.warning(f"{self.name} keeps the tag of {self.tag}")
 
@@ -308,4 +310,4 @@ class DiskVg(Resource):
         if shutil.which("kpartx", path=self.tools_path) is None:
             return
         for volume in group.active:
-            attempt(self.context, ["kpartx", "-d", volume.path], KPARTX_TIMEOUT_S)
+            attempt(self.context, ["kpartx", "-d", volume.path], self.context.limit_s("stop"))

@@ -29,8 +29,6 @@ from .._commands import attempt, checked, until_free
 from .._needs import installed
 from .._reserved import must_be_reserved
 
-IMPORT_TIMEOUT_S = 300.0  # with multihost=on an import first watches the pool for a while
-EXPORT_TIMEOUT_S = 120.0
 LOOK_TIMEOUT_S = 30.0
 ONLINE = "ONLINE"
 _NAME = re.compile(r"(?!(?:mirror|raidz|draid|spare|log$))[A-Za-z][A-Za-z0-9_.:-]*")
@@ -121,7 +119,7 @@ class DiskZpool(Resource):
             return
         forced = ["-f"] if self.context.cluster or self.context.force else []
         argv = ["zpool", "import", *forced, "-o", "cachefile=none", self.name]
-        result = attempt(self.context, argv, IMPORT_TIMEOUT_S)
+        result = attempt(self.context, argv, self.context.limit_s("start"))
         self.activated = bool(self._state())
         if result.status != 0:
             reason = " ".join(result.stderr.split())
@@ -135,7 +133,7 @@ class DiskZpool(Resource):
             self.context.info(f"{self.name} is already down")
             return
         argv = ["zpool", "export", self.name]
-        checked(until_free(self.context, argv, EXPORT_TIMEOUT_S, self.retry_s))
+        checked(until_free(self.context, argv, self.context.limit_s("stop"), self.retry_s))
         if self._state():
             raise ActionError(f"{self.name} is still here, though zpool export succeeded")
 

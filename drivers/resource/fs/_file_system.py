@@ -40,7 +40,7 @@ from .._needs import installed
 from .._places import place_of, siblings_of
 from .._reserved import must_be_reserved
 from ..share._exports import ETAB
-from ._unmounting import MOUNT_TIMEOUT_S, Unmounting
+from ._unmounting import Unmounting
 
 ANSWER_TIMEOUT_S = 5.0
 ROUNDS_MAX = 3  # a stop looks again for what was mounted meanwhile, so many times
@@ -264,7 +264,7 @@ class FileSystem(Resource):
         options = ",".join(self.options_to_mount())
         given = ["-o", options] if options else []
         argv = ["mount", "-t", self.type_to_mount(), *given, self.dev, self.mnt]
-        end = begun(self.context, argv, MOUNT_TIMEOUT_S)
+        end = begun(self.context, argv, self.context.limit_s("start"))
         return lambda: must_end(self.context, end) and None
 
     def stop(self) -> None:
@@ -281,7 +281,11 @@ class FileSystem(Resource):
                     self.context.warning(f"{self.dev} is mounted on {mount.mount_point}, too")
             if self.is_shared and len(on_top_first(table, own)) > len(own):
                 # what is mounted on it is seen on the other places, too, and must stay there
-                must(self.context, ["mount", "--make-rprivate", own[-1].mount_point], MOUNT_TIMEOUT_S)
+                must(
+                    self.context,
+                    ["mount", "--make-rprivate", own[-1].mount_point],
+                    self.context.limit_s("stop"),
+                )
             unmounting.unmount(table, own, siblings_of(self.context, self.rid, table))
             table = self.mounts()
             own = self.own_mounts(table)
@@ -329,7 +333,7 @@ class FileSystem(Resource):
 
     def run_umount(self, place: str) -> CommandResult:
         """Run umount; raises ActionError on timeout."""
-        return attempt(self.context, ["umount", place], MOUNT_TIMEOUT_S)
+        return attempt(self.context, ["umount", place], self.context.limit_s("stop"))
 
     def mounts(self) -> Tuple[Mount, ...]:
         return read_mounts(self.proc_path)

@@ -21,7 +21,6 @@ from ._holders import Holds, end_holders, find_holders, in_namespace, named, on_
 from ._namespaces import Namespace, look_inside, other_namespaces, unmount_in
 from ._nfs_server import NfsServer
 
-MOUNT_TIMEOUT_S = 300.0  # a mount may replay a journal, an unmount may have much to write back
 SYNC_TIMEOUT_S = 30.0
 # Signals, in turn, to the processes that keep a mount busy; the last is for those started meanwhile.
 LADDER = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
@@ -138,7 +137,7 @@ class Unmounting:
         if space is None:
             result = self._umount(mount.mount_point)
         else:
-            result = unmount_in(self._context, space, mount.mount_point, MOUNT_TIMEOUT_S)
+            result = unmount_in(self._context, space, mount.mount_point, self._context.limit_s("stop"))
         if result.status == 0 or not self._is_there(mount, space):
             return True
         if "busy" not in result.stderr and space is None:
@@ -150,7 +149,7 @@ class Unmounting:
         return any(other.mount_id == mount.mount_id for table in tables for other in table)
 
     def _by_tool(self, place: str) -> CommandResult:
-        return attempt(self._context, ["umount", place], MOUNT_TIMEOUT_S)
+        return attempt(self._context, ["umount", place], self._context.limit_s("stop"))
 
     def _write_back(self, mount: Mount) -> bool:
         try:

@@ -17,7 +17,6 @@ from opensvc_hb.linux.written_places import is_below, volume_of
 from .._commands import must
 from .._places import place_of
 from ._file_system import FileSystem, fs_keywords
-from ._unmounting import MOUNT_TIMEOUT_S
 
 
 class FsBind(FileSystem):
@@ -37,7 +36,11 @@ class FsBind(FileSystem):
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
         if volume_of(self.mnt) and not Path(self.mnt).exists():
             for engine in (engine for engine, home in self._engines() if is_below(self.mnt, [home])):
-                must(self.context, [engine, "volume", "create", volume_of(self.mnt)], MOUNT_TIMEOUT_S)
+                must(
+                    self.context,
+                    [engine, "volume", "create", volume_of(self.mnt)],
+                    self.context.limit_s("start"),
+                )
         super().make_mount_point()
 
     def concerns(self) -> Tuple[str, ...]:
@@ -53,7 +56,9 @@ class FsBind(FileSystem):
         """Yield each container engine that answers, with its data directory."""
         for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
             with contextlib.suppress(ActionError):
-                done = self.context.run([engine, "info", "--format", f"{{{{.{field}}}}}"], MOUNT_TIMEOUT_S)
+                done = self.context.run(
+                    [engine, "info", "--format", f"{{{{.{field}}}}}"], self.context.limit_s("start")
+                )
                 if done.status == 0 and done.stdout.startswith("/"):
                     yield engine, os.path.realpath(done.stdout.strip())
 

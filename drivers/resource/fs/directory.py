@@ -20,7 +20,6 @@ from .._commands import must
 from .._places import place_of
 
 ANSWER_TIMEOUT_S = 5.0
-CHANGE_TIMEOUT_S = 30.0
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?")
 _MODE = re.compile(r"0?[0-7]{3,4}")
 
@@ -126,7 +125,7 @@ class FsDirectory(Resource):
             ("chmod", self._mode_text().zfill(5), self._has_mode(seen)),  # with fewer digits, setgid stays
         ):
             if not is_right:
-                must(self.context, [program, str(wanted), self.path], CHANGE_TIMEOUT_S)
+                must(self.context, [program, str(wanted), self.path], self.context.limit_s("start"))
 
     def concerns(self) -> Tuple[str, ...]:
         found: List[str] = []

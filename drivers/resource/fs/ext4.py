@@ -10,9 +10,7 @@ from .._disk_names import number_of
 from ._device import DeviceFileSystem
 from ._file_system import block_device, fs_keywords
 from ._superblock import Superblock, read_superblock
-from ._unmounting import MOUNT_TIMEOUT_S
 
-CHECK_TIMEOUT_S = 570.0  # below the 600 s that a start has by default, so that the error names the tool
 # Exit codes of e2fsck that the agents accept: clean, repaired, and each of them cancelled.
 REPAIRED_OR_CLEAN = (0, 1, 32, 33)
 ERRORS_LEFT = (4, 5, 6, 7, 36, 37)  # it wants a person, who looks at what it would repair
@@ -43,7 +41,7 @@ class FsExt(DeviceFileSystem):
         is_enough = block is not None and block.has_journal and block.is_clean
         if block is None or not is_enough or block.reason_to_check(time.time()):
             command = ["e2fsck", "-p", self.dev]
-            must(self.context, command, CHECK_TIMEOUT_S, REPAIRED_OR_CLEAN, lasting=ERRORS_LEFT)
+            must(self.context, command, self.context.limit_s("start"), REPAIRED_OR_CLEAN, lasting=ERRORS_LEFT)
 
     def mount(self) -> Callable[[], None]:
         """Start the mount; if the journal replay reveals errors, unmount, check and mount again."""
@@ -59,7 +57,7 @@ class FsExt(DeviceFileSystem):
         block = self._superblock()
         if block is not None and block.has_errors:
             self.context.warning("the kernel had found errors in it, as its journal tells: it is checked")
-            must(self.context, ["umount", self.mnt], MOUNT_TIMEOUT_S)
+            must(self.context, ["umount", self.mnt], self.context.limit_s("start"))
             self.check_file_system()
             super().mount()()
 

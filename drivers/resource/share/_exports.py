@@ -23,7 +23,6 @@ ETAB = Path("/var/lib/nfs/etab")
 LOCK_NAME = ".etab.lock"  # beside the list; the tools lock it by lockf while they read or write the list
 LOCK_WAIT_S = 10.0
 LOCK_STEP_S = 0.1
-EXPORTFS_TIMEOUT_S = 60.0
 # exportfs looks up the name of every client of the node, and without DNS each takes half a minute.
 QUICK_NAMES = ("env", "RES_OPTIONS=timeout:1 attempts:1")
 NOT_FOUND = 127  # how env says that there is no such program
@@ -116,7 +115,9 @@ def exportfs(context: ResourceContext, *words: str) -> None:
     """Log and run an exportfs command; raises ActionError or NotInstalledError."""
     line = " ".join(("exportfs", *words))
     context.info(line)
-    result = context.run([*QUICK_NAMES, "exportfs", *words], EXPORTFS_TIMEOUT_S)
+    result = context.run(
+        [*QUICK_NAMES, "exportfs", *words], context.limit_s("start" if "-i" in words else "stop")
+    )
     if result.status == NOT_FOUND:
         raise NotInstalledError
     reason = " ".join(result.stderr.split())

@@ -20,7 +20,7 @@ from opensvc_hb.paths import Root
 
 FAILED = 255  # OpenHA's exit code of everything that fails
 # Commands wait for the end of the actions that they cause, which have limits of their own.
-COMMAND_LIMIT_S = 3600.0
+COMMAND_LIMIT_S = 7 * 86400.0
 ANSWER_LIMIT_S = 10.0
 RELOAD_LIMIT_S = 90.0  # the agent is asked which services there are, which may take most of this
 # Set by the launchers of the compatible tree: the path by which the user called the command.

@@ -13,7 +13,7 @@ import zlib
 from dataclasses import dataclass, field
 from typing import Callable, Dict, Mapping, Optional, Tuple
 
-from opensvc_hb.core.config import Config, LeasePolicy, Protocol, Service
+from opensvc_hb.core.config import Config, LeasePolicy, Policies, Protocol, Service
 from opensvc_hb.core.messages import LINE
 from opensvc_hb.core.records import replace
 from opensvc_hb.daemon.configuration.files import ClusterFiles
@@ -127,12 +127,16 @@ def compose(node: str, files: ClusterFiles, services: Tuple[Service, ...]) -> Co
         for s in services
         if node in s.nodes and all(n in files.nodes for n in s.nodes)
     }
+    policies = files.settings.policies
+    if policies.leave_within_s == Policies.leave_within_s:  # the default must not cut a longer stop short
+        limits_s = (policies.leave_within_s, *(service.stop_limit_s for service in known.values()))
+        policies = replace(policies, leave_within_s=max(limits_s))
     return Config(
         node=node,
         nodes=files.nodes,
         links=files.links,
         services=known,
-        policies=files.settings.policies,
+        policies=policies,
         digest=_digest(files, known),
         protocol=files.settings.protocol,
         fenced=frozenset(device.node for device in devices_of(node, files.settings.fences, known.values())),

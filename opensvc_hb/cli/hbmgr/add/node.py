@@ -107,7 +107,7 @@ def _look(place: Root, node: str, request: Request) -> Dict[str, Any]:
         "programs": inventory.programs(place, node) if request["programs"] else {},
         "disks": inventory.free_disks(place, node) if request["programs"] else {},
         "known": known,
-        "stops_within_s": min(inventory.stop_limit_s(program), COMMAND_LIMIT_S) if kind == "unit" else 0.0,
+        "stops_within_s": min(inventory.stop_limit_s(program), 3600.0) if kind == "unit" else 0.0,
         "disk": disk,
         # as the command of release 0.2.0 reads it
         "disk_problem": disk.get("problem", ""),
