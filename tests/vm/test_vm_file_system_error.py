@@ -34,8 +34,9 @@ def test_file_system_that_the_kernel_gave_up_is_down_until_a_start(
             node.write(File.of("/etc/opensvc/db.env", SERVICE.format(kind)))
             node.run("svcmgr -s db start").check()
             node.run("fsfreeze -f /srv/db && svcmgr -s db status && fsfreeze -u /srv/db").check()
+            node.run("mkdir /srv/db/unsaved").check()  # a failed read would not end it, a failed write does
             map_disk(node, "error")
-            node.run("for n in 1 2 3; do mkdir /srv/db/$n; sync -f /srv/db; done")
+            node.run("for n in 1 2 3; do chmod 7$n$n /srv/db; sync -f /srv/db; done")
             map_disk(node, LINEAR)
             is_down_until_a_start(node)
             tell(f"{kind}: the failure was seen")
