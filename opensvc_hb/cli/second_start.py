@@ -9,9 +9,10 @@ The check is made when the command begins, and again when the command has the se
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Callable, Mapping
+from typing import TYPE_CHECKING, Any, Callable, Mapping, Optional
 
 from opensvc_hb.core.states import RUNNING, State
+from opensvc_hb.status_types import InstanceStatus, NodeStatus
 
 if TYPE_CHECKING:
     from opensvc_hb.agent.loader import Loader
@@ -41,7 +42,7 @@ class SecondStart:
         """Return why a start could create a second instance, with a remedy; "" if it is safe."""
         if not self._matters:
             return ""
-        status = self._ask({"request": "status"}).get("status")
+        status: Optional[NodeStatus] = self._ask({"request": "status"}).get("status")
         if status is None:
             return self._unasked()
         for name, service in status.get("services", {}).items():
@@ -54,7 +55,7 @@ class SecondStart:
         return ""
 
 
-def _second(status: Mapping[str, Any], name: str, instances: Mapping[str, Mapping[str, Any]]) -> str:
+def _second(status: NodeStatus, name: str, instances: Mapping[str, InstanceStatus]) -> str:
     here = instances.get(status["node"], {}).get("state")
     if here in _MAY_RUN:
         return ""  # a part of it that is missing

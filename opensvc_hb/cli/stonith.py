@@ -16,6 +16,7 @@ from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.fencing.device import device_of_service
 from opensvc_hb.fencing.worker import perform
+from opensvc_hb.status_types import NodeStatus
 
 ACTION = "stonith"
 
@@ -49,6 +50,6 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 
 def silent_nodes(loader: Loader, service: Service) -> List[str]:
     """Return the service's nodes that the heartbeat considers dead; none if it does not answer."""
-    peers = loader.ask_daemon({"request": "status"}).get("status", {}).get("peers", {})
-    silent = [node for node, peer in peers.items() if peer["liveness"] == "unknown"]
+    status: NodeStatus = loader.ask_daemon({"request": "status"}).get("status", {})
+    silent = [node for node, peer in status.get("peers", {}).items() if peer["liveness"] == "unknown"]
     return [node for node in service.nodes if node in silent]

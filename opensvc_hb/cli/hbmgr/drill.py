@@ -9,7 +9,7 @@ import argparse
 import sys
 import time
 from datetime import datetime
-from typing import Any, Dict, List, Mapping, Sequence, Tuple
+from typing import Dict, List, Mapping, Sequence, Tuple
 
 from opensvc_hb.cli.hbmgr.add.node import mounts_of, service_in
 from opensvc_hb.cli.hbmgr.add.remove import must_stand_outside
@@ -24,6 +24,7 @@ from opensvc_hb.core.config import Service
 from opensvc_hb.core.history import Outage
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.paths import Root
+from opensvc_hb.status_types import NodeStatus, states_of
 
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up
@@ -41,7 +42,7 @@ def drill(options: argparse.Namespace, place: Root) -> ExitCode:
 def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> ExitCode:
     """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
-    status = question(place, {"request": "status"})["status"]
+    status: NodeStatus = question(place, {"request": "status"})["status"]
     home, other = _nodes_for(status, name)
     _check(place, status["node"], other, service_in(status, name)["service"], run)
 
@@ -106,12 +107,12 @@ def _check(place: Root, own: str, other: str, svcname: str, run: Procedure) -> N
         run.say(f"warning: {warning}")
 
 
-def _nodes_for(status: Mapping[str, Any], name: str) -> Tuple[str, str]:
+def _nodes_for(status: NodeStatus, name: str) -> Tuple[str, str]:
     """Return the node that runs a service, and the first one that could take it; raises SetupRefused."""
     service = service_in(status, name)
     if not service:
         raise SetupRefused(f"{name}: no such service here (have {', '.join(status['services']) or 'none'})")
-    states = {node: one["state"] for node, one in service["instances"].items()}
+    states = states_of(service)
     running = [node for node, state in states.items() if state == "STARTED"]
     if len(running) != 1:
         raise SetupRefused(f"{name} must run on one node for this, and is {_told(states)}")
@@ -127,8 +128,7 @@ def _nodes_for(status: Mapping[str, Any], name: str) -> Tuple[str, str]:
 
 
 def _states(place: Root, name: str) -> Dict[str, str]:
-    service = service_in(question(place, {"request": "status"})["status"], name)
-    return {node: one["state"] for node, one in service.get("instances", {}).items()}
+    return states_of(service_in(question(place, {"request": "status"})["status"], name))
 
 
 def _told(states: Mapping[str, str]) -> str:

@@ -24,6 +24,7 @@ from opensvc_hb.fencing.worker import perform
 from opensvc_hb.installed_agent import Driver, choose
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root, node_name
+from opensvc_hb.status_types import NodeStatus
 
 
 class NoDevice(HbError):
@@ -62,11 +63,11 @@ def _list(options: argparse.Namespace, place: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def known_devices(devices: Sequence[Device], own: str, status: Mapping[str, Any]) -> List[Dict[str, Any]]:
+def known_devices(devices: Sequence[Device], own: str, status: NodeStatus) -> List[Dict[str, Any]]:
     """Return each node's fence devices and their last test result; this node comes last."""
     # `own`: this node, whose devices the other ones ask.
     nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own})
-    answers = status.get("fences", {})
+    answers: Mapping[str, Mapping[str, object]] = status.get("fences", {})
     return [
         {
             "node": node,
@@ -185,6 +186,6 @@ def _off(
 
 def heard_last(place: Root, node: str) -> Optional[float]:
     """Return when this node's daemon last heard a peer, in seconds since boot; None for never."""
-    peers = ask_daemon(place, {"request": "status"}).get("status", {}).get("peers", {})
-    age_s = peers.get(node, {}).get("last_beat_age_s")
+    status: NodeStatus = ask_daemon(place, {"request": "status"}).get("status", {})
+    age_s = status["peers"][node]["last_beat_age_s"] if node in status.get("peers", ()) else None
     return None if age_s is None else boottime() - age_s

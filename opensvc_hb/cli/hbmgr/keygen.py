@@ -9,6 +9,7 @@ from typing import Any
 from opensvc_hb.cli.hbmgr.asking import print_result, question
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
+from opensvc_hb.status_types import NodeStatus
 
 
 class NodeLags(HbError):
@@ -49,7 +50,7 @@ def _no_node_lags(place: Root, path: Path, ring: Any) -> None:
     from opensvc_hb.links.keyring import Rotation
 
     try:
-        status = question(place, {"request": "status"})["status"]
+        status: NodeStatus = question(place, {"request": "status"})["status"]
     except DaemonDown:
         return  # no beat depends on this file now
     if status["key_ids"] != list(ring.key_ids):

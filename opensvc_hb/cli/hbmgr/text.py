@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 import textwrap
 from datetime import tzinfo
-from typing import TYPE_CHECKING, Any, Collection, Dict, List, Mapping, Optional, Sequence, Tuple
+from typing import TYPE_CHECKING, Dict, List, Optional, Sequence, Tuple
 
+from opensvc_hb import status_types as st
 from opensvc_hb.cli.hbmgr.status.peer_words import peer_words, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.core.watching import ALL_IS_WELL
@@ -38,7 +39,7 @@ _STATE_COLOURS = {
 }
 
 
-def status_text(document: Mapping[str, Any], colours: bool = False, zone: Optional[tzinfo] = None) -> str:
+def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None) -> str:
     """Return the status page: alarms, this node, peers, links, services, notes."""
     document = readable(document)
     lines = [_verdict(len(told_alarms(document)), colours), *alarm_lines(document, colours), ""]
@@ -55,7 +56,7 @@ def _verdict(alarms: int, colours: bool) -> str:
     return _paint("1 alarm" if alarms == 1 else f"{alarms} alarms", _RED, colours)
 
 
-def alarm_lines(document: Mapping[str, Any], colours: bool = False) -> List[str]:
+def alarm_lines(document: st.NodeStatus, colours: bool = False) -> List[str]:
     """Return the alarms; each command has its own line, to be copied."""
     lines: List[str] = []
     for text, commands in told_alarms(document):
@@ -64,44 +65,30 @@ def alarm_lines(document: Mapping[str, Any], colours: bool = False) -> List[str]
     return lines
 
 
-def told_alarms(document: Mapping[str, Any]) -> List[Tuple[str, List[str]]]:
-    """Return the text of each alarm, with its commands."""
-    # One cause has the same alarm for each service that it concerns: it is told once, with all their names.
-    told: List[Tuple[str, List[str]]] = []
-    for services, text, command in _gathered(document["alarms"], document.get("services", ())):
-        subject = f"{', '.join(services)}: " if services else ""
-        matter = text.replace(_NAME, services[0] if len(services) == 1 else "SVC")
-        if _NAME not in command:
-            typed = [command] if command else []
-        elif _FOR_MANY.match(command):
-            typed = [command.replace(_NAME, ",".join(services))]
-        else:
-            typed = [command.replace(_NAME, service) for service in services]
-        told.append((subject + matter, typed))
-    return told
-
-
-def _gathered(
-    alarms: Sequence[Mapping[str, Any]], known: Collection[str]
-) -> List[Tuple[List[str], str, str]]:
-    """Group equal alarms; return the services, the text and the remedy command of each group."""
-    # In both `_NAME` stands for the services' names.
-    found: Dict[Tuple[bool, str, str], List[str]] = {}
-    for alarm in alarms:
+def told_alarms(document: st.NodeStatus) -> List[Tuple[str, List[str]]]:
+    """Return the text of each alarm, with its commands; an alarm that services share is returned once."""
+    groups: Dict[Tuple[bool, str, str], List[str]] = {}  # in text and command, `_NAME` replaces the service
+    for alarm in document["alarms"]:
         service, command = alarm["service"], alarm.get("command", "")  # an older daemon sends none
         text = alarm["text"].removesuffix(command).rstrip()
-        if alarm.get("id") == "configuration-error" and alarm["subject"] in known:
+        if alarm.get("id") == "configuration-error" and alarm["subject"] in document["services"]:
             service, text = alarm["subject"], text.removeprefix(f"{alarm['subject']}: ")
         if service:
             named = re.compile(rf"(?<![\w.-]){re.escape(service)}(?![\w-])")
             text, command = named.sub(_NAME, text), named.sub(_NAME, command)
-        names = found.setdefault((bool(service), text, command), [])
-        if service and service not in names:
-            names.append(service)
-    return [(names, text, command) for (_is_of_service, text, command), names in found.items()]
+        services = groups.setdefault((bool(service), text, command), [])
+        if service and service not in services:
+            services.append(service)
+    told = []
+    for (_is_of_service, text, command), services in groups.items():
+        subject = f"{', '.join(services)}: " if services else ""
+        names = services if _NAME in command and not _FOR_MANY.match(command) else [",".join(services)]
+        commands = [command.replace(_NAME, name) for name in names if command]
+        told.append((subject + text.replace(_NAME, services[0] if len(services) == 1 else "SVC"), commands))
+    return told
 
 
-def node_lines(document: Mapping[str, Any]) -> List[str]:
+def node_lines(document: st.NodeStatus) -> List[str]:
     lines = [_node_line(document)]
     if document["lease"]:
         lines += wrapped("lease  ", 7, _lease_words(document["lease"]))
@@ -139,19 +126,15 @@ def duration_text(seconds: Optional[float]) -> str:
     return f"{seconds / 3600:.0f} h" if seconds < 48 * 3600 else f"{seconds / 86400:.0f} d"
 
 
-def _node_line(document: Mapping[str, Any]) -> str:
+def _node_line(document: st.NodeStatus) -> str:
     words = f"{document['node']}  {document['phase']} for {duration_text(document['running_for_s'])}"
     if "other_alarms" in document:  # the page of some services does not have the others to count
         return words
-    here = [
-        name
-        for name, service in document["services"].items()
-        if service["instances"][document["node"]]["state"] in ("STARTED", "FROZEN_START")
-    ]
+    here = [name for name, service in document["services"].items() if document["node"] in st.runs_on(service)]
     return f"{words}, {len(here)} of {len(document['services'])} services run here"
 
 
-def _lease_words(lease: Mapping[str, Any]) -> str:
+def _lease_words(lease: st.LeaseStatus) -> str:
     if lease["broken"]:
         return "run out: nothing renews it before what ran here has ended"
     if lease["left_s"] is None:
@@ -161,7 +144,7 @@ def _lease_words(lease: Mapping[str, Any]) -> str:
     return words if lease["needed"] else f"{words}; not needed now"
 
 
-def _peer_words(name: str, peer: Mapping[str, Any]) -> str:
+def _peer_words(name: str, peer: st.PeerStatus) -> str:
     words = f"{name}  {peer_words(peer['liveness'])}, last beat {duration_text(peer['last_beat_age_s'])}"
     words += " ago" if peer["last_beat_age_s"] is not None else ""
     if peer["restarting_for_s"]:  # a promise that has run out is none
@@ -175,7 +158,7 @@ def _peer_words(name: str, peer: Mapping[str, Any]) -> str:
     return words
 
 
-def links_lines(document: Mapping[str, Any], colours: bool = False) -> List[str]:
+def links_lines(document: st.NodeStatus, colours: bool = False) -> List[str]:
     """Return a line for each link, and why beats are not understood on a silent one."""
     lines: List[str] = []
     for link in document["links"]:
@@ -185,7 +168,7 @@ def links_lines(document: Mapping[str, Any], colours: bool = False) -> List[str]
     return lines
 
 
-def _link_line(link: Mapping[str, Any], colours: bool) -> List[str]:
+def _link_line(link: st.LinkStatus, colours: bool) -> List[str]:
     """Return a link's line; nodes that do not hear it follow below if they do not fit."""
     end = f":{link['port']}" if link["port"] else ""
     where = f"{link['device']}:{link['address']}{end}"
@@ -201,12 +184,12 @@ def _link_line(link: Mapping[str, Any], colours: bool) -> List[str]:
     return [line, f"        {deaf}"]
 
 
-def _rejected(link: Mapping[str, Any]) -> str:
+def _rejected(link: st.LinkStatus) -> str:
     return ", ".join(f"{count} ({reason})" for reason, count in sorted(link["rejected"].items()))
 
 
 def services_lines(
-    document: Mapping[str, Any], colours: bool = False, zone: Optional[tzinfo] = None, is_short: bool = False
+    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, is_short: bool = False
 ) -> List[str]:
     """Return the table of services; unless `is_short`, details follow below each service."""
     # the same columns on each node, whichever service comes first
@@ -235,15 +218,14 @@ def services_lines(
     return lines
 
 
-def _behind(service: Mapping[str, Any]) -> List[str]:
+def _behind(service: st.ServiceStatus) -> List[str]:
     """Return a service's nodes, rotated so that the node that runs the service comes first."""
-    nodes: List[str] = service["nodes"]
-    states = {node: told.get("state") for node, told in service["instances"].items()}
+    nodes, states = service["nodes"], st.states_of(service)
     first = next((at for at, node in enumerate(nodes) if states.get(node) in _HAS_IT), 0)
     return [*nodes[first:], *nodes[:first]]
 
 
-def _next_words(service: Mapping[str, Any]) -> str:
+def _next_words(service: st.ServiceStatus) -> str:
     """Return which nodes could take a service now, in order, and why others could not."""
     why = service["cannot_start"]
     others = _behind(service)[1:]
@@ -251,17 +233,16 @@ def _next_words(service: Mapping[str, Any]) -> str:
     return "; ".join([f"next: {able}", *(f"not {node}: {why[node]}" for node in others if why.get(node))])
 
 
-def _below(node: str, service: Mapping[str, Any], zone: Optional[tzinfo]) -> List[str]:
+def _below(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) -> List[str]:
     """Return the lines below a service: since when it runs here, its rule, its freeze, its action."""
     own = service["instances"][node]
     rule = service["rule"]
     texts = [f"{rule['id']} {rule['sentence']}".strip()]
-    if own.get("origin"):
-        texts.insert(0, _origin_words(own["origin"], zone))
+    if origin := own.get("origin"):
+        texts.insert(0, _origin_words(origin, zone))
     if len(service["nodes"]) > 2:  # of two, the other one
         texts.append(_next_words(service))
-    wish = service.get("wish")
-    if wish:
+    if wish := service.get("wish"):
         texts.append(f"target: {wish['word']}{whose(wish, zone)}")
     frozen = own.get("frozen")
     if frozen and not _says_the_same(wish, frozen):
@@ -271,15 +252,14 @@ def _below(node: str, service: Mapping[str, Any], zone: Optional[tzinfo]) -> Lis
         for resource in service.get("monitored", ())
         if resource["rule"]["id"] != ALL_IS_WELL
     ]
-    action = own.get("action")
-    if action:
+    if action := own.get("action"):
         texts.append(_action_words(action))
     if not own.get("confirmed", True):
         texts.append("unconfirmed: this node was paused and no peer has answered since")
     return [line for text in texts for line in wrapped("    ", 4, text)]
 
 
-def _origin_words(origin: Mapping[str, Any], zone: Optional[tzinfo]) -> str:
+def _origin_words(origin: st.Origin, zone: Optional[tzinfo]) -> str:
     """Return since when a service runs here: `here since ..., taken over from n1: it was silent (U12)`."""
     words = f"here since {local_text(origin['since'], zone)}"
     if not origin["source"]:
@@ -289,7 +269,7 @@ def _origin_words(origin: Mapping[str, Any], zone: Optional[tzinfo]) -> str:
     return f"{words}, taken over from {origin['source']}: {origin['why']} ({origin['rule']})"
 
 
-def whose(word: Mapping[str, Any], zone: Optional[tzinfo]) -> str:
+def whose(word: st.Order, zone: Optional[tzinfo]) -> str:
     """Return who gave an order, and why: ` by root on n1 at ..: maintenance`."""
     when = word["when"] and local_text(word["when"], zone)
     parts = (("by", word["who"]), ("on", word.get("node")), ("at", when))
@@ -297,12 +277,12 @@ def whose(word: Mapping[str, Any], zone: Optional[tzinfo]) -> str:
     return f"{said}: {word['why']}" if word["why"] else said
 
 
-def _says_the_same(wish: Optional[Mapping[str, Any]], frozen: Mapping[str, Any]) -> bool:
+def _says_the_same(wish: Optional[st.Order], frozen: st.Order) -> bool:
     """Tell whether a service's freeze comes from the same order as its target, which is shown already."""
     return wish is not None and (wish["who"], wish["when"]) == (frozen["who"], frozen["when"])
 
 
-def _action_words(action: Mapping[str, Any]) -> str:
+def _action_words(action: st.ActionStatus) -> str:
     words = f"{action['verb']} action running for {duration_text(action['running_for_s'])}"
     if not action.get("awaits"):
         return words
@@ -310,7 +290,7 @@ def _action_words(action: Mapping[str, Any]) -> str:
     return f"{words}: it has ended well, and {action['awaits']} has another {left} to be up"
 
 
-def links_text(links: Sequence[Mapping[str, Any]], colours: bool = False) -> str:
+def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
     """Return the links, one line per line of the monitor file, with their counters below."""
     lines: List[str] = []
     for link in readable(links):

@@ -45,6 +45,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.outputs import open_output
 from opensvc_hb.paths import Root, root
+from opensvc_hb.status_types import NodeStatus
 
 WRONG = 1
 START_LIMIT_S = 60.0
@@ -118,7 +119,7 @@ def has_unit(place: Root) -> bool:
     return any((Path(one) / UNIT).exists() for one in places)
 
 
-def await_daemon(starter: DaemonStarter, ask: Ask) -> Mapping[str, object]:
+def await_daemon(starter: DaemonStarter, ask: Ask) -> NodeStatus:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
     # Raises NotStarted: it has ended, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
@@ -129,7 +130,7 @@ def await_daemon(starter: DaemonStarter, ask: Ask) -> Mapping[str, object]:
         try:
             answer = ask({"request": "status"}, ANSWER_LIMIT_S)
             if answer.get("ok") and answer["status"]["phase"] == "running":
-                document: Mapping[str, object] = answer["status"]
+                document: NodeStatus = answer["status"]
                 return document
         except DaemonError as error:
             if time.monotonic() >= deadline:
@@ -202,7 +203,7 @@ class InitCommand(Command):
             self._freeze_secondaries(document)
         return 0
 
-    def _freeze_secondaries(self, document: Mapping[str, object]) -> None:
+    def _freeze_secondaries(self, document: NodeStatus) -> None:
         node = str(document["node"])
         for service in services_view(document, self.place):
             if not service.is_ours or service.primary == node:

@@ -9,11 +9,12 @@ Runs in: the process of a command.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any, List, Mapping, Optional, Tuple
+from typing import List, Optional, Tuple
 
 from opensvc_hb.core.states import State
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import ServiceLine, agent_service, read_services, services_path
+from opensvc_hb.status_types import NodeStatus
 
 
 @dataclass(frozen=True)
@@ -64,9 +65,9 @@ def service_lines(root: Root) -> Tuple[ServiceLine, ...]:
     return read_services(services_path(root))
 
 
-def services_view(document: Mapping[str, Any], root: Root) -> Tuple[ServiceView, ...]:
+def services_view(document: NodeStatus, root: Root) -> Tuple[ServiceView, ...]:
     """Return all services: those of the services file first, in its order."""
-    known: Mapping[str, Mapping[str, Any]] = document["services"]
+    known = document["services"]
     lines = service_lines(root)
     found: List[ServiceView] = []
     for line in lines:
@@ -83,7 +84,7 @@ def _untold(line: ServiceLine) -> ServiceView:
     return ServiceView(line.name, line.name, line.primary, line.secondary, states)
 
 
-def _told(name: str, document: Mapping[str, Any]) -> ServiceView:
+def _told(name: str, document: NodeStatus) -> ServiceView:
     """Build the view of a service from the daemon's status."""
     told = document["services"][name]
     nodes = [*told["nodes"], ""]
@@ -104,7 +105,7 @@ def _told(name: str, document: Mapping[str, Any]) -> ServiceView:
     )
 
 
-def links_view(document: Mapping[str, Any]) -> Tuple[LinkView, ...]:
+def links_view(document: NodeStatus) -> Tuple[LinkView, ...]:
     """Return the links, in the order of the monitor file."""
     return tuple(
         LinkView(

@@ -8,12 +8,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property
-from typing import Any, Dict, FrozenSet, Mapping, NamedTuple, Optional, Sequence
+from typing import Dict, FrozenSet, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.negotiation import holding_rule
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.situation import Rule
 from opensvc_hb.links.base import LinkCounters
+from opensvc_hb.status_types import NotifyStatus
 
 
 class Severity(Enum):
@@ -79,7 +80,7 @@ class Notices:
     work: Mapping[str, str] = field(default_factory=dict)
     takeovers: int = 0  # begun here since the daemon began
     # how telling the site's command goes, None where there is none
-    notify: Optional[Mapping[str, Any]] = None
+    notify: Optional[NotifyStatus] = None
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
     # the alarms that resources report, whatever their status
     resources: Sequence[Alarm] = ()

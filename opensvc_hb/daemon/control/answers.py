@@ -38,6 +38,7 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.linux.names import user_name
 from opensvc_hb.printable import printable
+from opensvc_hb.status_types import NodeStatus
 
 JOURNAL = "journal"  # sent before reading the journal; answered when all entries are written
 
@@ -72,7 +73,7 @@ class Sources:
     worded: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
 
 
-def whole_status(sources: Sources, state: NodeState) -> Dict[str, Any]:
+def whole_status(sources: Sources, state: NodeState) -> NodeStatus:
     return status_document(state, sources.counters(), sources.notices(), sources.clock())
 
 

@@ -8,8 +8,9 @@ Runs in: control thread, on the state that the monitor thread published last.
 
 from __future__ import annotations
 
-from typing import Any, Dict, List, Mapping, Optional
+from typing import Any, Dict, List, Mapping, Optional, Tuple, cast
 
+from opensvc_hb import status_types as st
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.fencing import is_kept_there
 from opensvc_hb.core.guardian import END_SHARE
@@ -37,12 +38,15 @@ from opensvc_hb.links.keyring import opened_by
 from opensvc_hb.linux.addresses import CARD_BYTES
 
 SCHEMA = "opensvc.hb.status/1"
+_Traffic = Tuple[
+    str, Optional[float], List[str]
+]  # a link's status, its last beat, and the peers that miss it
 _KNOWN = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # a peer whose states count
 
 
 def status_document(
     state: NodeState, counters: Mapping[str, LinkCounters], notices: Notices, now: float
-) -> Dict[str, Any]:
+) -> st.NodeStatus:
     sight = AlarmInput(state, now, notices, counters)
     return {
         "schema": SCHEMA,
@@ -75,19 +79,17 @@ def status_document(
     }
 
 
-def alarm_document(alarm: Alarm) -> Dict[str, str]:
+def alarm_document(alarm: Alarm) -> st.AlarmStatus:
     """Return an alarm as programs read it; its text ends with its command."""
-    return {**alarm._asdict(), "text": alarm.line, "severity": alarm.severity.value}
+    return cast(st.AlarmStatus, {**alarm._asdict(), "text": alarm.line, "severity": alarm.severity.value})
 
 
 def _age(at: Optional[float], now: float) -> Optional[float]:
     return None if at is None else round(max(0.0, now - at), 3)
 
 
-def _lease(state: NodeState, now: float) -> Optional[Dict[str, Any]]:
+def _lease(state: NodeState, now: float) -> Optional[st.LeaseStatus]:
     """Return this node's lease; None if the cluster uses no lease."""
-    # `left_s` is what is left of `lasts_s` seconds until what runs here begins to end; None for not known.
-    # `needed`: something runs here that needs it.
     if not is_leased(state):
         return None
     lease = state.lease
@@ -101,7 +103,7 @@ def _lease(state: NodeState, now: float) -> Optional[Dict[str, Any]]:
     }
 
 
-def _peer(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: float) -> Dict[str, Any]:
+def _peer(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: float) -> st.PeerStatus:
     heard = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
     waits = state.started_at + state.config.policies.wait_for_peer_s - now
     return {
@@ -123,12 +125,13 @@ def _peer(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: float) -
 
 def link_document(
     state: NodeState, link: Link, counters: Optional[LinkCounters], now: float, pid: int = 0
-) -> Dict[str, Any]:
+) -> st.LinkStatus:
     """Return the state of one line of the monitor file on this node."""
     # Its `pid` is the sender's process: ours, `pid`, on a link of ours; of others where they say it, as the
     # C program does.
     own = link.node == state.config.node
     counted = counters or LinkCounters(link.id, LinkRole.SENDER if own else LinkRole.LISTENER)
+    status, at, deaf = _sender(state, link, counted.last_at, now) if own else _listener(state, link, now)
     return {
         "id": link.id,
         "type": link.type.value,
@@ -140,7 +143,9 @@ def link_document(
         "timeout_s": link.timeout_s,
         "line": link.line,
         "pid": (pid if own else _sender_pid(state, link)) or None,
-        **(_sender(state, link, counted.last_at, now) if own else _listener(state, link, now)),
+        "status": status,
+        "age_s": _age(at, now),
+        "not_heard_by": deaf,
         "sent": counted.sent,
         "received": counted.received,
         "rejected": {reason.value: count for reason, count in counted.rejected.items()},
@@ -160,7 +165,7 @@ def _sender_pid(state: NodeState, link: Link) -> int:
     return mark[1] if mark is not None else 0
 
 
-def _sender(state: NodeState, link: Link, at: Optional[float], now: float) -> Dict[str, Any]:
+def _sender(state: NodeState, link: Link, at: Optional[float], now: float) -> _Traffic:
     """Return the status of one of our sending links, and the peers that do not hear it."""
     tag = link_tag(link.id)
     alive = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
@@ -174,25 +179,24 @@ def _sender(state: NodeState, link: Link, at: Optional[float], now: float) -> Di
     if state.config.is_for_one(link) and len(deaf) < len(alive):
         deaf = []
     fresh = at is not None and now - at < max(link.timeout_s, 2 * state.config.beat_interval_s)
-    status = "UP" if fresh else "DOWN"
-    return {"status": "ONE-WAY" if fresh and deaf else status, "age_s": _age(at, now), "not_heard_by": deaf}
+    return "DOWN" if not fresh else "ONE-WAY" if deaf else "UP", at, deaf
 
 
-def _listener(state: NodeState, link: Link, now: float) -> Dict[str, Any]:
+def _listener(state: NodeState, link: Link, now: float) -> _Traffic:
     peer = state.peers.get(link.node)
     known = peer.links.get(link.id) if peer else None
     at = known.heard_at if known else None
     up = at is not None and now < at + link.timeout_s
-    return {"status": "UP" if up else "DOWN", "age_s": _age(at, now), "not_heard_by": []}
+    return "UP" if up else "DOWN", at, []
 
 
 def service_document(
     state: NodeState, instance: Instance, rule: Optional[Rule], now: float
-) -> Dict[str, Any]:
+) -> st.ServiceStatus:
     """Return a service's state on each node and its rule; `rule` is None until the first probe ends."""
     service = state.config.services[instance.service]
     because = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
-    instances: Dict[str, Any] = {}
+    instances = {}
     for node in (*service.nodes, *(peer.node for peer in unnamed(state, instance))):
         if node == state.config.node:
             instances[node] = _own(state, instance, now)
@@ -212,20 +216,14 @@ def service_document(
     }
 
 
-def wish_document(wish: Optional[TargetOrder]) -> Optional[Dict[str, str]]:
+def wish_document(wish: Optional[TargetOrder]) -> Optional[st.Order]:
     """Return a service's target state and who set it; None if there is none."""
     if wish is None:
         return None
-    return {
-        "word": wish.word.value,
-        "who": wish.who,
-        "why": wish.reason,
-        "when": wish.wall,
-        "node": wish.node,
-    }
+    return st.Order(word=wish.word.value, who=wish.who, why=wish.reason, when=wish.wall, node=wish.node)
 
 
-def _monitored(state: NodeState, instance: Instance, now: float) -> List[Dict[str, Any]]:
+def _monitored(state: NodeState, instance: Instance, now: float) -> List[st.MonitorStatus]:
     """Return each monitored resource of a service that runs here, with the rule that applies."""
     return [
         {
@@ -245,7 +243,7 @@ def shown_state(state: NodeState, instance: Instance, node: str) -> State:
     return State[_theirs(state.peers.get(node), instance.service)["state"]]
 
 
-def _own(state: NodeState, instance: Instance, now: float) -> Dict[str, Any]:
+def _own(state: NodeState, instance: Instance, now: float) -> st.InstanceStatus:
     freeze = instance.freeze
     action = instance.action
     return {
@@ -267,7 +265,7 @@ def _own(state: NodeState, instance: Instance, now: float) -> Dict[str, Any]:
     }
 
 
-def _theirs(peer: Optional[Peer], name: str) -> Dict[str, Any]:
+def _theirs(peer: Optional[Peer], name: str) -> st.InstanceStatus:
     """Return a peer's instance; as in OpenHA, its state is UNKNOWN as soon as the peer is silent."""
     entry = peer.table.get(name) if peer is not None else None
     if peer is None or entry is None or peer.liveness not in _KNOWN:

@@ -10,12 +10,13 @@ Pure. Called by the monitor thread (`Happenings.of_record`) and the observer thr
 from __future__ import annotations
 
 import itertools
-from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple
+from typing import Any, Dict, List, Optional, Sequence, Set, Tuple
 
 from opensvc_hb.core.history import Historian
 from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.core.rows.running import AGAIN
 from opensvc_hb.printable import printable
+from opensvc_hb.status_types import AlarmStatus
 
 VERSION = 1
 TEXT_MAX = 2000  # letters of a sentence, which is one line: it may become the subject of a mail
@@ -96,11 +97,11 @@ class AlarmChanges:
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self._told: Dict[_Key, Mapping[str, str]] = {}
-        self._seen: Dict[_Key, Mapping[str, str]] = {}
+        self._told: Dict[_Key, AlarmStatus] = {}
+        self._seen: Dict[_Key, AlarmStatus] = {}
         self.is_in_doubt = False  # something was seen once: another look is due soon
 
-    def look(self, alarms: Sequence[Mapping[str, str]], at_s: float, wall: str) -> List[Event]:
+    def look(self, alarms: Sequence[AlarmStatus], at_s: float, wall: str) -> List[Event]:
         """Return events for the new alarms, then for the cleared alarms."""
         now = {key: alarm for key, alarm in self._seen.items() if alarm in alarms}
         for alarm in [alarm for alarm in alarms if alarm not in now.values()]:
@@ -112,7 +113,7 @@ class AlarmChanges:
         self._told = {key: alarm for key, alarm in {**self._told, **begun}.items() if key in now}
         self.is_in_doubt = len(self._told) < len(now)
 
-        def tell(kind: str, alarm: Mapping[str, str]) -> Event:
+        def tell(kind: str, alarm: AlarmStatus) -> Event:
             service, text = alarm["service"], alarm["text"]
             record = JournalRecord(at_s, wall, self._node, service, kind, "", text, "")
             line = f"{service}: {text}" if service else text

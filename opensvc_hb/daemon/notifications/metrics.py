@@ -9,15 +9,15 @@ Each node tells of its own instances only, so that sums over the nodes of a clus
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, Mapping, Sequence, Tuple
+from typing import Dict, Iterable, Mapping, Sequence, Tuple
 
 from opensvc_hb import __version__
+from opensvc_hb.status_types import UP, LinkStatus, NodeStatus, ServiceStatus
 
 FILE_NAME = "opensvc_hb.prom"
 
 Samples = Sequence[Tuple[Mapping[str, object], float]]  # labels and a value
 
-_RUNNING = frozenset({"STARTED", "FROZEN_START"})
 _HELP = {
     "up": "Whether the daemon answered when this was written.",
     "info": "The node and the version of its program.",
@@ -40,11 +40,11 @@ _HELP = {
 }
 
 
-def metrics_text(document: Mapping[str, Any], now_s: float) -> str:
+def metrics_text(document: NodeStatus, now_s: float) -> str:
     """Return all metrics of a status; `now_s` is in seconds since 1970, as Prometheus counts them."""
-    peers, lease, told = document["peers"], document["lease"] or {}, document.get("notify") or {}
+    peers, lease = document["peers"], document["lease"]
+    told: Mapping[str, object] = document.get("notify") or {}
     ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
-    left_s = lease.get("left_s")
     return _text(
         {
             "up": [({}, 1)],
@@ -55,12 +55,10 @@ def metrics_text(document: Mapping[str, Any], now_s: float) -> str:
             "takeovers_total": [({}, document.get("takeovers", 0))],
             "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
             "peer_last_beat_age_seconds": [({"peer": n}, age) for n, age in ages.items() if age is not None],
-            "lease_left_seconds": [] if left_s is None else [({}, left_s)],
+            "lease_left_seconds": [({}, lease["left_s"])] if lease and lease["left_s"] is not None else [],
             **_links(document["links"]),
             **_services(document["node"], document["services"]),
-            "notifications_total": [
-                ({"result": word}, told[word]) for word in ("told", "failed", "dropped") if word in told
-            ],
+            "notifications_total": [({"result": word}, n) for word, n in told.items() if isinstance(n, int)],
         }
     )
 
@@ -70,7 +68,7 @@ def down_text() -> str:
     return _text({"up": [({}, 0)]})
 
 
-def _links(links: Iterable[Mapping[str, Any]]) -> Dict[str, Samples]:
+def _links(links: Iterable[LinkStatus]) -> Dict[str, Samples]:
     known = [
         ({"link": link["id"], "type": link["type"], "role": link["role"], "from": link["node"]}, link)
         for link in links
@@ -87,13 +85,13 @@ def _links(links: Iterable[Mapping[str, Any]]) -> Dict[str, Samples]:
     }
 
 
-def _services(node: str, services: Mapping[str, Mapping[str, Any]]) -> Dict[str, Samples]:
+def _services(node: str, services: Mapping[str, ServiceStatus]) -> Dict[str, Samples]:
     known = [
         ({"service": name, "nodes": " ".join(one["nodes"])}, one["instances"][node]["state"], one["wish"])
         for name, one in services.items()
     ]
     return {
-        "service_running": [(labels, state in _RUNNING) for labels, state, _wish in known],
+        "service_running": [(labels, state in UP) for labels, state, _wish in known],
         "service_wanted": [
             (labels, state != "FROZEN_STOP" if wish is None else wish["word"] == "on")
             for labels, state, wish in known

@@ -13,7 +13,7 @@ import logging
 import threading
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable, List, Mapping, Optional
+from typing import Callable, List, Optional
 
 from opensvc_hb.daemon.journal import wall_s, wall_text
 from opensvc_hb.daemon.notifications.happenings import AlarmChanges
@@ -21,6 +21,7 @@ from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text
 from opensvc_hb.daemon.notifications.queue import Teller
 from opensvc_hb.files import WriteError, replace_file
 from opensvc_hb.linux.processes import boottime
+from opensvc_hb.status_types import NodeStatus
 
 log = logging.getLogger("observer")
 
@@ -34,7 +35,7 @@ class Observer:
 
     node: str
     # gives the document of `hbmgr status`, None before there is one
-    status: Callable[[], Optional[Mapping[str, Any]]]
+    status: Callable[[], Optional[NodeStatus]]
     teller: Teller  # gets the alarms
     directory: Optional[Path]  # where the file of metrics belongs, None for nowhere
     settle_s: float = SETTLE_S  # see `SETTLE_S`

@@ -9,7 +9,7 @@ Runs in: `hear` in the monitor thread; the rest in any.
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Any, Callable, Dict, Mapping, Optional
+from typing import Callable, Optional, cast
 
 from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.daemon.configuration.settings import Settings
@@ -17,6 +17,7 @@ from opensvc_hb.daemon.notifications.entry_log import log_entry
 from opensvc_hb.daemon.notifications.happenings import TAKEOVER, Happenings
 from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.queue import Notify, Teller
+from opensvc_hb.status_types import NodeStatus, NotifyStatus
 
 
 class Audience:
@@ -28,7 +29,7 @@ class Audience:
         settings: Settings,
         notify: Notify,  # has the command run
         # gives the document of `hbmgr status`, None before there is one
-        status: Callable[[], Optional[Mapping[str, Any]]],
+        status: Callable[[], Optional[NodeStatus]],
         # returns the name of a service's file, given its name in the heartbeat
         svcname_of: Callable[[str], str],
     ) -> None:
@@ -56,12 +57,10 @@ class Audience:
             self._teller.tell(event)
         self._observer.wake()
 
-    def figures(self) -> Optional[Dict[str, Any]]:
+    def figures(self) -> Optional[NotifyStatus]:
         """Return statistics of the notifications; None if no `notify` command is configured."""
         command, told = self._teller.command, self._teller.figures()
-        if command is None:
-            return None
-        return {"command": str(command), **asdict(told)}
+        return None if command is None else cast(NotifyStatus, {"command": str(command), **asdict(told)})
 
     @property
     def metrics_problem(self) -> str:

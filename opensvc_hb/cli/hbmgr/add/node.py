@@ -30,7 +30,6 @@ from opensvc_hb.cli.hbmgr.add.directories import Content, StepFailed, content_of
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, ask, question
 from opensvc_hb.cli.hbmgr.setup.discovery import addresses_here
 from opensvc_hb.client import DaemonDown
-from opensvc_hb.core.history import UP
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
 from opensvc_hb.ini import read
@@ -43,6 +42,7 @@ from opensvc_hb.linux.unit_drop_ins import DropIns
 from opensvc_hb.linux.written_places import is_below
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import CLUSTER_SUFFIX
+from opensvc_hb.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 from opensvc_hb.text_file import read as read_text
 from opensvc_hb.values import Kind
 
@@ -51,21 +51,20 @@ _DONE_BY_ADD = (": hbmgr reload", ": move that away while it is not mounted")  #
 _NEEDED_HERE = re.compile(r"(sshd?|dbus(-broker)?|systemd-.*)(\.(service|socket))?")
 
 
-def service_in(status: Mapping[str, Any], name: str) -> Dict[str, Any]:
+def service_in(status: NodeStatus, name: str) -> ServiceStatus:
     """Return a service's part of the daemon's status; {} if the daemon does not know it."""
-    return next((one for key, one in status["services"].items() if name in (key, one["service"])), {})
+    return next((it for key, it in status["services"].items() if name in (key, it["service"])), None) or {}
 
 
 def nodes_running(place: Root, name: str) -> List[str]:
     """Return the nodes on which a service runs, as the daemon of this node sees it; raises DaemonDown."""
-    instances = service_in(question(place, {"request": "status"})["status"], name).get("instances", {})
-    return [node for node, one in instances.items() if one["state"] in UP]
+    return runs_on(service_in(question(place, {"request": "status"})["status"], name))
 
 
 def is_at_rest(place: Root, name: str) -> bool:
     """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
     service = service_in(question(place, {"request": "status"})["status"], name)
-    states = {one["state"] for one in service.get("instances", {}).values()}
+    states = set(states_of(service).values())
     is_wanted = (service.get("wish") or {}).get("word") == "on"
     return not is_wanted and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
 

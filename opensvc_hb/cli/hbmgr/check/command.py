@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import dataclass, field
-from typing import Any, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.declared import Declaration, Declarations
 from opensvc_hb.agent.installed.commands import ending
@@ -39,6 +39,7 @@ from opensvc_hb.ownership import WHOLE_SCRIPT
 from opensvc_hb.paths import Root
 from opensvc_hb.printable import one_for_each_file
 from opensvc_hb.services_table import ServiceLine, services_path
+from opensvc_hb.status_types import NodeStatus
 
 # So many errors of one file are shown: who mends it needs them, and a page of the web has hundreds.
 LINES_OF_A_FILE = 10
@@ -305,7 +306,7 @@ def declared_here(place: Root, node: str) -> Declarations:
         return Declarations((), tuple(str(error).splitlines()))
 
 
-def ailing(place: Root, status: Mapping[str, Any]) -> List[str]:
+def ailing(place: Root, status: NodeStatus) -> List[str]:
     """Report why starts may fail on this node, and which peers report such a problem."""
     why = status.get("ails") or room_problem(place)
     here = [f"services may fail to start here: {why}"] if why else []
@@ -313,7 +314,7 @@ def ailing(place: Root, status: Mapping[str, Any]) -> List[str]:
     return here + [f"services may fail to start on {node}: see hbmgr check there" for node in there]
 
 
-def taken_by_nobody(status: Mapping[str, Any]) -> Iterator[Tuple[str, bool]]:
+def taken_by_nobody(status: NodeStatus) -> Iterator[Tuple[str, bool]]:
     """Yield a line for each local service that a live peer cannot take over, and whether by a freeze."""
     for name, service in status.get("services", {}).items():
         if service["instances"][status["node"]]["state"] not in ("STARTED", "FROZEN_START"):
@@ -326,7 +327,7 @@ def taken_by_nobody(status: Mapping[str, Any]) -> Iterator[Tuple[str, bool]]:
                 yield f"{name}: nobody could take it now: {why}", there["state"] == "FROZEN_STOP"
 
 
-def named_apart(status: Mapping[str, Any], suffix: str = ".env") -> List[str]:
+def named_apart(status: NodeStatus, suffix: str = ".env") -> List[str]:
     """Report services that a peer also has, although their file on this node does not list that peer."""
     return [
         f"{name}: {node} has it as well, and its file here does not name {node}: one of the two runs it. "
@@ -337,7 +338,7 @@ def named_apart(status: Mapping[str, Any], suffix: str = ".env") -> List[str]:
     ]
 
 
-def unknown_there(status: Mapping[str, Any], suffix: str = ".env") -> List[str]:
+def unknown_there(status: NodeStatus, suffix: str = ".env") -> List[str]:
     """Report services that a live peer does not know, and therefore cannot take over."""
     # A node that runs the C program says nothing of services that only this one has.
     found = []

@@ -12,7 +12,7 @@ import fcntl
 import os
 import struct
 import time
-from typing import Any, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import List, NamedTuple, Optional, Sequence, Tuple
 
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.claim import CLAIM_ANSWER_MIN_S, CLAIM_ANSWER_SHARE
@@ -28,6 +28,7 @@ from opensvc_hb.links.link_thread import reason_of
 from opensvc_hb.links.machine import objection
 from opensvc_hb.links.slot import SlotProblem
 from opensvc_hb.links.slot_watch import SlotWatch
+from opensvc_hb.status_types import LinkStatus, NodeStatus
 
 _READ_ONLY = 0x125E  # BLKROGET, from linux/fs.h
 
@@ -46,7 +47,7 @@ def time_limit_s(config: Config) -> float:
 
 
 def look_at_lease(
-    config: Config, keyring: Keyring, access: Access, late: Sequence[str], status: Mapping[str, Any]
+    config: Config, keyring: Keyring, access: Access, late: Sequence[str], status: NodeStatus
 ) -> LookShown:
     """Read the slots of all nodes, and find out whether ours can be written."""
     # `late`: the needed files that cannot be read now, each with its place in hb.conf. `status`: what the
@@ -61,8 +62,8 @@ def look_at_lease(
             return LookShown(False, why.replace(f"{link.device}: ", "", 1), _remedy(link, late))
         if problem and node != config.node:
             return LookShown(False, f"the slot of {node}: {problem}", (_of_slot(node, problem),))
-        peer, seen = status.get("peers", {}).get(node, {}), known.get(link.id, {})
-        if peer.get("liveness") == "alive" and seen.get("status") == "DOWN":
+        peer, seen = status.get("peers", {}).get(node), known.get(link.id)
+        if peer and peer["liveness"] == "alive" and seen and seen["status"] == "DOWN":
             what = f"{node} is heard, and does not write here: it cannot, or it writes to another place"
             return LookShown(False, what, (f"hbmgr guard test, on {node}",))
         written.append(_age(node, known.get(link.id)))
@@ -116,7 +117,7 @@ def _is_read_only(device: str) -> str:
     return f"{device} is read-only here" if is_read_only else ""
 
 
-def _age(node: str, link: Optional[Mapping[str, Any]]) -> str:
+def _age(node: str, link: Optional[LinkStatus]) -> str:
     if link is None or link["age_s"] is None:
         return ""
     return f"{node} wrote {duration_text(link['age_s'])} ago"

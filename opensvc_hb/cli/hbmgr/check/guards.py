@@ -10,7 +10,7 @@ import enum
 import time
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Callable, List, Mapping, Optional, Sequence, Tuple
+from typing import Callable, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.check_script import check_of_line
 from opensvc_hb.agent.daemon_link import ask_daemon
@@ -36,6 +36,7 @@ from opensvc_hb.fencing.tried import DeviceTrial, Tried, is_heard_still, used_fi
 from opensvc_hb.fencing.worker import perform
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import find_agent_service, services_path
+from opensvc_hb.status_types import NodeStatus
 
 SLACK_S = 2.0  # a process that looks has so much longer than the guard: this machine may be busy
 
@@ -76,7 +77,7 @@ class GuardContext:
     node: str
     files: ClusterFiles
     config: Config
-    status: Mapping[str, Any]  # what its daemon knows; {} where none answers
+    status: NodeStatus  # what its daemon knows; {} where none answers
     services: Tuple[Service, ...]  # those whose own guards are asked
 
     @property

@@ -12,7 +12,7 @@ import subprocess
 import textwrap
 from datetime import datetime, tzinfo
 from pathlib import Path
-from typing import Any, Callable, List, Mapping, NamedTuple, Optional, Sequence, Union
+from typing import Callable, List, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.agent.sync.remote import SSH_FAILED, reason_of, ssh_argv
 from opensvc_hb.cli.hbmgr.history.lines import away_text, clock_text, local_moment
@@ -23,6 +23,7 @@ from opensvc_hb.daemon.journal import JournalUnreadable, decode_record, read_ent
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.printable import visible
+from opensvc_hb.status_types import NodeStatus
 
 ENTRIES_MAX = 5000  # so many entries are asked of another node: enough for the last move
 SSH_LIMIT_S = 20.0
@@ -47,7 +48,7 @@ class Journals(NamedTuple):
 def read_journals(
     own: Path,
     others: Sequence[Path],  # files that an operator names, in place of asking other nodes
-    status: Optional[Mapping[str, Any]],  # as `hbmgr status` has it, None where no daemon answers
+    status: Optional[NodeStatus],  # as `hbmgr status` has it, None where no daemon answers
     run: Optional[Run] = None,
     entries_max: int = ENTRIES_MAX,  # so many are asked of another node, the newest
 ) -> Journals:

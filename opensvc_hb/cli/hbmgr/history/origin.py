@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import functools
 from pathlib import Path
-from typing import Any, Mapping
+from typing import Mapping, Optional
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.status_types import NodeStatus, Origin, runs_on
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # most of what a status would have to import
     from opensvc_hb.core.history import History
 
-RUNS = ("STARTED", "FROZEN_START")
 # Of the entries, those that tell where services are.
 _NEWS = rb'"kind":"(?!hold|link|action|resources|configuration)'
 
@@ -35,20 +35,16 @@ def _known(journal: Path, _inode: int, _size: int) -> Mapping[str, History]:
     return histories([read_entries(journal, has=_NEWS)])
 
 
-def add_origins(document: Mapping[str, Any], journal: Path) -> None:
+def add_origins(document: NodeStatus, journal: Path) -> None:
     """Add the key `origin` to each locally running service in a status document; None if unknown."""
     node = document["node"]
-    here = {
-        name: service["instances"][node]
-        for name, service in document["services"].items()
-        if service["instances"].get(node, {}).get("state") in RUNS
-    }
+    here = {name: it["instances"][node] for name, it in document["services"].items() if node in runs_on(it)}
     known = known_here(journal) if here else {}
     for name, instance in here.items():
         instance["origin"] = _origin(known[name], node) if name in known else None
 
 
-def _origin(history: History, node: str) -> Any:
+def _origin(history: History, node: str) -> Optional[Origin]:
     from opensvc_hb.daemon.journal import wall_text
 
     run = next((run for run in reversed(history.runs) if run.node == node and run.end is None), None)

@@ -5,10 +5,11 @@ Without this, an operator who asks why a service is down would mistake an old mo
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Collection, Dict, List, Mapping, Optional
+from typing import TYPE_CHECKING, Collection, Dict, List, Optional
 
 from opensvc_hb.cli.hbmgr.text import alarm_lines, services_lines
 from opensvc_hb.printable import readable
+from opensvc_hb.status_types import NodeStatus, states_of
 
 if TYPE_CHECKING:
     from opensvc_hb.cli.hbmgr.history.story import Story
@@ -16,15 +17,14 @@ if TYPE_CHECKING:
 _RUNS = ("STARTED", "FROZEN_START", "STARTING")
 
 
-def states_now(status: Optional[Mapping[str, Any]], names: Collection[str]) -> Dict[str, str]:
+def states_now(status: Optional[NodeStatus], names: Collection[str]) -> Dict[str, str]:
     """Return a service's state on each node; {} if no daemon answered or the service is unknown."""
     services = status["services"] if status is not None else {}
-    found = next((services[name] for name in names if name in services), None)
-    return {node: one["state"] for node, one in found["instances"].items()} if found else {}
+    return next((states_of(services[name]) for name in names if name in services), {})
 
 
 def present_lines(
-    status: Optional[Mapping[str, Any]], names: Collection[str], story: Optional[Story], colours: bool = False
+    status: Optional[NodeStatus], names: Collection[str], story: Optional[Story], colours: bool = False
 ) -> List[str]:
     """Return a service's current state and alarms; [] if it runs only where its last move ended."""
     states = states_now(status, names)
@@ -32,12 +32,9 @@ def present_lines(
     if status is None or not states or (story is not None and runs_on == [story.outage.target]):
         return []
     name = next(name for name in names if name in status["services"])
-    document = readable(
-        {
-            **status,
-            "services": {name: status["services"][name]},
-            "alarms": [alarm for alarm in status["alarms"] if alarm["service"] == name],
-        }
+    alarms = [alarm for alarm in status["alarms"] if alarm["service"] == name]
+    document: NodeStatus = readable(
+        {**status, "services": {name: status["services"][name]}, "alarms": alarms}
     )
     own = document["node"]
     known = ", ".join(f"{states[node]} on {node}" for node in sorted(states, key=lambda node: node != own))

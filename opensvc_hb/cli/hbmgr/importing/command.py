@@ -39,6 +39,7 @@ from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux import started_mark
 from opensvc_hb.paths import Root
+from opensvc_hb.status_types import NodeStatus
 
 RECORD_NAME = "hb.imported"  # below `var/lib/opensvc`: which states were imported, for `--unfreeze`
 RECORD_VERSION = 1
@@ -220,6 +221,7 @@ def unfreeze_imported(root: Root, ask: Ask) -> Unfrozen:
     # here would be taken over at once.
     states = _recorded(root)
     give_up_at = time.monotonic() + CHECKED_WITHIN_S
+    status: NodeStatus
     while (status := ask({"request": "status"})["status"])["phase"] == Phase.VERIFYING.value:
         if time.monotonic() >= give_up_at:
             raise ImportRefused("the daemon has not checked yet what runs here: see hbmgr status, then again")

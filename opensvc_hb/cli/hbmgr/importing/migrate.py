@@ -15,7 +15,7 @@ import signal
 import subprocess
 import time
 from dataclasses import dataclass
-from typing import Any, Callable, List, Mapping, Sequence, Tuple
+from typing import Callable, List, Sequence, Tuple
 
 from opensvc_hb.cli.hbmgr.check.command import check_files
 from opensvc_hb.cli.hbmgr.importing.command import Ask, is_imported, unfreeze_imported, write_plan
@@ -28,6 +28,7 @@ from opensvc_hb.client import is_locked
 from opensvc_hb.daemon.openha.beside import Programs, can_run, running_programs
 from opensvc_hb.errors import ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.paths import Root
+from opensvc_hb.status_types import NodeStatus
 
 END_LIMIT_S = 60.0  # OpenHA's monitor ends with its next look, after the scripts that it runs
 HEARD_LIMIT_S = 60.0
@@ -61,21 +62,21 @@ class Migration:
         """Return the command line that moves this node, and continues an interrupted move."""
         return f"hbmgr migrate {self.source.directory}"
 
-    def status(self) -> Mapping[str, Any]:
+    def status(self) -> NodeStatus:
         """Return our daemon's status document."""
         answer = self.ask({"request": "status"})
         if not answer.get("ok"):
             raise MoveRefused(str(answer.get("error") or "the daemon does not say what it knows"))
-        status: Mapping[str, Any] = answer["status"]
+        status: NodeStatus = answer["status"]
         return status
 
-    def there(self, status: Mapping[str, Any], node: str, action: str, service: str) -> str:
+    def there(self, status: NodeStatus, node: str, action: str, service: str) -> str:
         """Return a command as it is typed on another node, which runs OpenHA or our daemon."""
         if status["peers"][node]["runs_openha"]:
             return f"on {node}: {self.source.service_command} -A {service} {action}"
         return f"on {node}: hbmgr {action} {service}"
 
-    def unfreeze_there(self, status: Mapping[str, Any], node: str, service: str) -> str:
+    def unfreeze_there(self, status: NodeStatus, node: str, service: str) -> str:
         """Return the command that unfreezes a locally running service on a peer, and when it is safe."""
         command = self.there(status, node, "unfreeze", service)
         return f"{command} (as soon as it shows {service} STARTED on {self.node})"
@@ -232,7 +233,7 @@ def others(plan: Plan, node: str) -> Sequence[str]:
     return found
 
 
-def _is_heard(status: Mapping[str, Any], node: str) -> bool:
+def _is_heard(status: NodeStatus, node: str) -> bool:
     return node in status["peers"] and status["peers"][node]["liveness"] in ("alive", "one-way")
 
 

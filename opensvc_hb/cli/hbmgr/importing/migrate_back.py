@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import subprocess
 from pathlib import Path
-from typing import Any, List, Mapping, Sequence, Set, Tuple
+from typing import List, Mapping, Sequence, Set, Tuple
 
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.importing.migrate import (
@@ -38,9 +38,9 @@ from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.openha.beside import MONITOR
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
+from opensvc_hb.status_types import UP, NodeStatus
 
 MONITOR_LIMIT_S = 10.0
-RUNS = ("STARTED", "FROZEN_START")
 RESTS = ("STOPPED", "FROZEN_STOP")
 # What OpenHA writes for the states that it is told here.
 NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2, State.FROZEN_STOP: 6}
@@ -73,7 +73,7 @@ def move_back(move: Migration) -> Tuple[str, ...]:
         if move.node in service["nodes"]
     }
     _refuse_too_early(move, status, here)
-    running = [name for name, state in here.items() if state in RUNS]
+    running = [name for name, state in here.items() if state in UP]
     for name in running:
         _freeze(move, name)
     end_ours(move.root)
@@ -130,7 +130,7 @@ def _frozen_there(move: Migration) -> Tuple[str, ...]:
     return tuple(steps)
 
 
-def _openhas_services(move: Migration, status: Mapping[str, Any]) -> Set[str]:
+def _openhas_services(move: Migration, status: NodeStatus) -> Set[str]:
     """Return our multi-node services that the first column of OpenHA's services file also names."""
     named = {line.split()[0] for line in _lines(move)}
     return {
@@ -144,16 +144,16 @@ def _lines(move: Migration) -> List[str]:
     return [line for line in lines if line.strip()]
 
 
-def other_node(move: Migration, status: Mapping[str, Any], name: str) -> str:
+def other_node(move: Migration, status: NodeStatus, name: str) -> str:
     """Return the other of a service's two nodes."""
     return next(str(node) for node in status["services"][name]["nodes"] if node != move.node)
 
 
-def _silent(status: Mapping[str, Any]) -> List[str]:
+def _silent(status: NodeStatus) -> List[str]:
     return [name for name, peer in status["peers"].items() if peer["liveness"] != "alive"]
 
 
-def _refuse_too_early(move: Migration, status: Mapping[str, Any], here: Mapping[str, str]) -> None:
+def _refuse_too_early(move: Migration, status: NodeStatus, here: Mapping[str, str]) -> None:
     """Raise MoveRefused if a service could run twice, or on no node, during the migration."""
     silent = _silent(status)
     if silent:
@@ -162,11 +162,11 @@ def _refuse_too_early(move: Migration, status: Mapping[str, Any], here: Mapping[
     wrong: List[str] = []
     first: List[str] = []
     for name, state in here.items():
-        if state not in RUNS and state not in RESTS:
+        if state not in UP and state not in RESTS:
             wrong.append(f"{name} is {state} here: have it run or stopped first (hbmgr status)")
-        elif name not in known and state in RUNS:
+        elif name not in known and state in UP:
             wrong.append(f"{name} is not in {move.source.services}: add it there, or stop it here first")
-        elif state in RUNS:
+        elif state in UP:
             other = other_node(move, status, name)
             if status["services"][name]["instances"][other]["state"] != "FROZEN_STOP":
                 first.append(move.there(status, other, "freeze-stop", name))
@@ -199,14 +199,14 @@ def _write(move: Migration, name: str, state: State) -> None:
     replace_file(path, f"{NUMBERS[state]}\0".encode(), 0o644)
 
 
-def _heard_at(move: Migration, status: Mapping[str, Any], name: str) -> int:
+def _heard_at(move: Migration, status: NodeStatus, name: str) -> int:
     """Return when OpenHA last recorded a report from the other node, 0 for never."""
     path = _state_file(move, name, other_node(move, status, name))
     return path.stat().st_mtime_ns if path.exists() else 0
 
 
 def _unfreeze(
-    move: Migration, status: Mapping[str, Any], resting: Sequence[str], before: Mapping[str, int]
+    move: Migration, status: NodeStatus, resting: Sequence[str], before: Mapping[str, int]
 ) -> Tuple[str, ...]:
     """Unfreeze the `resting` services in OpenHA once the peer runs them; return the manual steps."""
 

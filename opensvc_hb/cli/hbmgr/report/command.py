@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 from datetime import datetime
-from typing import Any, Dict, Mapping, Tuple
+from typing import Dict, Tuple
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, question
 from opensvc_hb.cli.hbmgr.history.events import NoEntry, have_written, since_option
@@ -13,11 +13,11 @@ from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import report
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.config import Link
-from opensvc_hb.core.history import UP
 from opensvc_hb.daemon.journal import read_entries, wall_s
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.paths import Root
+from opensvc_hb.status_types import NodeStatus, runs_on
 
 ENTRIES_MAX = 100_000  # so many are asked of another node: all that a journal of today's size holds
 
@@ -28,7 +28,7 @@ def show_report(options: argparse.Namespace, place: Root) -> ExitCode:
         raise WrongInvocation("report: it is a page for a browser: hbmgr report >page.html")
     now = datetime.now().astimezone()
     since = since_option("report", options.since, now)
-    status: Mapping[str, Any] = {}
+    status: NodeStatus = {}
     try:
         status = question(place, {"request": "status"})["status"]
     except HbError as error:
@@ -52,7 +52,7 @@ def show_report(options: argparse.Namespace, place: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def page_of_this_node(place: Root, status: Mapping[str, Any], length_s: float) -> str:
+def page_of_this_node(place: Root, status: NodeStatus, length_s: float) -> str:
     """Return the report page, built from this node's journal only."""
     now_s = wall_s()
     remark = "from the journal of this node alone; hbmgr report has those of all nodes"
@@ -60,12 +60,9 @@ def page_of_this_node(place: Root, status: Mapping[str, Any], length_s: float) -
     return page_text(report([entries], _up_now(status), _links(place), now_s - length_s, now_s, [remark]))
 
 
-def _up_now(status: Mapping[str, Any]) -> Dict[str, str]:
+def _up_now(status: NodeStatus) -> Dict[str, str]:
     """Return each service that the daemon knows, and the node on which it is up."""
-    return {
-        name: next((node for node, one in service["instances"].items() if one["state"] in UP), "")
-        for name, service in status.get("services", {}).items()
-    }
+    return {name: next(iter(runs_on(service)), "") for name, service in status.get("services", {}).items()}
 
 
 def _links(place: Root) -> Tuple[Link, ...]:

@@ -28,6 +28,7 @@ from opensvc_hb.links import keyring
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root, node_name
+from opensvc_hb.status_types import NodeStatus
 
 LOOK_S = 0.5
 FIRST_BEATS_S = 10.0  # how much longer than the timeout the links may take to come up
@@ -328,7 +329,7 @@ class Setup:
         ]
         while down and boottime() < end:
             with contextlib.suppress(HbError):
-                status = question(self._place, {"request": "status"})["status"]
+                status: NodeStatus = question(self._place, {"request": "status"})["status"]
                 up = {link["id"] for link in status["links"] if link["status"] == "UP"}
                 advice = "is a firewall in between? See hbmgr links"
                 down = [f"{it.node} is not heard by {it.id}: {advice}" for it in links if it.id not in up]

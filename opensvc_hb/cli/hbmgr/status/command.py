@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import os
 import sys
-from typing import Any, Dict, Mapping, Optional, Sequence
+from typing import Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, ask, named, print_json, question
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, ask, named, print_json, print_result, question
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
+from opensvc_hb.status_types import AlarmStatus, NodeStatus
 
 
 class NoSuchService(HbError):
@@ -36,17 +38,17 @@ def show_status(options: argparse.Namespace, place: Root) -> ExitCode:
     return ExitCode.FAILED if options.exit_code and document["alarms"] else ExitCode.DONE
 
 
-def _status(place: Root, wanted: Optional[Sequence[str]]) -> Dict[str, Any]:
+def _status(place: Root, wanted: Optional[Sequence[str]]) -> NodeStatus:
     from opensvc_hb.cli.hbmgr.history.origin import add_origins
 
-    document: Dict[str, Any] = question(place, {"request": "status"})["status"]
+    document: NodeStatus = question(place, {"request": "status"})["status"]
     if wanted is not None:
         document = _of_services(document, wanted)
     add_origins(document, place.log / "hb.journal")
     return document
 
 
-def _page(document: Mapping[str, Any], place: Root) -> str:
+def _page(document: NodeStatus, place: Root) -> str:
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
     from opensvc_hb.cli.hbmgr.history.origin import known_here
     from opensvc_hb.cli.hbmgr.status.service_page import EVENTS, service_page
@@ -68,7 +70,7 @@ def _watch(options: argparse.Namespace, place: Root, wanted: Optional[Sequence[s
     return ExitCode.DONE
 
 
-def _of_services(document: Mapping[str, Any], wanted: Sequence[str]) -> Dict[str, Any]:
+def _of_services(document: NodeStatus, wanted: Sequence[str]) -> NodeStatus:
     """Reduce a status document to the wanted services, given by heartbeat name or service name."""
     services = document["services"]
     names = {name: name for name in services}
@@ -79,7 +81,7 @@ def _of_services(document: Mapping[str, Any], wanted: Sequence[str]) -> Dict[str
     chosen = {names[name] for name in wanted}
     called = {name for name in names if names[name] in chosen}
 
-    def concerns(alarm: Mapping[str, Any]) -> bool:
+    def concerns(alarm: AlarmStatus) -> bool:
         is_of_its_file = alarm.get("id") == "configuration-error" and alarm["subject"] in called
         return alarm["service"] in chosen or is_of_its_file
 
@@ -95,19 +97,26 @@ def _of_services(document: Mapping[str, Any], wanted: Sequence[str]) -> Dict[str
 def show_links(options: argparse.Namespace, place: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.text import links_text
 
-    links = question(place, {"request": "status"})["status"]["links"]
-    if options.format == "json":
-        print_json(links)
-    else:
-        print(links_text(links, colours()), end="")
+    status: NodeStatus = question(place, {"request": "status"})["status"]
+    print_result(options, status["links"], links_text(status["links"], colours()))
     return ExitCode.DONE
 
 
 def show_metrics(options: argparse.Namespace, place: Root) -> ExitCode:
-    """Print what Prometheus reads."""
-    from opensvc_hb.cli.hbmgr.metrics import print_metrics
+    """Print what Prometheus reads; without a daemon, `opensvc_hb_up 0` precedes the usual error."""
+    from opensvc_hb.client import DaemonDown
+    from opensvc_hb.daemon.journal import wall_s
+    from opensvc_hb.daemon.notifications.metrics import down_text, metrics_text
 
-    return print_metrics(lambda: question(place, {"request": "status"})["status"], options.format == "json")
+    def show(text: str) -> None:
+        print(json.dumps({"metrics": text}) + "\n" if options.format == "json" else text, end="", flush=True)
+
+    try:
+        show(metrics_text(question(place, {"request": "status"})["status"], wall_s()))
+    except DaemonDown:
+        show(down_text())
+        raise
+    return ExitCode.DONE
 
 
 def colours() -> bool:

@@ -10,17 +10,18 @@ import re
 import sys
 import time
 from datetime import datetime
-from typing import Any, Callable, List, Mapping
+from typing import Callable, List
 
 from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, node_lines, services_lines
 from opensvc_hb.errors import HbError
 from opensvc_hb.printable import readable, visible
+from opensvc_hb.status_types import NodeStatus
 
 _COLOUR = re.compile(r"(\x1b\[\d+m)")
 _HOME, _END_OF_LINE, _BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
 
 
-def live_lines(document: Mapping[str, Any], rows: int, colours: bool = False) -> List[str]:
+def live_lines(document: NodeStatus, rows: int, colours: bool = False) -> List[str]:
     """Return a view that fits this number of rows."""
     document = readable(document)
     alarms = alarm_lines(document, colours) or ["no alarm"]
@@ -49,7 +50,7 @@ def cut(line: str, columns: int) -> str:
     return "".join(kept)
 
 
-def watch(ask_status: Callable[[], Mapping[str, Any]], interval_s: float, colours: bool) -> None:
+def watch(ask_status: Callable[[], NodeStatus], interval_s: float, colours: bool) -> None:
     """Draw the status until interrupted; report a daemon that does not answer, and ask it again."""
     out = sys.stdout
     is_terminal = out.isatty()

@@ -16,12 +16,13 @@ from opensvc_hb.cli.hbmgr.text import (
     wrapped,
 )
 from opensvc_hb.printable import readable
+from opensvc_hb.status_types import NodeStatus
 
 EVENTS = 5
 
 
 def service_page(
-    document: Mapping[str, Any],  # the daemon's status, with these services alone
+    document: NodeStatus,  # the daemon's status, with these services alone
     kept: Mapping[str, Any],  # by svcname, the last evaluation of its resources here, and its age
     events: Mapping[str, Sequence[str]],  # by service, the last lines of its history
     colours: bool = False,

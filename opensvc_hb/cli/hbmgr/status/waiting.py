@@ -11,10 +11,11 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
-from typing import Any, Callable, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Callable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.progress import ERASE, columns_of, terminal_of, write_at_once
 from opensvc_hb.errors import HbError
+from opensvc_hb.status_types import ActionStatus, NodeStatus, ServiceStatus
 
 STEP_S = 1.0
 LINE_S = 10.0  # an order that is done sooner shows nothing
@@ -23,16 +24,14 @@ _RUNS = ("STARTING", "STARTED", "FROZEN_START")
 _MOVING = ("STARTING", "STOPPING", "START_READY")
 
 
-def _named(
-    status: Mapping[str, Any], services: Optional[Sequence[str]]
-) -> Iterator[Tuple[str, Mapping[str, Any]]]:
+def _named(status: NodeStatus, services: Optional[Sequence[str]]) -> Iterator[Tuple[str, ServiceStatus]]:
     """Yield the services given by heartbeat name or service name; all services if `services` is None."""
     for name, service in status["services"].items():
         if services is None or name in services or service["service"] in services:
             yield name, service
 
 
-def down_after(status: Mapping[str, Any], verb: str, services: Optional[Sequence[str]]) -> List[str]:
+def down_after(status: NodeStatus, verb: str, services: Optional[Sequence[str]]) -> List[str]:
     """Return a line for each of these services that will stay down because no node can take it."""
     # After a `stop` this node may start it again, but not after `freeze-stop` or `leave`.
     here, lines = status["node"], []
@@ -47,15 +46,15 @@ def down_after(status: Mapping[str, Any], verb: str, services: Optional[Sequence
     return lines
 
 
-def waiting_text(status: Mapping[str, Any], services: Optional[Sequence[str]]) -> str:
+def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     """Return one line on the action or rule that these services wait for; None means all services."""
     texts, held = [], []
     for name, service in _named(status, services):
         if service["rule"]["id"]:
             held.append(f"{name}: {service['rule']['sentence']} (rule {service['rule']['id']})")
         for node, instance in service["instances"].items():
-            if instance.get("action"):
-                texts.append(f"{name}: {_words(instance['action'])}")
+            if action := instance.get("action"):
+                texts.append(f"{name}: {_words(action)}")
             elif node != status["node"] and instance["state"] in _MOVING:
                 texts.append(f"{name}: {instance['state']} on {node}")
     texts = texts or held
@@ -63,7 +62,7 @@ def waiting_text(status: Mapping[str, Any], services: Optional[Sequence[str]]) -
     return f"{texts[0]}{more}" if texts else ""
 
 
-def _words(action: Mapping[str, Any]) -> str:
+def _words(action: ActionStatus) -> str:
     words = f"{action['verb']} {action['running_for_s']:.0f} s"
     if action["awaits"]:
         words += f": {action['awaits']} is not up yet, and has another {action['awaits_for_s']:.0f} s"
@@ -72,7 +71,7 @@ def _words(action: Mapping[str, Any]) -> str:
 
 @contextlib.contextmanager
 def shown(
-    ask_status: Callable[[], Optional[Mapping[str, Any]]],
+    ask_status: Callable[[], Optional[NodeStatus]],
     services: Optional[Sequence[str]],
     environment: Mapping[str, str],
 ) -> Iterator[None]:

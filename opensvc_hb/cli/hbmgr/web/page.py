@@ -6,16 +6,16 @@ Pure: documents in, HTML out.
 from __future__ import annotations
 
 from html import escape
-from typing import Any, Iterable, Iterator, List, Mapping, NamedTuple, Sequence, Tuple
+from typing import Iterable, Iterator, List, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.cli.hbmgr.report.page import ALLOWED
 from opensvc_hb.cli.hbmgr.report.style import STYLE
 from opensvc_hb.cli.hbmgr.status.peer_words import peer_words
 from opensvc_hb.cli.hbmgr.text import duration_text, told_alarms, whose
 from opensvc_hb.printable import readable
+from opensvc_hb.status_types import LinkStatus, NodeStatus, ServiceStatus, runs_on, states_of
 
 REFRESH_S = 5
-RUNS = ("STARTED", "FROZEN_START")
 _CHANGES = ("STARTING", "STOPPING")
 _STYLE = """
 .state { margin: 1rem 0; padding: .7rem .9rem; border-left: .35rem solid #1a8a5f; background: var(--bare) }
@@ -44,7 +44,7 @@ class Line(NamedTuple):
     more: str = ""
 
 
-def status_page(document: Mapping[str, Any], moved: Sequence[Line], when: str) -> str:
+def status_page(document: NodeStatus, moved: Sequence[Line], when: str) -> str:
     """Return the status page: alarms and unusual services first, then the nodes and links."""
     # `document`: the daemon's status, of the time `when`. `moved`: which service moved lately, the newest
     # first.
@@ -93,10 +93,9 @@ def _alarms(alarms: Sequence[Tuple[str, Sequence[str]]]) -> str:
     return f'<div class="state bad"><p><b>{_count(len(alarms), "alarm")}</b></p>{"".join(lines)}</div>'
 
 
-def _unusual(name: str, service: Mapping[str, Any]) -> Iterator[Line]:
+def _unusual(name: str, service: ServiceStatus) -> Iterator[Line]:
     """Yield a row if a service is frozen, changing state, or not running on exactly one node."""
-    states = {node: one["state"] for node, one in service["instances"].items()}
-    nodes = _runs_on(service)
+    states, nodes = states_of(service), runs_on(service)
     changing = [f"{state.lower()} on {node}" for node, state in states.items() if state in _CHANGES]
     orders = [service.get("wish"), *(one.get("frozen") for one in service["instances"].values())]
     kept = next((order for order in orders if order and order.get("word") != "on"), None)
@@ -110,11 +109,7 @@ def _unusual(name: str, service: Mapping[str, Any]) -> Iterator[Line]:
     yield Line(name, told, len(nodes) > 1 or not (nodes or changing or is_off), more)
 
 
-def _runs_on(service: Mapping[str, Any]) -> List[str]:
-    return [node for node, one in service["instances"].items() if one["state"] in RUNS]
-
-
-def _nodes(document: Mapping[str, Any]) -> Iterator[str]:
+def _nodes(document: NodeStatus) -> Iterator[str]:
     """Yield the HTML for each node: its state and the services that run on it."""
     about = {document["node"]: (f"{document['phase']} for {duration_text(document['running_for_s'])}", "")}
     for name, peer in document["peers"].items():
@@ -124,14 +119,14 @@ def _nodes(document: Mapping[str, Any]) -> Iterator[str]:
         )
         about[name] = (heard, "" if peer["liveness"] == "alive" else "bad")
     for node, (text, kind) in about.items():
-        names = [name for name, service in document["services"].items() if node in _runs_on(service)]
+        names = [name for name, service in document["services"].items() if node in runs_on(service)]
         yield f"<h2>{escape(node)} <small{_class(kind)}>{escape(text)}</small></h2>"
         yield f"<p>{_count(len(names), 'service')}</p>"
         if names:
             yield f'<ul class="names">{"".join(f"<li>{escape(name)}</li>" for name in names)}</ul>'
 
 
-def _link(link: Mapping[str, Any]) -> Line:
+def _link(link: LinkStatus) -> Line:
     way = "from" if link["role"] == "listener" else "of"
     where = f"{way} {link['node']}, {link['type']} {link['device']}"
     return Line(where, link["status"].lower(), link["status"] != "UP")
