@@ -7,7 +7,7 @@ from dataclasses import replace
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.events import BeatReceived, CommandGiven
-from opensvc_hb.core.instance import Instance, Offer
+from opensvc_hb.core.instance import Instance, NextStart, Offer
 from opensvc_hb.core.messages import Beat, Entry, Hearing, LinkHeard, link_tag, table_digest
 from opensvc_hb.core.monitoring import monitor_rows
 from opensvc_hb.core.negotiation import holding_rule
@@ -108,7 +108,7 @@ def make_instance(state, service="svc1", **rest):
     up = state in (State.STARTED, State.FROZEN_START)
     defaults = {"resources": Avail.UP if up else Avail.DOWN, "epoch": 0, "highest_epoch": 0}
     if state is State.START_READY:
-        defaults["offer"] = Offer(7, 200, NOW)
+        defaults["next_start"] = NextStart(offer=Offer(7, 200, NOW))
     return Instance(service=service, state=state, **{**defaults, **rest})
 
 

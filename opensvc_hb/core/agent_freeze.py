@@ -43,7 +43,7 @@ def follow(turn: Turn, name: str) -> None:
     elif instance.state is State.FROZEN_STOP and instance.freeze and instance.freeze.who == AGENT:
         if stays_away(turn, instance):
             return
-        _move(turn, instance, State.UNKNOWN if instance.doubtful else State.STOPPED, None)
+        _move(turn, instance, State.UNKNOWN if instance.health.status_unknown else State.STOPPED, None)
 
 
 def _move(turn: Turn, instance: Instance, target: State, freeze: Optional[Freeze]) -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Iterator, Optional
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core import lease, pill
+from opensvc_hb.core import lease, next_start, pill
 from opensvc_hb.core.arrival import since_its_beat
 from opensvc_hb.core.events import LinkDrained, SlotWritten
 from opensvc_hb.core.guardian import END_SHARE
@@ -259,7 +259,7 @@ def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, lives: bool = False)
     turn.put_peer(replace(peer, claim=refused))
     turn.all_dirty()
     for instance in list(turn.instances.values()):
-        if instance.called or any(waiter.verb in STARTS for waiter in instance.waiting):
+        if instance.next_start.takeover_requested or any(each.verb in STARTS for each in instance.waiting):
             _answer_called(turn, instance, why)
 
 
@@ -269,4 +269,4 @@ def _answer_called(turn: Turn, instance: Instance, why: str) -> None:
         if waiter.verb in STARTS:
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {why}")
     waiting = tuple(w for w in instance.waiting if w.verb not in STARTS)
-    turn.put(replace(instance, called=False, waiting=waiting))
+    turn.put(replace(next_start.request_takeover(instance, False), waiting=waiting))

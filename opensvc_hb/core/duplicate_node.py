@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from typing import Iterator, Optional
 
+from opensvc_hb.core import next_start
 from opensvc_hb.core.config import Protocol
 from opensvc_hb.core.duplicate_check import DuplicateCheck
 from opensvc_hb.core.events import DaemonStarted, NamesakeHeard, OwnLineHeard, SlotFound
@@ -312,10 +313,10 @@ def _begin_anew(turn: Turn, above: int, why: str, is_twin: bool = False) -> None
     turn.journal("", "alarm" if is_twin else "node", text, why)
     stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
     for instance in list(turn.instances.values()):
-        if instance.frozen_at is not None or instance.offer is not None:
-            frozen_at = None if instance.frozen_at is None else stamp.sequence
-            offer = None if instance.offer is None else stamp
-            turn.put(replace(instance, frozen_at=frozen_at, offer=offer))
+        if instance.frozen_at is not None:
+            turn.put(replace(instance, frozen_at=stamp.sequence))
+        if instance.next_start.offer is not None:
+            turn.put(next_start.with_offer(turn.instances[instance.service], stamp))
     if state.farewell is not None:
         turn.update(farewell=turn.next_sequence)
     if state.unconfirmed_from is not None:

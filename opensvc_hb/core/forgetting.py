@@ -20,7 +20,7 @@ GONE = "its file is gone, or does not give it to the heartbeat any more"
 def may_be_forgotten(instance: Instance) -> bool:
     """Tell whether an instance is certainly stopped here, with no action in progress."""
     is_down = instance.state in (State.STOPPED, State.FROZEN_STOP)
-    return is_down and instance.action is None and not instance.doubtful
+    return is_down and instance.action is None and not instance.health.status_unknown
 
 
 def with_what_runs(config: Config, before: Config, instances: Mapping[str, Instance]) -> Config:

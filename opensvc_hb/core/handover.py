@@ -7,9 +7,9 @@ ordinary rules apply again. If that node dies, the next one goes first.
 
 from __future__ import annotations
 
-from typing import Sequence
+from typing import Optional, Sequence
 
-from opensvc_hb.core.instance import Instance, has_let_go
+from opensvc_hb.core.instance import Asking, Instance, has_let_go
 from opensvc_hb.core.node_state import Liveness, Peer
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, State, Verb
@@ -34,20 +34,27 @@ def holds_nothing(peer: Peer, service: str) -> bool:
     return entry is not None and not entry.resources_up and peer.follows_wishes
 
 
+def direct_to(instance: Instance, node: str) -> Instance:
+    return replace(instance, switchover=replace(instance.switchover, to=node))
+
+
+def with_request(instance: Instance, request: Optional[Asking]) -> Instance:
+    return replace(instance, switchover=replace(instance.switchover, request=request))
+
+
+def note_answered(instance: Instance, node: str, sequence: int) -> Instance:
+    answered = {**dict(instance.switchover.answered), node: sequence}
+    return replace(instance, switchover=replace(instance.switchover, answered=tuple(answered.items())))
+
+
 def hand_over(turn: Turn, instance: Instance) -> Instance:
     """Block the service here after its stop, for as long as the target node may need to start it."""
     limit_s = turn.config.services[instance.service].start_limit_s
-    goal = _goal(instance.handed_to) if instance.handed_to else ""
-    return turn.put(
-        replace(
-            instance,
-            waiting=tuple(
-                replace(w, meanwhile=goal) if w.verb is Verb.SWITCH else w for w in instance.waiting
-            ),
-            handing_until=turn.now + limit_s + turn.config.longest_timeout_s,
-            handed_to=_next_taker(turn, instance.service, instance.handed_to),
-        )
-    )
+    goal = _goal(instance.switchover.to) if instance.switchover.to else ""
+    waiting = tuple(replace(w, meanwhile=goal) if w.verb is Verb.SWITCH else w for w in instance.waiting)
+    to = _next_taker(turn, instance.service, instance.switchover.to)
+    switchover = replace(instance.switchover, to=to, until=turn.now + limit_s + turn.config.longest_timeout_s)
+    return turn.put(replace(instance, waiting=waiting, switchover=switchover))
 
 
 def _next_taker(turn: Turn, name: str, wanted: str = "") -> str:
@@ -68,20 +75,20 @@ def is_late(instance: Instance, now: float) -> bool:
     """Tell whether a hand-over has timed out."""
     # Before that, only a peer's report triggers a check: a node that switches a thousand services would
     # otherwise check all of them in each turn.
-    return instance.handing_until is not None and now >= instance.handing_until
+    return instance.switchover.until is not None and now >= instance.switchover.until
 
 
 def progress(turn: Turn, name: str) -> None:
     """End a hand-over when the other node has the service, has failed, or is silent."""
     instance = turn.instances[name]
-    if instance.handing_until is None:
+    if instance.switchover.until is None:
         return
     heard = (peer for peer in turn.peers.values() if _tells(peer, name))
     runs_on = [peer.node for peer in heard if peer.state_of(name) is State.STARTED]
-    taker = turn.peers.get(instance.handed_to)
+    taker = turn.peers.get(instance.switchover.to)
     if taker is None or not _tells(taker, name):
-        instance = turn.put(replace(instance, handed_to=_next_taker(turn, name)))
-        taker = turn.peers.get(instance.handed_to)
+        instance = turn.put(direct_to(instance, _next_taker(turn, name)))
+        taker = turn.peers.get(instance.switchover.to)
     late = is_late(instance, turn.now)
     if instance.state is not State.UNKNOWN and not has_let_go(instance):
         _answer(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
@@ -118,15 +125,9 @@ def _answer(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: 
             turn.reply(waiter.command_id, ends_as, f"{instance.service}: {text}{more}")
     waiting = tuple(w for w in instance.waiting if w.verb is not Verb.SWITCH)
     is_told = tells_taker(turn.config.services[instance.service], instance)
-    turn.put(
-        replace(
-            instance,
-            handing_until=None,
-            handed_to="",
-            waiting=waiting,
-            state_sequence=instance.state_sequence + is_told,  # or nobody would read the change
-        )
-    )
+    sequence = instance.state_sequence + is_told  # or nobody would read the change
+    switchover = replace(instance.switchover, to="", until=None)
+    turn.put(replace(instance, switchover=switchover, waiting=waiting, state_sequence=sequence))
     if is_told:
         turn.persist()
         turn.send()

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import FrozenSet, List, Mapping
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core import lease, operator_commands
+from opensvc_hb.core import lease, operator_commands, pending_stop
 from opensvc_hb.core.events import CommandGiven, Order, PeerConfirmedDead
 from opensvc_hb.core.instance import Instance, Purpose
 from opensvc_hb.core.node_state import Liveness, Peer
@@ -124,9 +124,9 @@ def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
         return False
     if action is None or not (mends or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
         return False
-    if not instance.interrupted:
+    if not instance.pending_stop.restart_cancelled:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-        turn.put(replace(instance, interrupted=True))
+        turn.put(pending_stop.note_restart(instance, is_cancelled=True))
     return True
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Callable, List, Mapping, Optional, Tuple
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core import lease
+from opensvc_hb.core import handover, lease, pending_stop
 from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.core.events import ActionFinished, ActionResult, ResourcesReported
 from opensvc_hb.core.instance import Freeze, Instance, Purpose, RunningAction
@@ -58,7 +58,7 @@ PREPARE_LIMIT_S = 60.0  # seconds that `pre_monitor_action` may take
 
 def is_watched(state: NodeState, instance: Instance) -> bool:
     service = state.config.services.get(instance.service)
-    runs_here = instance.state is State.STARTED and not instance.declared
+    runs_here = instance.state is State.STARTED and not instance.health.force_started
     return service is not None and bool(service.monitoring.resources) and runs_here
 
 
@@ -316,13 +316,14 @@ def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: Moni
     _told(turn, instance, resource, rule, "freeze-stop")
     reason = f"{resource.rid} was down here{_because(instance.watching.resource(resource.rid))}"
     moved = moved_by_monitor(instance.watching, turn.now)
-    instance = replace(instance, watching=moved, freeze_next=Freeze(MONITOR, reason, ""))
+    instance = pending_stop.then_freeze(replace(instance, watching=moved), Freeze(MONITOR, reason, ""))
     begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
 
 
 def _switch(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _told(turn, instance, resource, rule, "switch")
-    instance = replace(instance, watching=moved_by_monitor(instance.watching, turn.now), handed_to="")
+    moved = moved_by_monitor(instance.watching, turn.now)
+    instance = replace(handover.direct_to(instance, ""), watching=moved)
     begin_stop(turn, instance, Purpose.HAND_OVER, State.STOPPED, rule.sentence, rule.id, "alarm")
 
 

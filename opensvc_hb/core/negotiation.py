@@ -12,10 +12,12 @@ from typing import Callable, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.core import (
     claim,
+    disk_loss,
     duplicate_node,
     ending,
     fencing,
     lease,
+    next_start,
     openha_peer,
     reservations_lost,
     retrying,
@@ -79,7 +81,8 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
     service = config.services[instance.service]
     entry = peer.table.get(instance.service)
     announced = entry.state if entry is not None else State.UNKNOWN
-    offer = instance.offer
+    offer, switchover = instance.next_start.offer, instance.switchover
+    has_consent = peer.confirmed_dead or instance.next_start.takeover_requested
     agreed = agree(config, service, peer)
     sees_same = agreed and len(config.nodes) <= 2  # else one side may go by the list, and one by names
     role = Role.PRIMARY if goes_first(service, config.node, peer.node, agreed) else Role.SECONDARY
@@ -97,14 +100,8 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
             else order(service, config.node, instance, peer.node, entry, sees_same, peer.is_legacy)
         ),
         maintenance=fencing.is_kept_there(state, peer, instance.service),
-        ask=(
-            config.policies.takeover is TakeoverPolicy.ASK and not peer.confirmed_dead and not instance.called
-        ),
-        handing=(
-            peer.node == instance.handed_to
-            and instance.handing_until is not None
-            and now < instance.handing_until
-        ),
+        ask=config.policies.takeover is TakeoverPolicy.ASK and not has_consent,
+        handing=peer.node == switchover.to and switchover.until is not None and now < switchover.until,
         lost=reservations_lost.reservation_state(state, instance, peer),
         lapse=reservations_lost.lapse(state, instance, now),
         ails=Ails.MOVED if _has_moved(instance, peer) else alone.ails,
@@ -113,7 +110,7 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
         released=holds_nothing(peer, instance.service),
         estranged=peer.node in instance.unaware or _is_estranged(config, service, peer),
     )
-    failure = instance.failure
+    failure = instance.next_start.failure
     made = _with_another_try(made, _would_disturb(service, made, peer))
     ails_there = peer.liveness is Liveness.ALIVE and entry is not None and entry.ailing
     is_over = failure is not None and failure.until is not None and now >= failure.until
@@ -175,13 +172,13 @@ def _alone(state: NodeState, instance: Instance, now: float) -> Situation:
         own=instance.state,
         going=is_going(state.phase),
         obstructed=bool(obstacle(service, instance)),
-        ails=_ails(service, instance) if instance.ailing else Ails.NOTHING,
-        whole=instance.whole,
+        ails=_ails(service, instance) if instance.health.failed_resources else Ails.NOTHING,
+        whole=instance.health.all_up,
         wish=None if instance.wish is None else instance.wish.word,
         bound=bound,
         leased=not bound or lease.holds(state, now) or not is_shared(state, instance.service),
-        again=instance.again,
-        booted=instance.booted,
+        again=instance.next_start.retry_requested,
+        booted=instance.health.after_boot,
         # the node that took the disks no longer has the service, so no heartbeat will report them
         lost=ReservationState.GIVEN_BACK if reservations_lost.is_lost(instance) else ReservationState.NO,
         namesake=duplicate_node.answer(state),
@@ -192,10 +189,10 @@ def _alone(state: NodeState, instance: Instance, now: float) -> Situation:
 
 def unwatched(service: Service, instance: Instance) -> Tuple[ResourceReport, ...]:
     """Return the problem reports of a running instance that the resource monitor does not handle."""
-    if instance.declared:
-        return instance.ailing
+    if instance.health.force_started:
+        return instance.health.failed_resources
     watched = {resource.rid for resource in service.monitoring.resources}
-    return tuple(report for report in instance.ailing if report.rid not in watched)
+    return tuple(report for report in instance.health.failed_resources if report.rid not in watched)
 
 
 def _ails(service: Service, instance: Instance) -> Ails:
@@ -243,18 +240,15 @@ def act(turn: Turn, name: str) -> None:
         return
     if instance.action is not None:
         return
-    if instance.unsure_until is not None:
-        if (
-            turn.now < instance.unsure_until
-            and rule.verdict is Verdict.LIFT
-            and rule.when.lost is ReservationState.TAKEN
-        ):
+    if instance.disk_loss.unsure_until is not None:
+        is_taken = rule.when.lost is ReservationState.TAKEN
+        if turn.now < instance.disk_loss.unsure_until and rule.verdict is Verdict.LIFT and is_taken:
             return
-        instance = turn.note(replace(instance, unsure_until=None))
-    if instance.paused_until is not None:
-        if turn.now < instance.paused_until and rule.verdict in _BEGINS:
+        instance = turn.note(disk_loss.distrust_beats(instance, None))
+    if instance.next_start.paused_until is not None:
+        if turn.now < instance.next_start.paused_until and rule.verdict in _BEGINS:
             return
-        instance = turn.note(replace(instance, paused_until=None))
+        instance = turn.note(next_start.pause(instance, None))
     if rule.verdict is Verdict.START:
         start(turn, instance, rule.sentence, rule.id)
         turn.dirty.discard(name)  # the table has nothing against what it has just started: no other look
@@ -310,7 +304,7 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
 def make_offer(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Announce START_READY, stamped with the sequence of this turn's beat."""
     offer = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
-    change_state(turn, replace(instance, offer=offer), State.START_READY, reason, rule)
+    change_state(turn, next_start.with_offer(instance, offer), State.START_READY, reason, rule)
 
 
 def next_epoch(instance: Instance, is_takeover: bool) -> int:
@@ -324,7 +318,7 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     # by then. If this node's own lease has expired and is not renewed yet, the start waits for the next
     # beat, because the guardian would end it at once.
     if lease.lapse(turn.seen(), replace(instance, state=State.STARTING), turn.now) is not LeaseLoss.NONE:
-        turn.note(replace(instance, paused_until=turn.now + turn.config.beat_interval_s))
+        turn.note(next_start.pause(instance, turn.now + turn.config.beat_interval_s))
         return
     service = turn.config.services[instance.service]
     peers = rivals(turn.seen(), instance)

@@ -170,7 +170,7 @@ def settles(peer: Peer, instance: Instance, now: float) -> bool:
 
 def settles_at(peer: Peer, instance: Instance) -> Optional[float]:
     """Return when our offer permits a start if the peer's state stays; None if it cannot."""
-    legacy, offer, theirs = peer.legacy, instance.offer, peer.state_of(instance.service)
+    legacy, offer, theirs = peer.legacy, instance.next_start.offer, peer.state_of(instance.service)
     if legacy is None or not legacy.speaks or offer is None or theirs not in PERMISSIVE:
         return None
     return max(offer.made_at, legacy.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)

@@ -14,12 +14,14 @@ from __future__ import annotations
 
 from typing import Callable, Mapping
 
+from opensvc_hb.core import disk_loss, lease, next_start, pending_stop, pill, remote_switch, target_commands
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core import lease, pill, remote_switch, target_commands
 from opensvc_hb.core.agent_freeze import FROZEN_THERE, is_frozen
 from opensvc_hb.core.events import CommandGiven, PeerConfirmedDead
 from opensvc_hb.core.fencing import pronounce_dead
+from opensvc_hb.core.handover import direct_to
 from opensvc_hb.core.instance import Freeze, Instance, Purpose, Waiting, obstacle
+from opensvc_hb.core.instance_health import note_forced
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.negotiation import holding_rule, make_offer, start
 from opensvc_hb.core.node_state import Liveness
@@ -125,8 +127,8 @@ def _wrong_state(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         State.FROZEN_START: "unfreeze it first",
         State.START_READY: "it is about to start: freeze-stop takes that back",
     }.get(instance.state, "nothing to do from there")
-    if instance.handing_until is not None:
-        advice = f"it is being switched to {instance.handed_to or 'another node'}: wait for that"
+    if instance.switchover.until is not None:
+        advice = f"it is being switched to {instance.switchover.to or 'another node'}: wait for that"
     if instance.action is not None and instance.action.purpose is Purpose.FORCE_STOP:
         advice = "another command is checking its resources: wait for that, which may take a minute"
     why = f"cannot {event.verb.value} from {instance.state.name}: {advice}"
@@ -144,7 +146,7 @@ def _wait(turn: Turn, instance: Instance, event: CommandGiven) -> Instance:
 def _wait_for_look(turn: Turn, instance: Instance, event: CommandGiven, told: str) -> None:
     """Postpone the answer to a command until a probe has shown whether the service really runs."""
     waiter = Waiting(event.command_id, event.verb, told)
-    turn.put(replace(instance, again=True, waiting=(*instance.waiting, waiter)))
+    turn.put(replace(next_start.request_retry(instance), waiting=(*instance.waiting, waiter)))
 
 
 def _freeze(event: CommandGiven) -> Freeze:
@@ -166,7 +168,7 @@ def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     action = instance.action
     if instance.state is State.STARTING and action is not None and (event.force or action.awaits):
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-        _wait(turn, replace(instance, stop_next=then, freeze_next=freeze), event)
+        _wait(turn, pending_stop.then_freeze(pending_stop.request(instance, then), freeze), event)
         return
     stops = action is not None and action.verb is ActionVerb.STOP and instance.state is State.STOPPING
     if action is not None and stops and event.force and not frozen:
@@ -176,7 +178,7 @@ def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if instance.state not in (State.STARTED, State.UNKNOWN) or instance.action is not None:
         _wrong_state(turn, instance, event)
         return
-    instance = _wait(turn, replace(instance, freeze_next=freeze), event)
+    instance = _wait(turn, pending_stop.then_freeze(instance, freeze), event)
     begin_stop(turn, instance, Purpose.OPERATOR, then, _words(event), kind="operator")
 
 
@@ -184,7 +186,7 @@ def _freeze_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     failed = instance.state in (State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP)
     if failed and not event.force and instance.action is None:
         # FROZEN_STOP lets the peer start: the resources must be down, even if an operator insists.
-        instance = _wait(turn, replace(instance, freeze_next=_freeze(event)), event)
+        instance = _wait(turn, pending_stop.then_freeze(instance, _freeze(event)), event)
         turn.run(instance, ActionVerb.VERIFY, Purpose.FORCE_STOP, State.FROZEN_STOP, VERIFY_LIMIT_S)
         return
     if (failed or instance.state in (State.STOPPED, State.START_READY)) and instance.action is None:
@@ -205,10 +207,10 @@ def _freeze_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
             _wait_for_look(turn, instance, event, f"{instance.state.name}: {words}")
         return
     if instance.state in (State.STARTING, State.START_READY):
-        _wait(turn, replace(instance, freeze_next=_freeze(event)), event)
+        _wait(turn, pending_stop.then_freeze(instance, _freeze(event)), event)
         return
     if instance.state in (State.STOPPED, State.UNKNOWN) and instance.action is None:
-        _start(turn, replace(instance, freeze_next=_freeze(event)), event)
+        _start(turn, pending_stop.then_freeze(instance, _freeze(event)), event)
         return
     _wrong_state(turn, instance, event)
 
@@ -246,7 +248,7 @@ def _switch_from_afar(turn: Turn, instance: Instance, event: CommandGiven) -> No
 
 def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `switch`: stop the service here for another node, unless no node could take it over."""
-    if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.handing_until is None:
+    if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.switchover.until is None:
         _switch_from_afar(turn, instance, event)
         return
     if instance.state is not State.STARTED or instance.action is not None:
@@ -261,7 +263,7 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         why = why or f"since nobody could take it: {nobody}"
         _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
         return
-    instance = _wait(turn, replace(instance, handed_to=event.to), event)
+    instance = _wait(turn, direct_to(instance, event.to), event)
     begin_stop(turn, instance, Purpose.HAND_OVER, State.STOPPED, _words(event), kind="operator")
 
 
@@ -275,7 +277,7 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         return
     rule = holding_rule(turn.seen(), instance, turn.now)
     if rule.id == "U7":
-        instance = replace(instance, called=True)
+        instance = next_start.request_takeover(instance)
         rule = holding_rule(turn.seen(), instance, turn.now)
     if rule.verdict is Verdict.START:
         start(turn, _wait(turn, instance, event), _words(event), rule.id)
@@ -291,7 +293,7 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     target = {State.FROZEN_STOP: State.STOPPED, State.FROZEN_START: State.STARTED}.get(instance.state)
-    if instance.doubtful:  # STOPPED would let the peer start what may run here
+    if instance.health.status_unknown:  # STOPPED would let the peer start what may run here
         change_state(turn, instance, State.UNKNOWN, _words(event), kind="operator")
         why = "UNKNOWN until the agent can tell what runs here"
         turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {why}")
@@ -319,7 +321,7 @@ def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         text = f"{event.service}: {instance.state.name} still: {_OTHERS_DISKS}"
         turn.reply(event.command_id, ExitCode.DONE, text)
         return
-    instance = _wait(turn, replace(instance, strange_at=()), event)
+    instance = _wait(turn, disk_loss.forget_preemptions(instance), event)
     change_state(turn, instance, target, _words(event), kind="operator")
 
 
@@ -352,8 +354,8 @@ def _force_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if not _may_run(turn, instance, event):
         return
     epoch = max(instance.epoch, instance.highest_epoch) + 1
-    declared = instance.resources is not Avail.UP
-    instance = replace(_wait(turn, instance, event), epoch=epoch, highest_epoch=epoch, declared=declared)
+    instance = note_forced(instance, instance.resources is not Avail.UP)
+    instance = replace(_wait(turn, instance, event), epoch=epoch, highest_epoch=epoch)
     change_state(turn, instance, State.STARTED, _words(event), kind="operator")
 
 

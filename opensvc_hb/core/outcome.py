@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core import partial_restart, retrying
+from opensvc_hb.core import disk_loss, instance_health, next_start, partial_restart, pending_stop, retrying
 from opensvc_hb.core.ending import stop_to_end
 from opensvc_hb.core.events import ActionFinished, ActionResult, GuardianActed, ResourcesReported, StartAwaits
 from opensvc_hb.core.handover import hand_over
@@ -44,8 +44,9 @@ def action_finished(turn: Turn, event: ActionFinished) -> None:
     took = turn.now - action.since
     # a probe after a failure must not replace the failure's reason
     is_behind = action.purpose is Purpose.LOOK and instance.state in FAILED
-    known = instance.detail if is_behind or action.then is State.START_FAILED else ""
-    instance = turn.put(replace(instance, action=None, interrupted=False, detail=known or event.detail))
+    known = instance.health.detail if is_behind or action.then is State.START_FAILED else ""
+    instance = instance_health.note_detail(instance, known or event.detail)
+    instance = turn.put(replace(pending_stop.note_restart(instance, is_cancelled=False), action=None))
     instance = note_resources(turn, instance, event.avail)
     if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
         turn.journal(
@@ -72,8 +73,8 @@ def action_finished(turn: Turn, event: ActionFinished) -> None:
         _declared_stopped(turn, instance, action, event)
     elif action.verb is ActionVerb.VERIFY and action.purpose is not Purpose.LOOK:
         _stop_ended(turn, instance, action, event)
-    elif instance.ends_as is not None and event.avail is Avail.DOWN:
-        _stop_ended(turn, instance, replace(action, purpose=Purpose.LEASE, then=instance.ends_as), event)
+    elif (final := instance.pending_stop.final_state) is not None and event.avail is Avail.DOWN:
+        _stop_ended(turn, instance, replace(action, purpose=Purpose.LEASE, then=final), event)
 
 
 def start_awaits(turn: Turn, event: StartAwaits) -> None:
@@ -120,7 +121,7 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
     instance = turn.instances.get(event.service)
     if instance is not None and instance.verified and instance.action is None:
         before = instance.resources
-        if instance.doubtful or instance.state is State.UNKNOWN:
+        if instance.health.status_unknown or instance.state is State.UNKNOWN:
             # The evaluation may have looked in the middle of an action of an earlier daemon, or of
             # an operator: only a verify, which waits for its end, is believed.
             turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
@@ -130,17 +131,17 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
             _verify_resources(turn, instance)
             return
         instance = note_resources(turn, instance, event.avail)
-        if event.lacks is not None and event.lacks != instance.lacks:
-            is_back = instance.lacks and not event.lacks
+        if event.lacks is not None and event.lacks != instance.health.missing_prerequisite:
+            is_back = instance.health.missing_prerequisite and not event.lacks
             instance = retrying.hasten(instance, turn.now) if is_back else instance
-            instance = turn.put(replace(instance, lacks=event.lacks))
+            instance = turn.put(instance_health.note_missing(instance, event.lacks))
             turn.send()
         if event.ailing is not None and _is_told_anew(instance, event):
-            instance = turn.put(replace(instance, ailing=event.ailing, whole=event.whole))
+            instance = turn.put(instance_health.note_failed(instance, event.ailing, event.whole))
         if before is not instance.resources and instance.state is State.STARTED:
             turn.journal(event.service, "resources", f"{before.value} -> {instance.resources.value}")
-        if instance.declared and event.avail is Avail.UP:
-            instance = turn.put(replace(instance, declared=False))
+        if instance.health.force_started and event.avail is Avail.UP:
+            instance = turn.put(instance_health.note_forced(instance, False))
         reported(turn, instance, event)
     elif instance is not None and instance.action is not None and instance.action.verb in _LEAVE_ALONE:
         reported(turn, instance, event)
@@ -152,30 +153,31 @@ def is_news(state: NodeState, event: ResourcesReported) -> bool:
     instance = state.instances.get(event.service)
     if instance is None or instance.action is not None or not instance.verified:
         return True
-    is_settled = not (instance.doubtful or instance.declared or instance.state is State.UNKNOWN)
+    health = instance.health
+    is_settled = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
     is_known = event.avail in (instance.resources, Avail.UNKNOWN) and not _is_told_anew(instance, event)
     return not (is_settled and is_known) or is_watched(state, instance)
 
 
 def _is_told_anew(instance: Instance, event: ResourcesReported) -> bool:
     """Tell whether an evaluation reports different resource problems or missing prerequisites."""
-    if event.lacks not in (None, instance.lacks):
+    if event.lacks not in (None, instance.health.missing_prerequisite):
         return True
     if event.ailing is None or instance.state not in {*UP, State.START_FAILED}:
         return False
-    return (event.ailing, event.whole) != (instance.ailing, instance.whole)
+    return (event.ailing, event.whole) != (instance.health.failed_resources, instance.health.all_up)
 
 
 def _gives_way(turn: Turn, instance: Instance, reason: str) -> bool:
     """If the action was cancelled to make way for a stop, begin that stop and return True."""
-    if instance.yielding is None:
+    if instance.pending_stop.cancelled_for is None:
         return False
     if turn.going:
         stop_to_leave(turn, instance, reason)
-    elif instance.yielding is Purpose.LEASE:
-        row = "P1" if turn.state.lease.had_by else "L1" if instance.taken is None else "K1"
+    elif instance.pending_stop.cancelled_for is Purpose.LEASE:
+        row = "P1" if turn.state.lease.had_by else "L1" if instance.disk_loss.freeze is None else "K1"
         stop_to_end(turn, instance, reason, row)
-    elif instance.yielding is Purpose.WISH:
+    elif instance.pending_stop.cancelled_for is Purpose.WISH:
         stop_as_wished(turn, instance, reason, "D1")
     else:
         stop_to_heal(turn, instance, reason, "H1")
@@ -185,19 +187,19 @@ def _gives_way(turn: Turn, instance: Instance, reason: str) -> bool:
 def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
     if _gives_way(turn, instance, "the start was cancelled; what it began is stopped"):
         return
-    if instance.stop_next is not None:
+    if (requested := instance.pending_stop.requested_state) is not None:
         reason = "an operator cancelled the start; what it began is stopped"
-        begin_stop(turn, instance, Purpose.OPERATOR, instance.stop_next, reason, kind="operator")
+        begin_stop(turn, instance, Purpose.OPERATOR, requested, reason, kind="operator")
         return
     if event.outcome in (ActionResult.NOT_BEGUN, ActionResult.UNSTORED):
         # A disk that is full or dead stays so for a while: a retry at every beat would fill the journal.
         is_stored = event.outcome is ActionResult.NOT_BEGUN
         pause_s = turn.config.beat_interval_s if is_stored else turn.config.longest_timeout_s
-        instance = replace(instance, paused_until=turn.now + pause_s)
-        change_state(turn, instance, State.STOPPED, event.detail)
+        change_state(turn, next_start.pause(instance, turn.now + pause_s), State.STOPPED, event.detail)
         return
     problem = _start_problem(event)
-    struck_at, instance = instance.struck_at, replace(instance, struck_at=None)
+    struck_at = instance.next_start.guardian_killed_at
+    instance = next_start.note_guardian_kill(instance, None)
     is_struck = struck_at is not None and turn.now < struck_at + turn.config.longest_timeout_s
     if is_struck and event.outcome is ActionResult.FAILED:
         # It began as what ran before it had ended, and the guardian was still killing that.
@@ -205,18 +207,17 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
         return
     if problem is not None and event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN:
         # It was ended in the middle, and nobody has taken back what it began.
-        failure = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
+        failure = retrying.failed(turn.seen(), instance, turn.now, event.exit_status).next_start.failure
         begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
-        turn.put(replace(turn.instances[instance.service], failure=failure))
+        turn.put(next_start.with_failure(turn.instances[instance.service], failure))
         return
     if problem is not None:
         if event.avail is Avail.UNKNOWN:  # it may have left something here: until that is known, it has
             instance = replace(instance, resources=event.avail)
-        failure = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
-        instance = replace(instance, failure=failure)
+        instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
         change_state(turn, instance, State.START_FAILED, problem, kind="alarm")
         return
-    freeze = instance.freeze_next
+    freeze = instance.pending_stop.freeze
     if freeze is None:
         change_state(turn, instance, State.STARTED, "the start action succeeded")
         return
@@ -243,19 +244,18 @@ def _stop_ended(turn: Turn, instance: Instance, action: RunningAction, event: Ac
     problem = _stop_problem(event)
     if problem is not None:
         # also where nobody can tell: until that is known, it may be held
-        is_clean_up = action.then is State.START_FAILED  # of a start that timed out: nobody asked for that
-        ends_as = action.then if is_clean_up else instance.ends_as
-        instance = replace(instance, resources=event.avail, ends_as=ends_as)
-        change_state(turn, instance, State.STOP_FAILED, problem, kind="alarm")
+        if action.then is State.START_FAILED:  # the clean-up of a start that timed out: nobody asked for that
+            instance = pending_stop.then_become(instance, action.then, instance.pending_stop.freeze)
+        change_state(turn, replace(instance, resources=event.avail), State.STOP_FAILED, problem, kind="alarm")
         return
     had_leave = action.purpose is not Purpose.LEASE
     reason = "the stop action succeeded"
     if event.outcome is not ActionResult.DONE or action.verb is not ActionVerb.STOP:
         reason = f"the stop action did not end well, but nothing of it is held here{_because(event)}"
     if action.then is State.START_FAILED:
-        failure = instance.failure or retrying.failed(turn.seen(), instance, turn.now)
-        instance = replace(instance, failure=failure)
-        change_state(turn, instance, State.START_FAILED, instance.detail, kind="alarm")
+        if instance.next_start.failure is None:
+            instance = retrying.failed(turn.seen(), instance, turn.now)
+        change_state(turn, instance, State.START_FAILED, instance.health.detail, kind="alarm")
     elif action.purpose is Purpose.HEAL:
         after_yielding(turn, instance)
     elif action.then is State.FROZEN_STOP:
@@ -269,7 +269,7 @@ def _stop_ended(turn: Turn, instance: Instance, action: RunningAction, event: Ac
 
 def _freeze_for(turn: Turn, instance: Instance, had_leave: bool = True) -> Freeze:
     """Return the freeze after a stop that an operator or a target ordered."""
-    freeze = instance.freeze_next or instance.freeze or Freeze("", "", "")
+    freeze = instance.pending_stop.freeze or instance.freeze or Freeze("", "", "")
     return freeze_over(freeze, keeps_away(turn.seen(), instance, turn.now, had_leave))
 
 
@@ -279,7 +279,7 @@ def _stays_away(turn: Turn, instance: Instance, had_leave: bool = True) -> bool:
     if away is None:
         return False
     instance = change_state(turn, replace(instance, freeze=away), State.FROZEN_STOP, away.reason)
-    turn.put(replace(instance, unsure_until=turn.now + turn.config.longest_timeout_s))
+    turn.put(disk_loss.distrust_beats(instance, turn.now + turn.config.longest_timeout_s))
     return True
 
 
@@ -309,8 +309,8 @@ def _declared_stopped(turn: Turn, instance: Instance, action: RunningAction, eve
             reason = "an operator says so, and nothing of it is held here"
             change_state(turn, instance, action.then, reason, kind="operator")
         return
-    freeze_next = None if instance.ends_as is None else instance.freeze_next
-    turn.put(replace(instance, waiting=(), freeze_next=freeze_next))
+    freeze = None if instance.pending_stop.final_state is None else instance.pending_stop.freeze
+    turn.put(replace(pending_stop.then_freeze(instance, freeze), waiting=()))
     for waiter in waiting:
         turn.reply(
             waiter.command_id,

@@ -9,7 +9,7 @@ started, the start has failed like any other, and another node tries.
 
 from __future__ import annotations
 
-from opensvc_hb.core import retrying
+from opensvc_hb.core import instance_health, next_start, retrying
 from opensvc_hb.core.events import ActionFinished, ResourceReport
 from opensvc_hb.core.instance import Instance, Purpose, RunningAction, obstacle
 from opensvc_hb.core.monitoring import RUNS_HERE, begin_by
@@ -27,7 +27,7 @@ def progress(turn: Turn, name: str) -> None:
     """Probe a started service if an operator has ordered `on` or `start` and no action is running."""
     instance = turn.instances[name]
     is_free = instance.action is None and instance.verified and not turn.going
-    if instance.again and instance.state in UP and is_free:
+    if instance.next_start.retry_requested and instance.state in UP and is_free:
         turn.run(instance, ActionVerb.VERIFY, Purpose.MEND, instance.state, VERIFY_LIMIT_S)
 
 
@@ -41,18 +41,19 @@ def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFi
         turn.run(instance, ActionVerb.START, Purpose.MEND, instance.state, service.start_limit_s, by)
         return
     if event.avail is Avail.DOWN and action.verb is ActionVerb.START and instance.state is State.STARTED:
-        failure = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
+        instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
         why = f"nothing of it was up, and it could not be started: {event.detail}"
-        change_state(turn, replace(instance, failure=failure), State.START_FAILED, why, kind="alarm")
+        change_state(turn, instance, State.START_FAILED, why, kind="alarm")
         return
-    ailing = instance.ailing
+    ailing = instance.health.failed_resources
     if is_down or event.avail is Avail.UNKNOWN:
         ailing = (ResourceReport("", ProbeStatus.DOWN if is_down else ProbeStatus.UNKNOWN, event.detail),)
     elif event.avail is Avail.UP:
         ailing = ()
     staying = tuple(waiter for waiter in instance.waiting if waiter.verb not in STARTS)
     waiting = [waiter for waiter in instance.waiting if waiter not in staying]
-    instance = turn.put(replace(instance, again=False, ailing=ailing, waiting=staying))
+    instance = instance_health.note_failed(instance, ailing, instance.health.all_up)
+    instance = turn.put(replace(next_start.request_retry(instance, False), waiting=staying))
     turn.send()
     ails = what_ails(instance)
     for waiter in waiting:
@@ -65,6 +66,6 @@ def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFi
 def _may_start(turn: Turn, instance: Instance) -> bool:
     service = turn.config.services[instance.service]
     is_refused = obstacle(service, instance) or refusal(turn.state, instance.service)
-    if instance.state is not State.STARTED or instance.declared or is_refused:
+    if instance.state is not State.STARTED or instance.health.force_started or is_refused:
         return False
     return holding_rule(turn.seen(), instance, turn.now).id in RUNS_HERE

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Dict, Optional, Tuple
 
+from opensvc_hb.core import handover
 from opensvc_hb.core.events import CommandGiven
 from opensvc_hb.core.instance import Asking, Instance, Purpose
 from opensvc_hb.core.journal_entry import Facts
@@ -29,8 +30,8 @@ def runner(turn: Turn, name: str) -> Optional[Peer]:
 
 def why_not(turn: Turn, instance: Instance, to: str) -> str:
     """Return why a service that runs elsewhere cannot be switched to a node; "" if it can."""
-    if instance.asking is not None and instance.asking.to != to:
-        return f"it is being switched to {instance.asking.to}"
+    if instance.switchover.request is not None and instance.switchover.request.to != to:
+        return f"it is being switched to {instance.switchover.request.to}"
     if to != turn.config.node:
         return why_not_there(turn.seen(), instance.service, to)
     frozen = "" if instance.state is State.STOPPED else f"it is {instance.state.name} here: unfreeze it first"
@@ -39,10 +40,10 @@ def why_not(turn: Turn, instance: Instance, to: str) -> str:
 
 def ask(turn: Turn, instance: Instance, peer: Peer, event: CommandGiven) -> None:
     """Ask the peer that runs a service to switch it."""
-    if instance.asking is None:
+    if instance.switchover.request is None:
         epoch, until = peer.table[instance.service].epoch, turn.now + turn.config.longest_timeout_s
         who = one_line(event.who or "operator")
-        _announce(turn, replace(instance, asking=Asking(peer.node, epoch, event.to, who, until)))
+        _announce(turn, instance, Asking(peer.node, epoch, event.to, who, until))
 
 
 def progress(turn: Turn, name: str) -> None:
@@ -52,27 +53,26 @@ def progress(turn: Turn, name: str) -> None:
         if entry is not None and entry.asks and peer.liveness is Liveness.ALIVE:
             _obey(turn, turn.instances[name], peer)
     instance = turn.instances[name]
-    if instance.asking is not None:
-        _follow(turn, instance, instance.asking)
+    if instance.switchover.request is not None:
+        _follow(turn, instance, instance.switchover.request)
 
 
 def _obey(turn: Turn, instance: Instance, peer: Peer) -> None:
     name, entry = instance.service, peer.table[instance.service]
     epoch, to, who, *_ = (*entry.asks.split(" ", 2), "", "")
     is_ours = instance.state is State.STARTED and epoch == str(instance.epoch)
-    if not is_ours or dict(instance.answered).get(peer.node) == entry.state_sequence:
+    if not is_ours or dict(instance.switchover.answered).get(peer.node) == entry.state_sequence:
         return
     if instance.action is not None or turn.going:
         return  # it is decided when that has ended, if the peer still asks
-    answered = {**dict(instance.answered), peer.node: entry.state_sequence}
-    instance = turn.put(replace(instance, answered=tuple(answered.items())))
+    instance = turn.put(handover.note_answered(instance, peer.node, entry.state_sequence))
     words = f"switch by {who} on {peer.node}"
     is_kept = instance.wish is not None and instance.wish.word is not TargetState.ON
     why = refusal(turn.state, name) or why_not_there(turn.seen(), name, to)
     why = why or ("its target is not on" if is_kept else "")
     turn.journal(name, "operator", words, why and f"refused: {why}", facts=Facts(part="switch", who=who))
     if not why:
-        handed = turn.put(replace(instance, handed_to=to))
+        handed = turn.put(handover.direct_to(instance, to))
         begin_stop(turn, handed, Purpose.HAND_OVER, State.STOPPED, words, kind="operator")
 
 
@@ -85,7 +85,7 @@ def _follow(turn: Turn, instance: Instance, asking: Asking) -> None:
         service = turn.config.services[name]
         until = turn.now + service.stop_limit_s + service.start_limit_s + turn.config.longest_timeout_s
         asking = replace(asking, has_begun=True, until=until)
-        instance = _announce(turn, replace(instance, asking=asking))
+        instance = _announce(turn, instance, asking)
     answer = _outcome(asking, states, turn.now)
     if answer is None:
         return
@@ -93,7 +93,7 @@ def _follow(turn: Turn, instance: Instance, asking: Asking) -> None:
         if waiter.verb is Verb.SWITCH:
             turn.reply(waiter.command_id, answer[0], f"{name}: {answer[1]}")
     waiting = tuple(waiter for waiter in instance.waiting if waiter.verb is not Verb.SWITCH)
-    _announce(turn, replace(instance, asking=None, waiting=waiting))
+    _announce(turn, replace(instance, waiting=waiting), None)
 
 
 def _outcome(asking: Asking, states: Dict[str, State], now: float) -> Optional[Tuple[ExitCode, str]]:
@@ -116,8 +116,9 @@ def _states(turn: Turn, name: str) -> Dict[str, State]:
     return {peer.node: peer.table[name].state for peer in heard}
 
 
-def _announce(turn: Turn, instance: Instance) -> Instance:
+def _announce(turn: Turn, instance: Instance, request: Optional[Asking]) -> Instance:
     """Tell the peers; they read an entry only if its sequence has changed."""
+    instance = handover.with_request(instance, request)
     instance = turn.put(replace(instance, state_sequence=instance.state_sequence + 1))
     turn.persist()
     turn.send()

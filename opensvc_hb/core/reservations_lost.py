@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core import lease
+from opensvc_hb.core import disk_loss, lease
 from opensvc_hb.core.events import DisksGivenBack, DisksTaken
 from opensvc_hb.core.instance import Freeze, Instance
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
@@ -32,8 +32,7 @@ from opensvc_hb.core.turn import Turn
 WATCH = "watch of its disks"  # who keeps away what ended since its disks were taken
 # Who keeps away what a host outside of this cluster has taken again and again; an operator unfreezes it.
 STRANGER = "a stranger takes its disks"
-# So often within so long its disks may go to a stranger, and be taken back.
-STRANGER_MAX, STRANGER_WITHIN_S = 3, 3600.0
+STRANGER_MAX = 3  # after so many recent preemptions by a foreign host, the disks are not taken back
 MAY_BE_TAKEN = "another node may have taken its disks before it had ended here"
 
 
@@ -42,12 +41,10 @@ def note_taken(turn: Turn, event: DisksTaken) -> None:
     instance = turn.instances.get(event.service)
     if instance is None or not instance.verified or instance.epoch != event.epoch:
         return
-    if instance.state in HAS_DISKS and instance.taken is None:
+    if instance.state in HAS_DISKS and instance.disk_loss.freeze is None:
         turn.journal(event.service, "alarm", event.what, f"told by the {WATCH}")
-        strange_at = instance.strange_at
-        if _is_stranger(replace(turn.state, peers=turn.peers), instance, turn.now):
-            strange_at = (*[at for at in strange_at if turn.now < at + STRANGER_WITHIN_S], turn.now)
-        turn.put(replace(instance, taken=Freeze(WATCH, event.what, ""), strange_at=strange_at))
+        is_foreign = _is_stranger(replace(turn.state, peers=turn.peers), instance, turn.now)
+        turn.put(disk_loss.note_taken(instance, Freeze(WATCH, event.what, ""), is_foreign, turn.now))
 
 
 def _is_stranger(state: NodeState, instance: Instance, now: float) -> bool:
@@ -60,10 +57,10 @@ def _is_stranger(state: NodeState, instance: Instance, now: float) -> bool:
 
 def given_back(turn: Turn, event: DisksGivenBack) -> None:
     instance = turn.instances.get(event.service)
-    if instance is None or not instance.verified or instance.epoch != event.epoch or instance.given_back:
+    if instance is None or not instance.verified or instance.epoch != event.epoch:
         return
-    if is_lost(instance):
-        turn.put(replace(instance, given_back=True))
+    if is_lost(instance) and not instance.disk_loss.released:
+        turn.put(disk_loss.note_released(instance))
 
 
 def owner_is_dead(turn: Turn, node: str) -> None:
@@ -73,7 +70,7 @@ def owner_is_dead(turn: Turn, node: str) -> None:
         freeze = instance.freeze
         if freeze is None or not (is_lost(instance) or freeze.taken):
             continue
-        known = replace(instance, dead_since=instance.dead_since | {node})
+        known = disk_loss.note_dead(instance, node)
         if freeze.taken and all(is_dead(known, peer) for peer in rivals(turn.seen(), known)):
             known = replace(known, freeze=replace(freeze, taken=""))
             turn.persist()
@@ -116,16 +113,13 @@ def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> Reser
         and other.state_of(instance.service) in HAS_DISKS
         for other in others
     )
-    return (
-        ReservationState.GIVEN_BACK
-        if instance.given_back or is_dead(instance, peer) or has_another
-        else ReservationState.TAKEN
-    )
+    is_free = instance.disk_loss.released or is_dead(instance, peer) or has_another
+    return ReservationState.GIVEN_BACK if is_free else ReservationState.TAKEN
 
 
 def is_dead(instance: Instance, peer: Peer) -> bool:
     """Tell whether a node was confirmed dead after it took the disks."""
-    return peer.confirmed_dead and peer.node in instance.dead_since
+    return peer.confirmed_dead and peer.node in instance.disk_loss.dead_nodes
 
 
 def may_be_elsewhere(state: NodeState, instance: Instance) -> bool:
@@ -137,15 +131,15 @@ def may_be_elsewhere(state: NodeState, instance: Instance) -> bool:
 def keeps_away(state: NodeState, instance: Instance, now: float, had_leave: bool = True) -> Optional[Freeze]:
     """Return the freeze for a just stopped service whose disks another host may have; else None."""
     # If it had no permission to run any more, a node that is heard may have taken it over.
-    if instance.taken is not None and len(instance.strange_at) >= STRANGER_MAX:
-        return Freeze(STRANGER, f"taken {STRANGER_MAX} times: {instance.taken.reason}", "")
+    if instance.disk_loss.freeze is not None and len(instance.disk_loss.foreign_preemptions) >= STRANGER_MAX:
+        return Freeze(STRANGER, f"taken {STRANGER_MAX} times: {instance.disk_loss.freeze.reason}", "")
     others = rivals(state, instance)
     is_asked = lease.is_leased(state) and not any(peer.confirmed_dead for peer in others)
     if is_asked or not others:
         return None
     reserves = state.config.services[instance.service].reserves
     may_be_taken = reserves and not (had_leave and all(_took_nothing(peer, now) for peer in others))
-    return instance.taken or (Freeze(WATCH, MAY_BE_TAKEN, "") if may_be_taken else None)
+    return instance.disk_loss.freeze or (Freeze(WATCH, MAY_BE_TAKEN, "") if may_be_taken else None)
 
 
 def _took_nothing(peer: Peer, now: float) -> bool:
@@ -158,4 +152,4 @@ def _took_nothing(peer: Peer, now: float) -> bool:
 def lapse(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
     """Return why an instance has lost its permission to run: by the lease, or by losing its disks."""
     found = lease.lapse(state, instance, now)
-    return LeaseLoss.DISKS_TAKEN if found is LeaseLoss.NONE and instance.taken is not None else found
+    return LeaseLoss.DISKS_TAKEN if found is LeaseLoss.NONE and instance.disk_loss.freeze else found

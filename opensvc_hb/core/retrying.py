@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Tuple
 
 from opensvc_hb.core.instance import Failure, Instance, obstacle
+from opensvc_hb.core.next_start import with_failure
 from opensvc_hb.core.node_state import GIVEN_UP, Liveness, NodeState
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.situation import Retry
@@ -27,13 +28,13 @@ RESTS_S = (5.0, 10.0, 20.0, 40.0, *[60.0] * 10, 120.0, 300.0)
 _GONE = GIVEN_UP | {Liveness.LEFT}
 
 
-def failed(state: NodeState, instance: Instance, now: float, exit_status: int = 0) -> Failure:
-    """Return the record of a start that has just failed."""
-    before = instance.failure
+def failed(state: NodeState, instance: Instance, now: float, exit_status: int = 0) -> Instance:
+    """Record a start that has just failed."""
+    before = instance.next_start.failure
     count = before.count + 1 if before is not None and is_lately(before, now) else 1
     rest_s = RESTS_S[min(count, len(RESTS_S)) - 1]
     until = None if exit_status == NEEDS_A_PERSON else now + rest_s
-    return Failure(count, now, until, _circumstances(state, instance))
+    return with_failure(instance, Failure(count, now, until, _circumstances(state, instance)))
 
 
 def is_lately(failure: Failure, now: float) -> bool:
@@ -43,7 +44,7 @@ def is_lately(failure: Failure, now: float) -> bool:
 
 def retry_of(state: NodeState, instance: Instance, now: float) -> Retry:
     """Return whether a failed start is retried now, later or never; the table may still forbid it."""
-    failure = instance.failure
+    failure = instance.next_start.failure
     holds_nothing = instance.resources in (Avail.DOWN, Avail.NOT_EVALUATED)
     is_wanted = instance.wish is None or instance.wish.word is TargetState.ON
     if instance.state is not State.START_FAILED or failure is None or not (holds_nothing and is_wanted):
@@ -56,16 +57,16 @@ def retry_of(state: NodeState, instance: Instance, now: float) -> Retry:
 
 def hasten(instance: Instance, now: float) -> Instance:
     """Bring the retry of a failed start forward, because a missing prerequisite is available again."""
-    failure = instance.failure
+    failure = instance.next_start.failure
     if failure is None or failure.until is None:
         return instance
     until = min(failure.until, max(now, failure.at + RESTS_S[0]))
-    return replace(instance, failure=replace(failure, until=until))
+    return with_failure(instance, replace(failure, until=until))
 
 
 def moments(instance: Instance) -> Tuple[float, ...]:
     """Return the times at which the retry of a failed start may become due."""
-    failure = instance.failure
+    failure = instance.next_start.failure
     if failure is None or instance.state is not State.START_FAILED:
         return ()
     first = failure.at + RESTS_S[0]

@@ -11,13 +11,12 @@ from __future__ import annotations
 from typing import List
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core import lease, promises
-from opensvc_hb.core.ending import as_it_ends, told_why
+from opensvc_hb.core import lease, pending_stop, promises
+from opensvc_hb.core.ending import told_why
 from opensvc_hb.core.events import DaemonStopping, StopKind
 from opensvc_hb.core.instance import Instance, Purpose
 from opensvc_hb.core.node_state import GIVEN_UP, Liveness, Phase
 from opensvc_hb.core.owners import listed
-from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import GIVES_WAY, RUNNING, RUNS, UP, State
 from opensvc_hb.core.summarise import resources_up
 from opensvc_hb.core.takeover_candidates import goes_down
@@ -150,9 +149,9 @@ def _end(turn: Turn, instance: Instance) -> None:
     """Stop one instance; a start under way is cancelled first."""
     instance = told_why(instance, _LEAVES)
     action = instance.action
-    if action is not None and action.verb in GIVES_WAY and instance.yielding is None:
+    if action is not None and action.verb in GIVES_WAY and instance.pending_stop.cancelled_for is None:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-        turn.put(replace(instance, yielding=Purpose.LEAVE))
+        turn.put(pending_stop.cancel_for(instance, Purpose.LEAVE))
         return
     if instance.state not in UP and not _has_left_something(instance):
         return
@@ -168,6 +167,5 @@ def _has_left_something(instance: Instance) -> bool:
 
 def stop_to_leave(turn: Turn, instance: Instance, reason: str) -> None:
     """Stop an instance because its node leaves; a frozen instance stays frozen."""
-    then, freeze = as_it_ends(instance)
-    instance = replace(instance, freeze_next=freeze, yielding=None, ends_as=then)
+    instance, then = pending_stop.prepare(instance, Purpose.LEAVE)
     begin_stop(turn, instance, Purpose.LEAVE, then, reason)

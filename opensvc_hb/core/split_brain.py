@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import Optional
 
+from opensvc_hb.core import pending_stop
 from opensvc_hb.core.config import HealPolicy, Service
-from opensvc_hb.core.ending import as_it_ends, stop_to_end
+from opensvc_hb.core.ending import stop_to_end
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.messages import Entry
 from opensvc_hb.core.owners import rivals
@@ -65,8 +66,7 @@ def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None
     if turn.config.services[instance.service].reserves:
         stop_to_end(turn, instance, reason, rule)
         return
-    then, freeze = as_it_ends(instance)
-    instance = replace(instance, freeze_next=freeze, yielding=None)
+    instance, then = pending_stop.prepare(instance, Purpose.HEAL)
     begin_stop(turn, instance, Purpose.HEAL, then, reason, rule, "alarm")
 
 
@@ -76,12 +76,12 @@ def after_yielding(turn: Turn, instance: Instance) -> Instance:
     # never frozen.
     node = _higher_heard(turn, instance)
     if node is None or turn.config.policies.heal is HealPolicy.STOP:
-        if instance.freeze_next is not None:
-            frozen = replace(instance, freeze=instance.freeze_next)
+        if instance.pending_stop.freeze is not None:
+            frozen = replace(instance, freeze=instance.pending_stop.freeze)
             return change_state(turn, frozen, State.FROZEN_STOP, "the double start is healed", kind="heal")
         return change_state(turn, instance, State.STOPPED, "the double start is healed", kind="heal")
     reason = f"both nodes ran it; {node} has the higher claim and keeps it"
-    before = instance.freeze_next
+    before = instance.pending_stop.freeze
     is_new = before is not None and before.until_on and instance.epoch == 0
     freeze = Freeze(HEALED, reason, "", until_on=is_new)  # packages start what they bring, on each node
     return change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, reason, kind="heal")

@@ -10,13 +10,14 @@ from __future__ import annotations
 import dataclasses
 from typing import Mapping, Optional
 
-from opensvc_hb.core import duplicate_node, pill, retrying
+from opensvc_hb.core import duplicate_node, instance_health, pending_stop, pill, retrying
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import DaemonStarted, DaemonStopping
 from opensvc_hb.core.forgetting import GONE
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.membership import new_peer
+from opensvc_hb.core.next_start import with_failure
 from opensvc_hb.core.node_state import Lease, NodeState, Peer, Phase
 from opensvc_hb.core.owners import unaware
 from opensvc_hb.core.records import replace
@@ -161,33 +162,30 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE)
         words = (record.frozen_by, record.frozen_reason, record.frozen_wall)
         freeze = Freeze(*words, until_on, record.frozen_taken)
-    instance = turn.put(
-        Instance(
-            service=name,
-            state=before,
-            state_sequence=record.state_sequence,
-            epoch=record.epoch,
-            highest_epoch=highest_epoch,
-            since=turn.now,
-            verified=False,
-            freeze=None if will_freeze else freeze,
-            freeze_next=freeze if will_freeze else None,
-            ends_as=record.ends_as,
-            excused=record.excused and before is State.FROZEN_START,
-            wish=record.wish,
-            booted=booted,
-            unaware=frozenset(record.unaware) | unaware(turn.seen(), name, is_new),
-        )
+    instance = Instance(
+        service=name,
+        state=before,
+        state_sequence=record.state_sequence,
+        epoch=record.epoch,
+        highest_epoch=highest_epoch,
+        since=turn.now,
+        verified=False,
+        freeze=None if will_freeze else freeze,
+        excused=record.excused and before is State.FROZEN_START,
+        wish=record.wish,
+        unaware=frozenset(record.unaware) | unaware(turn.seen(), name, is_new),
     )
+    instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)
+    instance = instance_health.note_adoption(instance, after_boot=booted)
     turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, before, VERIFY_LIMIT_S)
 
 
 def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     """Set an instance's state from the agent's probe, and announce it from now on."""
     before = instance.state
-    ends_as, ended = instance.ends_as, _as_it_ended(instance, avail)
+    ends_as, ended = instance.pending_stop.final_state, _as_it_ended(instance, avail)
     target = adopted_state(before, avail) if ended is None else ended
-    if instance.booted and avail is Avail.MIXED:
+    if instance.health.after_boot and avail is Avail.MIXED:
         # A reserved disk, a volume group or a mount that the boot brought up: nobody may start it before that
         # has ended, and it ends by itself (O12).
         ends_as = State.FROZEN_STOP if before in FROZEN else State.STOPPED
@@ -195,32 +193,30 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     is_half_done = _is_half_stopped(instance, avail)
     target = State.STOPPING if is_half_done else target
     failed, has_failed = target is State.STOP_FAILED, target is State.START_FAILED
-    freeze = instance.freeze or instance.freeze_next
+    freeze = instance.freeze or instance.pending_stop.freeze
+    instance = pending_stop.then_become(instance, ends_as if failed else None, freeze if failed else None)
+    failure = retrying.failed(turn.seen(), instance, turn.now).next_start.failure if has_failed else None
+    after_boot = instance.health.after_boot and avail in (Avail.MIXED, Avail.UNKNOWN)
+    is_unknown = avail is Avail.UNKNOWN and target is State.FROZEN_STOP
     # An adopted running instance keeps the epoch it was started with: it was not started now.
-    instance = turn.put(
-        replace(
-            instance,
-            verified=True,
-            doubtful=avail is Avail.UNKNOWN and target is State.FROZEN_STOP,
-            state=target,
-            state_sequence=instance.state_sequence + (target is not before),
-            resources=avail,
-            freeze=freeze if target in FROZEN else None,
-            freeze_next=freeze if failed else None,
-            ends_as=ends_as if failed else None,
-            booted=instance.booted and avail in (Avail.MIXED, Avail.UNKNOWN),
-            frozen_at=turn.next_sequence if target is State.FROZEN_START else None,
-            excused=instance.excused and target is State.FROZEN_START,
-            since=turn.now,
-            failure=retrying.failed(turn.seen(), instance, turn.now) if has_failed else None,
-        )
+    instance = replace(
+        instance_health.note_adoption(with_failure(instance, failure), after_boot, is_unknown),
+        verified=True,
+        state=target,
+        state_sequence=instance.state_sequence + (target is not before),
+        resources=avail,
+        freeze=freeze if target in FROZEN else None,
+        frozen_at=turn.next_sequence if target is State.FROZEN_START else None,
+        excused=instance.excused and target is State.FROZEN_START,
+        since=turn.now,
     )
+    turn.put(instance)
     turn.journal(
         instance.service,
         "adopt",
         f"{before.name} -> {target.name}" if before is not target else f"{target.name}",
         f"stored {before.name}, the agent reports resources as {avail.value}"
-        + (f": {instance.detail}" if instance.detail else ""),
+        + (f": {instance.health.detail}" if instance.health.detail else ""),
         facts=Facts(before=before.name, after=target.name),
     )
     if is_half_done:
@@ -238,15 +234,15 @@ def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
     # The action that carried it out died with the daemon. Half of the service may be down, or may still go
     # down: a systemd unit does.
     is_wanted = instance.wish is None or instance.wish.word is TargetState.ON  # else the table ends it
-    is_asked = instance.state is State.STOPPING and instance.ends_as is None and not instance.booted
-    return is_asked and is_wanted and avail in (Avail.UP, Avail.MIXED)
+    is_asked = instance.state is State.STOPPING and instance.pending_stop.final_state is None
+    return is_asked and not instance.health.after_boot and is_wanted and avail in (Avail.UP, Avail.MIXED)
 
 
 def _as_it_ended(instance: Instance, avail: Avail) -> Optional[State]:
     """Return the state of an instance that an earlier daemon was stopping; None if no special case."""
-    if instance.ends_as is not None and avail is Avail.DOWN:
-        return instance.ends_as
-    is_frozen = instance.ends_as is State.FROZEN_STOP and instance.state is State.STOPPING
+    if instance.pending_stop.final_state is not None and avail is Avail.DOWN:
+        return instance.pending_stop.final_state
+    is_frozen = instance.pending_stop.final_state is State.FROZEN_STOP and instance.state is State.STOPPING
     return State.FROZEN_START if is_frozen else None
 
 

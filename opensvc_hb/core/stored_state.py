@@ -29,7 +29,7 @@ class StoredInstance:
     # until_on, frozen_taken: as of `Freeze`
     until_on: bool = False
     wish: Optional[TargetOrder] = None  # the newest known
-    # as of `Instance`; where that is FROZEN_STOP the freeze is the one that it will have
+    # `PendingStop.final_state`. If it is FROZEN_STOP, the stored freeze is the one that follows the stop.
     ends_as: Optional[State] = None
     unaware: Tuple[str, ...] = ()  # as of `Instance`
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Optional
 
+from opensvc_hb.core import next_start
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.owners import listed
-from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import State
 from opensvc_hb.core.takeover_candidates import could_take
 from opensvc_hb.core.turn import Turn
@@ -30,7 +30,7 @@ def first_before(state: NodeState, instance: Instance, now: float) -> Optional[P
     if state.config.node in told:
         return None
     own = service.nodes.index(state.config.node)
-    passed = {node for node, until in instance.waits_for if until <= now}
+    passed = {node for node, until in instance.next_start.waits_for if until <= now}
     first = [peer for peer in peers if peer.node in told]
     for peer in (*first, *(peer for peer in peers if service.nodes.index(peer.node) < own)):
         if peer.node not in passed and _will_start(peer, service):
@@ -49,7 +49,6 @@ def _will_start(peer: Peer, service: Service) -> bool:
 def wait(turn: Turn, instance: Instance) -> Instance:
     """Wait up to one timeout for the node with precedence to start the service."""
     first = first_before(turn.seen(), instance, turn.now)
-    if first is None or first.node in dict(instance.waits_for):
+    if first is None or first.node in dict(instance.next_start.waits_for):
         return instance
-    until = turn.now + turn.config.longest_timeout_s
-    return turn.note(replace(instance, waits_for=(*instance.waits_for, (first.node, until))))
+    return turn.note(next_start.wait_for(instance, first.node, turn.now + turn.config.longest_timeout_s))

@@ -91,7 +91,7 @@ def goes_down(state: NodeState, name: str) -> str:
 def cannot_start(state: NodeState, instance: Instance) -> Dict[str, str]:
     """Return for each node, this one first, why it could not start the service now; "" if it could."""
     service = state.config.services[instance.service]
-    own = obstacle(service, instance) or instance.lacks or held_off(state, instance)
+    own = obstacle(service, instance) or instance.health.missing_prerequisite or held_off(state, instance)
     here = refusal(state, instance.service) or own
     return {state.config.node: here, **{c.node: c.words for c in candidates(state, instance.service)}}
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Dict, List, Mapping, Optional, Tuple
 
+from opensvc_hb.core import next_start
 from opensvc_hb.core.events import CommandGiven
 from opensvc_hb.core.instance import AGENT, Instance, Waiting, obstacle
 from opensvc_hb.core.messages import LOOKED_AT
@@ -123,7 +124,7 @@ def _outcome(turn: Turn, instance: Instance, word: TargetState) -> Optional[_Ans
         states[peer.node] = entry.state
     if word is TargetState.ON:
         return _is_on(turn, instance, states)
-    if instance.again or any(state in UNDER_WAY for state in states.values()):
+    if instance.next_start.retry_requested or any(state in UNDER_WAY for state in states.values()):
         return None
     return _is_kept(turn, instance, states, silent, word)
 
@@ -192,21 +193,21 @@ def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optio
     runs = [node for node, state in states.items() if state in UP]
     failed = ", ".join(f"{state.name} on {node}" for node, state in states.items() if state in FAILED)
     repair = f"{failed}: see hbmgr status there; after the repair{_retry(turn, name)}"
-    if instance.again and instance.state in UP:
+    if instance.next_start.retry_requested and instance.state in UP:
         return None  # it is looked at
     if runs:
-        notes = [repair] if failed and not instance.again else []
+        notes = [repair] if failed and not instance.next_start.retry_requested else []
         ails = _what_ails(turn, instance, runs[0])
         told = [f"on: {states[runs[0]].name} on {runs[0]}{ails}", *notes, *_kept_from(turn, name)]
         return ExitCode.FAILED if ails else ExitCode.DONE, "; ".join(told)
-    if instance.again or any(state in UNDER_WAY for state in states.values()):
+    if instance.next_start.retry_requested or any(state in UNDER_WAY for state in states.values()):
         return None
     rule = holding_rule(turn.seen(), instance, turn.now)
     if failed:
         is_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
         return None if is_tried else (ExitCode.FAILED, repair)
-    if rule.id == ASKS and not instance.called:
-        turn.put(replace(instance, called=True))
+    if rule.id == ASKS and not instance.next_start.takeover_requested:
+        turn.put(next_start.request_takeover(instance))
         return None
     if instance.state is State.FROZEN_STOP and not is_bound(instance) and not is_lost(instance):
         if State.STOPPED in states.values():

@@ -7,6 +7,7 @@ instances apply, on nodes of older releases as well.
 
 from __future__ import annotations
 
+from opensvc_hb.core import next_start, pending_stop
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.records import replace
@@ -33,12 +34,14 @@ def take(turn: Turn, instance: Instance, wish: TargetOrder) -> Instance:
     """Make `wish` the service's target; it is stored before it is announced."""
     before = instance.wish
     is_news = before is None or before.stamp != wish.stamp
-    again = instance.again or (is_news and instance.state in FAILED and wish.word is not TargetState.HELD)
+    is_retry = is_news and instance.state in FAILED and wish.word is not TargetState.HELD
+    again = instance.next_start.retry_requested or is_retry
     if instance.state in UP:
         again = wish.word is TargetState.ON and (is_news or again)
     # a new target tells us that the cause of the failure was fixed
-    failure = None if is_news and instance.state is State.STOPPED else instance.failure
-    instance = turn.put(replace(instance, wish=wish, again=again, failure=failure))
+    if is_news and instance.state is State.STOPPED:
+        instance = next_start.with_failure(instance, None)
+    instance = turn.put(replace(next_start.request_retry(instance, again), wish=wish))
     turn.persist()
     turn.send()
     if is_news:
@@ -67,18 +70,18 @@ def lift(turn: Turn, instance: Instance, rule: Rule) -> None:
     if stays_away(turn, instance):
         return
     target = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
-    if instance.doubtful:  # STOPPED would let the peer start what may run here
+    if instance.health.status_unknown:  # STOPPED would let the peer start what may run here
         target = State.UNKNOWN
     change_state(turn, instance, target, rule.sentence, rule.id)
 
 
 def stop(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Stop an instance; it ends frozen if the target is off or a freeze is pending."""
-    is_off = instance.wish is not None and instance.wish.word is TargetState.OFF
-    freeze = freeze_of(instance.wish) if instance.wish is not None and is_off else instance.freeze_next
+    wish, pending = instance.wish, instance.pending_stop
+    freeze = freeze_of(wish) if wish is not None and wish.word is TargetState.OFF else pending.freeze
     then = State.STOPPED if freeze is None else State.FROZEN_STOP
-    ends_as = None if instance.ends_as is None else then
-    instance = replace(instance, freeze_next=freeze, yielding=None, ends_as=ends_as)
+    final = None if pending.final_state is None else then
+    instance = pending_stop.then_become(pending_stop.cancel_for(instance, None), final, freeze)
     begin_stop(turn, instance, Purpose.WISH, then, reason, rule)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Dict, FrozenSet, List, Mapping, Optional, Set, Tuple
 
+from opensvc_hb.core import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Config, interval_within
 from opensvc_hb.core.duplicate_check import call
@@ -20,7 +21,7 @@ from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_goin
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.snapshot import make_beat, remember_sent, stored
-from opensvc_hb.core.states import FROZEN, RUNS, UNDER_WAY, UP, WISHES, ActionVerb, State, Verb
+from opensvc_hb.core.states import FROZEN, RUNS, UNDER_WAY, WISHES, ActionVerb, State, Verb
 from opensvc_hb.core.summarise import still_holds, summary_of
 from opensvc_hb.core.summary import Summary
 from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, goes_down, why_nobody
@@ -170,7 +171,7 @@ class Turn:
         name = instance.service
         at_once = verb is ActionVerb.STOP and purpose in HURRIED
         # if the service is already failing, a notice would only delay the move
-        gives_notice = purpose is Purpose.HAND_OVER and not instance.ailing
+        gives_notice = purpose is Purpose.HAND_OVER and not instance.health.failed_resources
         action = fx.RunAction(
             name,
             svcname,
@@ -193,8 +194,9 @@ class Turn:
         if action is None or action.purpose not in (QUESTIONS if stops else _OWN_QUESTIONS):
             return instance
         self.effects.append(fx.CancelAction(instance.service, action.action_id))
-        stop_next = action.then if action.purpose is Purpose.FORCE_STOP else instance.stop_next
-        return self.put(replace(instance, action=None, stop_next=stop_next))
+        if action.purpose is Purpose.FORCE_STOP:
+            instance = pending_stop.request(instance, action.then)
+        return self.put(replace(instance, action=None))
 
     def persist(self) -> None:
         """Store the state before anything of this turn is announced or done."""
@@ -271,34 +273,20 @@ def change_state(
 ) -> Instance:
     """Change an instance's state; store, journal and announce it, and answer waiting operators."""
     own = instance.state
-    ends_as = instance.ends_as if target in _ENDS else None
     changed = turn.put(
         replace(
             instance,
             state=target,
             state_sequence=instance.state_sequence + 1,
             since=turn.now,
-            offer=instance.offer if target is State.START_READY else None,
             freeze=instance.freeze if target in FROZEN else None,
-            freeze_next=instance.freeze_next if target in UNDER_WAY or ends_as is not None else None,
             frozen_at=turn.next_sequence if target is State.FROZEN_START else None,
             excused=False,
-            called=instance.called and target in _MAY_OFFER,
-            waits_for=(),
-            again=instance.again and {own, target} <= UP,
-            booted=instance.booted and target is State.STOPPING,
-            failure=instance.failure if target in _MAY_FAIL else None,
-            taken=instance.taken if {own, target} <= RUNS else None,
-            given_back=False,
-            dead_since=frozenset(),
-            unsure_until=None,
-            ends_as=ends_as,
-            stop_next=None,
             held_by="",
-            doubtful=False,
-            declared=instance.declared and target in UP,
-            ailing=(),
-            whole=False,
+            pending_stop=pending_stop.in_state(instance, target),
+            next_start=next_start.in_state(instance, target),
+            disk_loss=disk_loss.in_state(instance, target),
+            health=instance_health.in_state(instance, target),
         )
     )
     turn.journal(
@@ -350,10 +338,6 @@ def counted_s(state: NodeState) -> float:
     return min(timeout_s, state.lease.timeout_s or timeout_s)
 
 
-_MAY_FAIL = frozenset({State.STOPPED, State.START_READY, State.STARTING, State.START_FAILED})
-_MAY_OFFER = frozenset({State.STOPPED, State.START_READY})
-_ENDS = frozenset({State.STOPPING, State.STOP_FAILED})
-
 # The states that make a verb done; it exits 0 where one already holds. Not for `WISHES`.
 GOALS: Mapping[Verb, FrozenSet[State]] = {
     Verb.START: frozenset({State.STARTED}),
@@ -373,7 +357,7 @@ def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
         return instance
     staying: List[Waiting] = []
     for waiter in instance.waiting:
-        if waiter.verb is Verb.SWITCH and (has_let_go(instance) or instance.asking is not None):
+        if waiter.verb is Verb.SWITCH and (has_let_go(instance) or instance.switchover.request is not None):
             staying.append(waiter)  # the switch is done when the peer has it
             continue
         if waiter.verb in WISHES:
@@ -397,7 +381,7 @@ def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
 def _comes_back(turn: Turn, instance: Instance) -> str:
     """Return a note on where a stopped service will start again, and how to prevent that."""
     name = instance.service
-    lacks = obstacle(turn.config.services[name], instance) or instance.lacks
+    lacks = obstacle(turn.config.services[name], instance) or instance.health.missing_prerequisite
     found = candidates(turn.seen(), name)
     others = " or ".join(each.node for each in found if each.taker is TakeoverReadiness.READY)
     if not others and lacks:

@@ -54,7 +54,7 @@ def wanted_now(state: NodeState, names: Sequence[str]) -> WatchedDisks:
         if service.replicates:
             is_old = instance.replica is not None and instance.replica.is_given_up
             found.append((name, service.svcname, service.file_at, "old" if is_old else "copy"))
-        if not service.reserves or not instance.verified or instance.declared:
+        if not service.reserves or not instance.verified or instance.health.force_started:
             continue
         if instance.state in HAS_DISKS or is_lost(instance):
             how = _HOW.get(instance.state, "started")

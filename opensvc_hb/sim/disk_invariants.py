@@ -46,7 +46,7 @@ class DisksWatch:
                 continue
             from_s = max(lost_at, host.woke_at, self._asked_until.get((node, service), 0.0))
             over_s = world.now - from_s - 2 * world.nature.watch_s - MOMENT_S
-            ends = instance.action is not None and instance.yielding is not None
+            ends = instance.action is not None and instance.pending_stop.cancelled_for is not None
             what = f"{node} goes on with {service}, whose disks another node has"
             self._must(over_s < 0 or ends, what, "runs without its disks")
         if core.phase is Phase.VERIFYING:
@@ -61,7 +61,7 @@ class DisksWatch:
             away = f"{name} stays away from {node}, which"
             others = rivals(core, instance)
             heard = bool(others) and all(peer.liveness is Liveness.ALIVE for peer in others)
-            is_sure = instance.unsure_until is None
+            is_sure = instance.disk_loss.unsure_until is None
             self._must(not (heard and is_sure), f"{away} hears the other node", "stays away in vain")
             free_at = reservations.free_since.get(name, world.now)
             free_s = world.now - max(free_at, host.woke_at, away_from)

@@ -260,7 +260,7 @@ class Healing:
             rule = row_of(host, name, self._world.now)
             assert host.core is not None, "it has settled"
             hold = None if rule is None else self._holds(host).get(rule.id)
-            if rule is not None and rule.id == "O9" and host.core.instances[name].declared:
+            if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
                 lines.append(f"stop {name} on {node}")  # what was only declared to run is not started there
             elif hold is not None and hold.deed:
                 peer = self._gone or next(iter(host.core.peers))
@@ -279,7 +279,8 @@ class Healing:
                 continue
             for node, instance in here.items():
                 told = f"{name} is to be {wish.words}, and is {instance.state.name} on {node}"
-                self._watch.must(not instance.again, f"{told}: not tried again", NOT_AS_WISHED)
+                is_tried = not instance.next_start.retry_requested
+                self._watch.must(is_tried, f"{told}: not tried again", NOT_AS_WISHED)
                 if wish.word is TargetState.ON:
                     self._watch.must(not is_bound(instance), told, NOT_AS_WISHED)
                 elif instance.state not in FROZEN | _FAILED:

@@ -53,7 +53,7 @@ class ReturnWatch:
             may_start = (
                 core.phase is Phase.RUNNING
                 and instance.state is State.STOPPED
-                and instance.paused_until is None
+                and instance.next_start.paused_until is None
                 and not core.lease.is_broken
                 and core.look is None
                 and not core.config.services[service].obstacle

@@ -51,7 +51,7 @@ class TakeoverWatch:
                 not rivals
                 or None in overs
                 or obstacle(service, instance)
-                or instance.handing_until is not None
+                or instance.switchover.until is not None
             ):
                 continue
             waits = instance.state is State.STOPPED and instance.verified and instance.action is None

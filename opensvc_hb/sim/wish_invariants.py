@@ -45,7 +45,7 @@ def _disobeys(core: NodeState, instance: Instance, word: TargetState) -> bool:
     state = instance.state
     if refusal(core, instance.service) and state not in (State.STOPPED, State.START_READY):
         return False  # nobody can stop it
-    if instance.again and state in (State.START_FAILED, State.STOP_FAILED):
+    if instance.next_start.retry_requested and state in (State.START_FAILED, State.STOP_FAILED):
         return True
     if word is not TargetState.ON and state in (State.STARTED, State.STOPPED, State.START_READY):
         entries = [peer.table.get(instance.service) for peer in core.peers.values()]

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.core.events import ActionFinished, ActionResult
-from opensvc_hb.core.instance import Offer, Purpose, RunningAction
+from opensvc_hb.core.instance import DiskLoss, NextStart, Offer, Purpose, RunningAction, Switchover
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
@@ -33,10 +33,9 @@ instances = st.builds(
         verified=verified,
         excused=excused,
         action=action,
-        offer=offer,
-        handing_until=until,
-        paused_until=until,
-        unsure_until=until,
+        next_start=NextStart(offer=offer, paused_until=until),
+        switchover=Switchover(until=until),
+        disk_loss=DiskLoss(unsure_until=until),
     ),
     st.sampled_from(State),
     st.sampled_from(Avail),

@@ -14,7 +14,19 @@ CLASSES = {
 }
 
 # "Class.field": "field". If the field has moved into a record, the value is "record.field".
-FIELDS = {}
+FIELDS = {
+    "Instance.called": "next_start.takeover_requested",
+    "Instance.declared": "health.force_started",
+    "Instance.detail": "health.detail",
+    "Instance.doubtful": "health.status_unknown",
+    "Instance.freeze_next": "pending_stop.freeze",
+    "Instance.handing_until": "switchover.until",
+    "Instance.interrupted": "pending_stop.restart_cancelled",
+    "Instance.offer": "next_start.offer",
+    "Instance.paused_until": "next_start.paused_until",
+    "Instance.stop_next": "pending_stop.requested_state",
+    "Instance.yielding": "pending_stop.cancelled_for",
+}
 
 # "Enum.MEMBER": "MEMBER"
 MEMBERS = {}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from mutants import Edit, Mutant, applied
 
-from opensvc_hb.core import turn
+from opensvc_hb.core import pending_stop
 from opensvc_hb.core.rules import RULES
 from opensvc_hb.sim.conversation import conversation
 from opensvc_hb.sim.deeds import Deed
@@ -108,8 +108,8 @@ LATE_BESIDES = {
 @pytest.mark.parametrize("is_broken", [False, True])
 def test_what_has_ended_too_late_runs_again_and_without_that_rule_it_is_a_fault(besides, is_broken):
     """It is held by nobody any more, so that no row may have it wait for a person."""
-    ends_as = "instance.ends_as if target in _ENDS else None"
-    rule = Mutant("forgotten", "", Profile.DISK, edits=(Edit(turn.change_state, ends_as, "None"),))
+    final = "stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None"
+    rule = Mutant("forgotten", "", Profile.DISK, edits=(Edit(pending_stop.in_state, final, "None"),))
     faults = [Deed(5.0 + place / 2, line) for place, line in enumerate(LATE)] + LATE_BESIDES[besides]
     over = [Deed(7.3, line) for line in ("heal", "disk deb1 works", "action svc1 stop on deb1 works")]
     scene = parsed(["links=net:1,dio:1", "limit_s=5.0", "start_s=0.02", "evaluate_every_s=1.0"])

@@ -158,7 +158,7 @@ def test_an_operators_stop_of_a_start_that_ends_anyway_counts_once(end, is_first
     state, effects = finished(state, Avail.DOWN)
     after = state.instances["svc1"]
     assert only(effects, fx.Reply)[0].code is ExitCode.DONE
-    assert after.stop_next is None
+    assert after.pending_stop.requested_state is None
     if verb is Verb.FREEZE_STOP:
         assert after.state is State.FROZEN_STOP
         assert after.freeze.who == (HEALED if end is the_other_node_runs_it_too else "root")

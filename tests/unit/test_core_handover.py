@@ -15,6 +15,7 @@ from core_builders import (
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.instance import Switchover
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import Avail, State, Verb
 from opensvc_hb.core.step import step
@@ -26,10 +27,10 @@ def test_what_was_switched_away_is_looked_at_when_its_time_is_over_and_not_in_ea
     """A node that switches a thousand services away has as many turns meanwhile."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
-    instance = replace(make_instance(State.STOPPED), handing_until=NOW + left_s)
+    instance = replace(make_instance(State.STOPPED), switchover=Switchover(until=NOW + left_s))
     after = step(make_node(config, [instance], peer), Ticked(), NOW)[0].instances["svc1"]
     assert (after.held_by != "") is is_looked_at  # whoever looks notes the row that holds it
-    assert (after.handing_until is None) is is_looked_at
+    assert (after.switchover.until is None) is is_looked_at
 
 
 @pytest.mark.parametrize(
@@ -56,6 +57,6 @@ def test_who_named_a_node_hears_where_the_service_went(lands_on, code, said):
     )
     there = {"svc1": make_entry(State.STARTED, epoch=9)}
     peers = {**state.peers, lands_on: replace(state.peers[lands_on], table=there)}
-    over = replace(state.instances["svc1"], handing_until=NOW)
+    over = replace(state.instances["svc1"], switchover=Switchover("deb2", until=NOW))
     _, effects = step(replace(state, peers=peers, instances={"svc1": over}), Ticked(), NOW)
     assert [(reply.code, reply.text) for reply in answers(effects)] == [(code, said)]

@@ -42,7 +42,7 @@ from opensvc_hb.core.events import (
     Ticked,
 )
 from opensvc_hb.core.guardian import END_SHARE
-from opensvc_hb.core.instance import Purpose, RunningAction
+from opensvc_hb.core.instance import PendingStop, Purpose, RunningAction
 from opensvc_hb.core.lease import guarded
 from opensvc_hb.core.messages import repeated, table_digest
 from opensvc_hb.core.negotiation import act, holding_rule
@@ -285,7 +285,7 @@ def stop_failed(purpose):
     state = running(state=State.STOPPING)
     action = RunningAction(41, ActionVerb.STOP, purpose, State.STOPPED, NOW - 1)
     ends_as = None if purpose is Purpose.OPERATOR else State.STOPPED
-    stopping = replace(state.instances["svc1"], action=action, ends_as=ends_as)
+    stopping = replace(state.instances["svc1"], action=action, pending_stop=PendingStop(final_state=ends_as))
     ended = ActionFinished("svc1", 41, ActionVerb.STOP, ActionResult.FAILED, Avail.MIXED, 1, "killed")
     return step(replace(state, instances={"svc1": stopping}), ended, NOW + 0.1)[0]
 

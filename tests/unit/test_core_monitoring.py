@@ -429,7 +429,7 @@ def test_a_switch_is_handed_over_as_an_operators():
     state, _ = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
     instance = state.instances["svc1"]
     assert instance.state is State.STOPPED
-    assert instance.handing_until is not None
+    assert instance.switchover.until is not None
     assert instance.watching.moves == (NOW,)
 
 

@@ -247,7 +247,7 @@ def test_a_start_not_begun_is_stopped_and_offered_anew_after_a_beat():
     assert only(effects, fx.ArmTimer)[0].at <= NOW + 2.0
     state, _ = step(state, Ticked(), NOW + 2.0)
     assert state.instances["svc1"].state is State.START_READY
-    assert state.instances["svc1"].offer.made_at == NOW + 2.0
+    assert state.instances["svc1"].next_start.offer.made_at == NOW + 2.0
 
 
 def test_a_start_whose_state_cannot_be_stored_has_not_failed_and_is_tried_again():
@@ -294,7 +294,7 @@ def test_the_secondary_withdraws_when_it_sees_the_primarys_offer():
     state = offering(Role.SECONDARY)
     after, effects = receive(state, make_beat(state.config, [make_entry(State.START_READY)], acked=200))
     assert announced(effects) is State.STOPPED
-    assert after.instances["svc1"].offer is None
+    assert after.instances["svc1"].next_start.offer is None
 
 
 def test_the_primary_waits_to_read_that_the_secondary_withdrew():
@@ -316,7 +316,7 @@ def test_the_primary_answers_an_offer_in_the_beat_that_acknowledges_it():
     sent = only(effects, fx.SendNow)[0].beat
     assert announced(effects) is State.START_READY
     assert sent.hearing_of("deb2").sequence == 60
-    assert after.instances["svc1"].offer == Offer(7, sent.sequence, NOW)
+    assert after.instances["svc1"].next_start.offer == Offer(7, sent.sequence, NOW)
 
 
 def test_an_offers_stamp_is_the_beat_that_first_carries_it():
@@ -325,7 +325,7 @@ def test_an_offers_stamp_is_the_beat_that_first_carries_it():
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
     after, effects = receive(state, make_beat(config, [make_entry(State.STOPPED, sequence=2)]))
     beat = only(effects, fx.SendNow)[0].beat
-    assert after.instances["svc1"].offer == Offer(beat.incarnation, beat.sequence, NOW)
+    assert after.instances["svc1"].next_start.offer == Offer(beat.incarnation, beat.sequence, NOW)
 
 
 # -- policies, phases ------------------------------------------------------------------------

@@ -21,7 +21,7 @@ from core_builders import (
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Policies, TakeoverPolicy
 from opensvc_hb.core.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
-from opensvc_hb.core.instance import Freeze, Purpose, RunningAction
+from opensvc_hb.core.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness, Phase
 from opensvc_hb.core.states import WISHES, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
@@ -402,7 +402,7 @@ def test_unfreezing_a_stopped_instance_may_start_it_at_once():
 
 def test_unfreezing_what_the_agent_cannot_see_permits_nothing():
     """An instance whose resources nobody could look at is not announced as STOPPED."""
-    state = node(State.FROZEN_STOP, State.STARTED, doubtful=True)
+    state = node(State.FROZEN_STOP, State.STARTED, health=InstanceHealth(status_unknown=True))
     state, effects = command(state, Verb.UNFREEZE)
     assert announced(effects) is State.UNKNOWN
     assert reply_code(effects) is DONE

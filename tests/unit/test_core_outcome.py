@@ -27,7 +27,7 @@ from opensvc_hb.core.events import (
     ResourcesReported,
     StartAwaits,
 )
-from opensvc_hb.core.instance import Purpose, RunningAction
+from opensvc_hb.core.instance import InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.outcome import is_news
 from opensvc_hb.core.records import replace
@@ -212,7 +212,7 @@ def test_a_look_behind_a_start_that_was_ended_does_not_replace_its_reason(left):
 @pytest.mark.parametrize("failed", [State.START_FAILED, State.STOP_FAILED])
 def test_where_an_earlier_daemon_knew_the_reason_the_alarm_says_who_tells_it(failed):
     """It is in the journal; what is down here now is a consequence."""
-    state = node(failed, resources=Avail.MIXED, ailing=DOWN)
+    state = node(failed, resources=Avail.MIXED, health=InstanceHealth(DOWN))
     assert " (hbmgr events svc1 tells why)" in alarms(state)[0]
 
 
@@ -266,4 +266,4 @@ def test_a_look_while_somebody_acts_says_nothing():
     """The alarm neither comes nor goes by it."""
     state, _ = told(node(State.STARTED), Avail.MIXED, DOWN)
     state, _ = step(state, ResourcesReported("svc1", Avail.UP), NOW)
-    assert own(state).ailing == DOWN
+    assert own(state).health.failed_resources == DOWN

@@ -34,6 +34,7 @@ from opensvc_hb.core.events import (
     Ticked,
 )
 from opensvc_hb.core.guardian import END_SHARE, GuardianMemory, GuardOrder, KillInstance, next_deeds, ordered
+from opensvc_hb.core.instance import InstanceHealth
 from opensvc_hb.core.messages import repeated
 from opensvc_hb.core.node_state import AcquiredLease, Lease, Liveness, Written, new_node
 from opensvc_hb.core.states import Avail, State
@@ -205,7 +206,7 @@ def test_a_machine_of_before_its_last_boot_is_told_by_its_first_table(is_long, o
 
 def test_a_service_that_an_operator_only_declared_to_run_here_ends_nothing_there():
     """After `force-start` this node has the higher epoch, and had nobody's lease: else both would stop."""
-    state = node(declared=True, resources=Avail.DOWN)
+    state = node(health=InstanceHealth(force_started=True), resources=Avail.DOWN)
     beat = make_beat(state.config, [make_entry(State.STARTED, 2)], incarnation=THEIR_LIFE + 1)
     state, effects = receive(state, beat)
     assert state.instances["svc1"].state is State.STOPPING

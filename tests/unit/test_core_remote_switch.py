@@ -16,6 +16,7 @@ from core_builders import (
 )
 
 from opensvc_hb.core import effects as fx
+from opensvc_hb.core import handover
 from opensvc_hb.core.events import AgentFlagsSeen, Ticked
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, State, Verb
@@ -61,7 +62,7 @@ def test_what_is_answered_at_once(here, there, to, code, text):
     state, effects = command(node(here, there), Verb.SWITCH, to=to)
     [(got, said)] = told(effects)
     assert (got, text in said) == (code, True), said
-    assert (state.instances["svc1"].asking, only(effects, fx.RunAction)) == (None, [])
+    assert (state.instances["svc1"].switchover.request, only(effects, fx.RunAction)) == (None, [])
 
 
 def test_the_request_names_the_run_and_is_withdrawn_when_that_ends():
@@ -72,14 +73,14 @@ def test_the_request_names_the_run_and_is_withdrawn_when_that_ends():
     assert (asks(effects), told(effects)) == ("", [])
     state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOP_FAILED, 4, sequence=3)], 61))
     assert told(effects)[0][0] is ExitCode.FAILED
-    assert (state.instances["svc1"].asking, state.instances["svc1"].waiting) == (None, ())
+    assert (state.instances["svc1"].switchover.request, state.instances["svc1"].waiting) == (None, ())
 
 
 def test_a_request_that_is_ignored_is_withdrawn():
     """An older release runs there."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     instance = state.instances["svc1"]
-    late = replace(instance, asking=replace(instance.asking, until=NOW))
+    late = handover.with_request(instance, replace(instance.switchover.request, until=NOW))
     _, effects = step(replace(state, instances={"svc1": late}), Ticked(), NOW)
     why = "it stays on deb2, which has not begun to stop it: type the command there"
     assert (told(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")

@@ -6,7 +6,7 @@ import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.core.events import ResourcesReported, Ticked
-from opensvc_hb.core.instance import Purpose, RunningAction
+from opensvc_hb.core.instance import InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.outcome import is_news
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
@@ -30,7 +30,16 @@ def node(state, **fields):
 
 
 @pytest.mark.parametrize("state", RESTS, ids=lambda state: state.name)
-@pytest.mark.parametrize("flag", [{}, {"doubtful": True}, {"declared": True}, {"verified": False}], ids=str)
+@pytest.mark.parametrize(
+    "flag",
+    [
+        {},
+        {"health": InstanceHealth(status_unknown=True)},
+        {"health": InstanceHealth(force_started=True)},
+        {"verified": False},
+    ],
+    ids=str,
+)
 def test_what_is_no_news_changes_nothing(state, flag):
     """A turn with it is one in which time alone passed."""
     kept_back = 0

@@ -22,6 +22,7 @@ from core_builders import (
 )
 
 from opensvc_hb.core import effects as fx
+from opensvc_hb.core.disk_loss import STRANGER_WITHIN_S
 from opensvc_hb.core.events import (
     ActionFinished,
     ActionResult,
@@ -31,9 +32,9 @@ from opensvc_hb.core.events import (
     PeerConfirmedDead,
     Ticked,
 )
-from opensvc_hb.core.instance import Freeze, Purpose, RunningAction
+from opensvc_hb.core.instance import DiskLoss, Freeze, Purpose, RunningAction
 from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.reservations_lost import STRANGER_WITHIN_S, WATCH
+from opensvc_hb.core.reservations_lost import WATCH
 from opensvc_hb.core.states import HAS_DISKS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
@@ -162,7 +163,7 @@ def test_a_node_confirmed_dead_has_no_disks_behind_a_freeze_either():
 def test_it_stays_away_until_the_other_node_is_heard_or_gives_the_disks_back(liveness):
     """Whoever has the disks may live unheard."""
     assert rule_ids(away(liveness), NOW) == {"K2" if liveness is Liveness.ALIVE else "K4"}
-    assert rule_ids(away(liveness, given_back=True), NOW) == {"K3"}
+    assert rule_ids(away(liveness, disk_loss=DiskLoss(released=True)), NOW) == {"K3"}
 
 
 def test_it_starts_here_once_an_operator_knows_that_the_other_node_is_dead():
@@ -316,7 +317,9 @@ def lost_to(entry, links, lost_before):
     """A node that hears its peer, and whose disks somebody takes; return its instance when that has ended."""
     made = make_config(links=links)
     peer = make_peer(made, [entry], trusted_until=NOW + 3)
-    instance = make_instance(State.STARTED, epoch=3, highest_epoch=3, strange_at=lost_before)
+    instance = make_instance(
+        State.STARTED, epoch=3, highest_epoch=3, disk_loss=DiskLoss(foreign_preemptions=lost_before)
+    )
     lease = Lease(until=NOW + 3, counts_from=NOW, renewed_by="")
     state, effects = step(make_node(made, [instance], peer, lease=lease), TAKEN, NOW)
     return ended(state, effects)[0]
@@ -335,7 +338,7 @@ def test_a_stranger_that_takes_the_disks_again_and_again_is_fought_three_times(l
     assert TAKEN.what in alarm.line
     assert "hbmgr unfreeze svc1" in alarm.line
     state, _ = command(state, Verb.UNFREEZE, NOW + 1.1)
-    assert state.instances["svc1"].strange_at == ()
+    assert state.instances["svc1"].disk_loss.foreign_preemptions == ()
 
 
 def test_the_other_node_is_no_stranger():
@@ -361,7 +364,7 @@ def test_what_was_started_anew_is_not_meant():
     assert state.instances["svc1"].state is State.STARTED
     for own in set(State) - HAS_DISKS:
         state, _ = step(node(own), TAKEN, NOW)
-        assert state.instances["svc1"].taken is None
+        assert state.instances["svc1"].disk_loss.freeze is None
         assert "K1" not in rule_ids(state, NOW)
 
 

@@ -6,6 +6,7 @@ import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
 
 from opensvc_hb.core import effects as fx
+from opensvc_hb.core import next_start
 from opensvc_hb.core.events import ActionFinished, ActionResult, ResourcesReported, Ticked
 from opensvc_hb.core.instance import Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness
@@ -46,7 +47,7 @@ def test_it_is_tried_after_seconds_then_after_growing_rests_of_some_minutes():
         state = fails(state, now)
         (timer,) = only(step(state, Ticked(), now + BEFORE)[1], fx.ArmTimer)
         assert timer.at > now
-        until = state.instances["svc1"].failure.until
+        until = state.instances["svc1"].next_start.failure.until
         assert not is_tried(state, until - BEFORE)
         rests.append(until - now)
         now = until
@@ -63,7 +64,7 @@ def test_after_a_success_it_begins_with_seconds_again():
     state = step(state, Ticked(), NOW + RESTS_S[0])[0]
     action_id = state.instances["svc1"].action.action_id
     done = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.DONE, Avail.UP)
-    assert step(state, done, NOW + RESTS_S[0])[0].instances["svc1"].failure is None
+    assert step(state, done, NOW + RESTS_S[0])[0].instances["svc1"].next_start.failure is None
 
 
 @pytest.mark.parametrize(
@@ -87,8 +88,8 @@ def failed_often(config, peer):
     """A service whose start has just failed for the tenth time."""
     state = fails(starting(config, peer))
     instance = state.instances["svc1"]
-    rests = replace(instance.failure, count=10, until=NOW + 60.0)
-    return replace(state, instances={"svc1": replace(instance, failure=rests)})
+    rests = replace(instance.next_start.failure, count=10, until=NOW + 60.0)
+    return replace(state, instances={"svc1": next_start.with_failure(instance, rests)})
 
 
 def test_it_is_tried_soon_when_the_other_node_is_gone_or_its_file_was_mended():

@@ -229,7 +229,7 @@ def test_what_nobody_asked_to_stop_is_over_when_nothing_of_it_is_held(before, av
     record = stored(before, ends_as=ends_as, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record, booted), avail)
     instance = state.instances["svc1"]
-    assert (instance.state, instance.ends_as) == (ends_as, None)
+    assert (instance.state, instance.pending_stop.final_state) == (ends_as, None)
     assert instance.freeze == (Freeze("root", "", "today") if ends_as is State.FROZEN_STOP else None)
 
 

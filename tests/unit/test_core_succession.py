@@ -16,6 +16,7 @@ from core_builders import (
     rule_ids,
 )
 
+from opensvc_hb.core import next_start
 from opensvc_hb.core.config import Policies, TakeoverPolicy
 from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
 from opensvc_hb.core.messages import CANNOT_START, Entry
@@ -39,7 +40,7 @@ def node_of(own, instance, policies=None, **others):
         entry = said if isinstance(said, Entry) else make_entry(state)
         liveness = said if isinstance(said, Liveness) else Liveness.ALIVE
         peers[name] = replace(make_peer(config, [entry], liveness), node=name)
-    return make_node(config, [replace(instance, paused_until=1.0)], peers=peers)  # to be looked at
+    return make_node(config, [next_start.pause(instance, 1.0)], peers=peers)  # to be looked at
 
 
 def decided(state, now=NOW):
@@ -82,7 +83,7 @@ def test_a_node_that_does_not_begin_within_the_timeout_is_passed_over():
     state, own = decided(node_of("deb2", make_instance(STOPPED), deb1=STOPPED, deb3=STOPPED))
     assert own is STOPPED
     assert rule_ids(state, NOW) == {"Q1"}
-    waits = state.instances["svc1"].waits_for
+    waits = state.instances["svc1"].next_start.waits_for
     assert waits == (("deb1", NOW + TIMEOUT_S),)
     peers = {name: replace(peer, trusted_until=NOW + 100) for name, peer in state.peers.items()}
     later = replace(state, peers=peers, last_at=NOW + TIMEOUT_S)
@@ -96,7 +97,7 @@ def test_takeover_by_hand_outlives_the_offer_to_a_third_node():
     assert decided(state)[1] is STOPPED
     state, effects = command(state, Verb.START)
     assert state.instances["svc1"].state is State.START_READY
-    assert state.instances["svc1"].called
+    assert state.instances["svc1"].next_start.takeover_requested
     assert reply_code(effects) is None
 
 
@@ -120,7 +121,7 @@ def test_a_switch_goes_to_the_next_node_that_can_or_to_the_one_named(to, others,
         action = state.instances["svc1"].action
         ended = ActionFinished("svc1", action.action_id, action.verb, ActionResult.DONE, Avail.DOWN, 0, "")
         state, _ = step(state, ended, NOW)
-        assert state.instances["svc1"].handed_to == taker
+        assert state.instances["svc1"].switchover.to == taker
         assert summary_of(state).table[0].handed_to == taker
 
 

@@ -164,7 +164,7 @@ def test_what_is_missing_on_a_machine_is_told_and_keeps_it_from_no_start():
     (sent,) = only(effects, fx.SendNow)
     assert (sent.beat.table[0].file, sent.beat.table[0].unable) == (CANNOT_START, SCRIPT)
     state, _ = step(state, replace(report, lacks=""), NOW)
-    assert state.instances["svc1"].lacks == ""
+    assert state.instances["svc1"].health.missing_prerequisite == ""
 
 
 def test_a_node_that_starts_nothing_until_something_has_ended_says_so_of_each_service():

@@ -15,7 +15,7 @@ from core_builders import (
 )
 
 from opensvc_hb.agent.resource import UNREACHED
-from opensvc_hb.core.instance import Freeze, Purpose, RunningAction
+from opensvc_hb.core.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.messages import CANNOT_START
 from opensvc_hb.core.node_state import Claim, Fence, Liveness
 from opensvc_hb.core.reservations_lost import WATCH
@@ -185,7 +185,12 @@ def test_a_service_of_which_nobody_can_say_whether_it_runs_is_told_on_both_nodes
     assert text.startswith(f"{THERE} does not know whether it runs there")
     assert text.endswith("there: svcmgr -s svc1 print status")
     there = pair(State.UNKNOWN, make_entry(State.STARTED, file="abc"))
-    unknown = replace(there.instances["svc1"], resources=Avail.UNKNOWN, since=NOW - 60, detail="app#1 warn")
+    unknown = replace(
+        there.instances["svc1"],
+        resources=Avail.UNKNOWN,
+        since=NOW - 60,
+        health=InstanceHealth(detail="app#1 warn"),
+    )
     (text,) = told(replace(there, instances={"svc1": unknown}))
     assert text.startswith("whether it runs here is unknown (app#1 warn)")
     assert text.endswith("svcmgr -s svc1 print status")

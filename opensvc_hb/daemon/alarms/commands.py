@@ -97,7 +97,7 @@ def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> Advice:
         "agent": f"svcmgr -s {service.svcname} {'enable' if service.is_disabled else 'thaw'}",
     }
     when, command = COMMANDS.get(rule.id, ("", ""))
-    if rule.id == "O9" and state.instances[name].declared:
+    if rule.id == "O9" and state.instances[name].health.force_started:
         # what was only declared to run is not started there
         when, command = "to have it started:", "hbmgr stop {name}"
     elif rule.id == "O9" and UNREACHED in cause:

@@ -33,14 +33,14 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
         instance = state.instances[name]
         if _is_tried(instance, rule, sight.now):
             yield _of_tries(state, instance, sight.now)
-        elif instance.state is State.STOPPED and instance.failure is not None:
+        elif instance.state is State.STOPPED and instance.next_start.failure is not None:
             yield _of_before(state, instance)
         elif rule.alarm:
             if instance.state.name.endswith("FAILED"):
                 # what is down after that is down because of it
                 cause = f"hbmgr events {name} tells why"  # that was an earlier daemon
-                if instance.detail:
-                    cause = cause_of(instance.detail, state.config.services[name].svcname)
+                if instance.health.detail:
+                    cause = cause_of(instance.health.detail, state.config.services[name].svcname)
                 advice = advised(state, name, rule, cause)
                 is_stop = instance.state is State.STOP_FAILED
                 yield Alarm("stop-failed" if is_stop else "start-failed", *advice, name, rule.id)
@@ -69,16 +69,16 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
 
 def _is_tried(instance: Instance, rule: Rule, now: float) -> bool:
     """Tell whether a failed start awaits a retry or is being retried; both show the same alarm."""
-    failure = instance.failure
+    failure = instance.next_start.failure
     tries = instance.state in (State.START_READY, State.STARTING) and failure is not None
     return rule.id == TRIED_AGAIN or (tries and failure is not None and is_lately(failure, now))
 
 
 def _of_tries(state: NodeState, instance: Instance, now: float) -> Alarm:
     """Return the alarm for a failed start: its cause, the attempts so far, and the next retry."""
-    failure, name = instance.failure, instance.service
+    failure, name = instance.next_start.failure, instance.service
     assert failure is not None, "it is tried again"
-    cause = cause_of(instance.detail, state.config.services[name].svcname)
+    cause = cause_of(instance.health.detail, state.config.services[name].svcname)
     what = f"its start failed here{f' ({cause})' if cause else ''}"
     times = "1 time" if failure.count == 1 else f"{failure.count} times"
     blocked = held_back_by(state, instance, now)
@@ -90,7 +90,7 @@ def _of_tries(state: NodeState, instance: Instance, now: float) -> Alarm:
 def _of_before(state: NodeState, instance: Instance) -> Alarm:
     """Return the alarm for a service that failed to start here, and now runs on another node."""
     name = instance.service
-    cause = cause_of(instance.detail, state.config.services[name].svcname)
+    cause = cause_of(instance.health.detail, state.config.services[name].svcname)
     what = f"its last start here failed{f' ({cause})' if cause else ''}, and is tried again when it is needed"
     return Alarm("start-failed-earlier", f"{what}; if that is fixed:", f"hbmgr retry {name}", name)
 
@@ -100,7 +100,7 @@ def untold(sight: AlarmInput) -> Iterator[Alarm]:
     for name, instance in sight.state.instances.items():
         may_run = instance.verified and instance.resources is Avail.UNKNOWN and instance.state in _MAY_RUN
         if may_run and sight.now >= instance.since + SETTLES_S:
-            why = f" ({instance.detail})" if instance.detail else ""
+            why = f" ({instance.health.detail})" if instance.health.detail else ""
             svcname = sight.state.config.services[name].svcname
             what = f"whether it runs here is unknown{why}, so this node does not take it over:"
             yield Alarm("status-unknown", what, f"svcmgr -s {svcname} print status", name)
@@ -143,8 +143,9 @@ def resource_alarms(name: str, svcname: str, document: Mapping[str, Any]) -> Ite
 def lacking(sight: AlarmInput) -> Iterator[Alarm]:
     """Report services that this node could not take over, because something is missing here."""
     for name, instance in sight.state.instances.items():
-        if instance.lacks and instance.state in _STOPPED and instance.action is None:
-            yield Alarm("cannot-start", f"it could not start here: {instance.lacks}", service=name)
+        missing = instance.health.missing_prerequisite
+        if missing and instance.state in _STOPPED and instance.action is None:
+            yield Alarm("cannot-start", f"it could not start here: {missing}", service=name)
 
 
 def frozen_everywhere(sight: AlarmInput) -> Iterator[Alarm]:

@@ -261,7 +261,7 @@ def _own(state: NodeState, instance: Instance, now: float) -> st.InstanceStatus:
             "awaits": action.awaits,
             "awaits_for_s": None if action.until is None else round(max(0.0, action.until - now), 3),
         },
-        "detail": instance.detail,
+        "detail": instance.health.detail,
     }
 
 

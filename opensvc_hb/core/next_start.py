@@ -1,0 +1,54 @@
+"""What permits or delays the next start of an instance? All changes of `NextStart`. Pure."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.instance import Failure, Instance, NextStart, Offer
+from opensvc_hb.core.records import replace
+from opensvc_hb.core.states import UP, State
+
+_MAY_OFFER = frozenset({State.STOPPED, State.START_READY})
+_MAY_FAIL = _MAY_OFFER | {State.STARTING, State.START_FAILED}
+
+
+def with_offer(instance: Instance, offer: Offer) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, offer=offer))
+
+
+def with_failure(instance: Instance, failure: Optional[Failure]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, failure=failure))
+
+
+def request_takeover(instance: Instance, is_requested: bool = True) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, takeover_requested=is_requested))
+
+
+def request_retry(instance: Instance, is_requested: bool = True) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, retry_requested=is_requested))
+
+
+def pause(instance: Instance, until: Optional[float]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, paused_until=until))
+
+
+def wait_for(instance: Instance, node: str, until: float) -> Instance:
+    start = instance.next_start
+    return replace(instance, next_start=replace(start, waits_for=(*start.waits_for, (node, until))))
+
+
+def note_guardian_kill(instance: Instance, at: Optional[float]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, guardian_killed_at=at))
+
+
+def in_state(instance: Instance, state: State) -> NextStart:
+    """Return the part of the record that outlasts a change to `state`."""
+    start = instance.next_start
+    return replace(
+        start,
+        offer=start.offer if state is State.START_READY else None,
+        takeover_requested=start.takeover_requested and state in _MAY_OFFER,
+        waits_for=(),
+        retry_requested=start.retry_requested and {instance.state, state} <= UP,
+        failure=start.failure if state in _MAY_FAIL else None,
+    )
