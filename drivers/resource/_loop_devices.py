@@ -39,13 +39,3 @@ def devices_of(image: str, sys_path: Path) -> Tuple[str, ...]:
 def number_of(device: str, sys_path: Path) -> str:
     """Return `major:minor` of a loop device, "" if it is gone."""
     return text_of(sys_path / "block" / device.rpartition("/")[2] / "dev")
-
-
-def bound_inside(folder: str) -> Tuple[str, ...]:
-    """Return loop devices bound to files below a folder: they keep its file system busy."""
-    found = []
-    for device in sorted(Path("/sys/block").glob("loop*")):
-        bound = text_of(device / "loop/backing_file")
-        if bound.startswith(f"{folder}/"):
-            found.append(f"/dev/{device.name} (bound to {bound})")
-    return tuple(found)

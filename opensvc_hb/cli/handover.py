@@ -1,7 +1,7 @@
 """svcmgr switch and freezestop: who moves a service that a heartbeat drives, and one that none does?
 
 The daemon moves a service that the heartbeat drives, with or without --cluster. Another service is stopped
-here, and started on the other node by its svcmgr over ssh; a stop that fails ends the command.
+here, and started on the other node by its svcmgr over ssh; a stop that fails is undone.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from opensvc_hb.agent.progress import Progress
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.agent.sync import remote
+from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.started_mark import is_marked
 
 # The daemon answers when the actions that it causes have ended, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0
@@ -51,13 +53,19 @@ class Handover:
             return int(ExitCode.FAILED)
         driven = _is_driven(service)
         problem = "" if self.destination is None else self._wrong_destination(service, driven)
+        if not (problem or self.options.force or self.options.dry_run):
+            check_stop(self.loader.root, [svcname], by_daemon=driven, obstacles=not driven)
         if driven and not problem:
             return self._ask(svcname, "switch")
         problem = problem or safety_net.objection(service, "switch", self.options.cluster)
         if problem or self.destination is None:
             log.error(problem or NO_DESTINATION)
             return int(ExitCode.FAILED)
+        ran_here = is_marked(self.loader.root, svcname)
         stopped = run_action(self.loader, service, "stop", self.options, self.progress)
+        if stopped and ran_here:
+            is_back = not run_action(self.loader, service, "start", self.options, self.progress)
+            log.error(f"the stop failed, so it was started here again{'' if is_back else ', in vain'}")
         return stopped or self._start_there(service, self.destination)
 
     def freezestop(self, svcname: str) -> int:

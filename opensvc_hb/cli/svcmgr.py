@@ -7,6 +7,7 @@ exit code is the sum over the services, 2 for an error of usage.
 from __future__ import annotations
 
 import os
+import signal
 import sys
 import time
 from functools import partial
@@ -127,7 +128,13 @@ STDERR = 2
 def act_on(loader: Loader, line: CommandLine, cluster: bool, names: Sequence[str]) -> int:
     """Run a command line on one service after another; returns the exit code."""
     run = _Command(loader, line, cluster)
-    return min(sum(run.on(name) for name in names) + run.finish(), EXIT_MAX)
+    before = signal.getsignal(signal.SIGHUP)
+    if line.action not in (*WITHOUT_SERVICE, *MODULES):
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as nohup: a lost terminal must not interrupt an action
+    try:
+        return min(sum(run.on(name) for name in names) + run.finish(), EXIT_MAX)
+    finally:
+        signal.signal(signal.SIGHUP, before)
 
 
 class _Command:
@@ -213,6 +220,11 @@ class _Command:
         if self._is_in_the_way(service):
             return int(ExitCode.FAILED)
         action, options = self.line.action, self._options()
+        is_asked = options.by_hand and options.is_whole and not (options.force or options.dry_run)
+        if is_asked and action in ("stop", "restart", "stopfs") and service.of_group("fs"):
+            from opensvc_hb.cli.before_stop import check_stop
+
+            check_stop(self.loader.root, [svcname])
         done = run_action(self.loader, service, action, options, self.progress, may_begin=may_begin)
         status = min(1, done)
         is_start = action in ("start", "restart", "boot") and options.is_whole

@@ -135,6 +135,10 @@ def _messages(log: str) -> List[str]:
     return [line.partition(": ")[2] for line in log.split("\n")]
 
 
+def still_up(parts: Iterable[ResourceProbe]) -> str:
+    return "still up: " + ", ".join(it.rid for it in parts if it.says is Reported.UP and not it.standby)
+
+
 def named(reports: Iterable[ResourceReport]) -> str:
     """Return the reports as one line: `app#1 is down, ip#2 is down (no such interface)`."""
     words = {

@@ -6,6 +6,7 @@ import os
 import struct
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,11 @@ if str(HERE) not in sys.path:
     sys.path.insert(0, str(HERE))
 
 from debian_tools import folders_of  # noqa: E402
-from driver_bed import Made, child, disk, idle, image, run_scenario, scenarios, sh, short_name  # noqa: E402
+from driver_bed import Made, child, disk, idle, image, run, run_scenario, scenarios, sh, short_name  # noqa: E402
+from driver_loader import module  # noqa: E402
 
-from opensvc_hb.agent.resource import Status  # noqa: E402
+from opensvc_hb.agent.resource import ActionError, Status  # noqa: E402
+from opensvc_hb.linux.busy import stop_obstacles  # noqa: E402
 
 pytestmark = pytest.mark.lab
 
@@ -159,6 +162,56 @@ def scenario_disk(work):
         made = Made("fs.ext4", "fs#1", work, type="ext4", dev=device, mnt=f"{work}/srv/mnt")
         made.resource.grace_s = 2.0
         all_ways(work, made, lambda: device, lambda: is_free(device))
+        all_ways(work, made, lambda: device, lambda: is_free(device), [a_command_of_ours_stands_there])
+
+
+def scenario_frozen(work):
+    """A frozen file system is an obstacle, and stays mounted; only a stop in a hurry thaws it."""
+    path, mnt = image(work), f"{work}/mnt"
+    sh("mkfs.ext4", "-q", "-F", str(path))
+    warnings.simplefilter("ignore", ResourceWarning)  # a probe outlives its caller until the thaw
+    module("fs._device").THAW_WAIT_S = 0.2
+    with disk(path) as device:
+        made = Made("fs.ext4", "fs#1", work, type="ext4", dev=device, mnt=mnt)
+        made.start()
+        assert list(stop_obstacles(made.resource.holds(), 60.0)) == []
+        sh("fsfreeze", "-f", mnt)
+        try:
+            assert next(stop_obstacles(made.resource.holds(), 0.2)).endswith(f"fsfreeze -u {mnt}")
+            made.resource.stop_by = float("inf")
+            with pytest.raises(ActionError, match="is frozen"):
+                made.stop()
+            assert made.status() is Status.UP
+            made.resource.stop_by = None
+            assert f"fsfreeze -u {mnt}" in made.stop()
+        finally:
+            run(["fsfreeze", "-u", mnt])
+        assert is_free(device)
+
+
+def scenario_read_only_disk(work):
+    """A start fails if the disk takes no writes, unless the mount is to be read-only."""
+    path = image(work)
+    sh("mkfs.ext4", "-q", "-F", str(path))
+    with disk(path) as device:
+        sh("blockdev", "--setro", device)
+        try:
+            made = Made("fs.ext4", "fs#1", work, type="ext4", dev=device, mnt=f"{work}/mnt")
+            with pytest.raises(ActionError, match="is read-only here"):
+                made.start()
+            assert made.resource.activated, "the rollback unmounts it"
+            made.stop()
+            made = Made("fs.ext4", "fs#1", work, type="ext4", dev=device, mnt=f"{work}/mnt", mnt_opt="ro")
+            made.start()
+            made.stop()
+        finally:
+            sh("blockdev", "--setrw", device)
+
+
+def a_command_of_ours_stands_there(work, stack):
+    """Somebody has left `hbmgr status --watch` running in it."""
+    (work / "hbmgr").write_text(WAITS[-1])
+    stack.enter_context(child([sys.executable, str(work / "hbmgr"), "status"], cwd=work / "srv/mnt"))
 
 
 def bound_to_a_second_device(work, stack):

@@ -58,6 +58,17 @@ def test_what_is_held_is_named(site):
     assert (look.avail, look.because) == (Avail.MIXED, "fs#1 holds /srv/www, /backup")
 
 
+@pytest.mark.parametrize("was_started", [False, True])
+def test_what_is_still_up_is_named_and_not_what_is_down(site, was_started):
+    """After a failed stop, and on a node that never started the service."""
+    site.service("svc", BASE + HEARTBEAT + FS + "[fs#2]\ntype = fake\nfile = FILE:other\n")
+    (site.top / "up").touch()
+    if was_started:
+        set_mark(site.root, "svc")
+    look = (adapter(site).held if was_started else adapter(site).verify)("svc")
+    assert (look.avail, look.because) == (Avail.MIXED, "still up: fs#1")
+
+
 def test_whoever_cannot_tell_is_named_with_the_reason(site):
     """That is no permission for the other node."""
     hold(site, "?")

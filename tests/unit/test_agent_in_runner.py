@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import queue
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -110,3 +112,16 @@ def test_a_refused_file_is_a_failed_start(site, runner, inbox, caplog):
     assert "fs#1.monitor: '5' is not a boolean" in caplog.text
     assert event.detail.startswith("exit status 1: SVC ")
     assert "fs#1.monitor: '5' is not a boolean" in event.detail
+
+
+def test_a_lost_terminal_does_not_interrupt_svcmgr(site):
+    """A trigger hangs up the whole process group, and nobody reads the output any more."""
+    site.service(
+        "svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\nblocking_pre_stop = sh -c 'kill -HUP 0'\n"
+    )
+    (site.top / "up").touch()
+    environment = {"OSVC_ROOT": str(site.top), "OSVC_NODENAME": site.node, "PYTHONPATH": str(REPOSITORY)}
+    argv = [sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", "svc", "stop"]
+    with subprocess.Popen(argv, env=environment, stderr=subprocess.PIPE, start_new_session=True) as command:
+        command.stderr.close()
+    assert not (site.top / "up").exists()

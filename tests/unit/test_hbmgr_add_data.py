@@ -7,6 +7,7 @@ import types
 import pytest
 from test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
+from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.add import data_disk, directories, inventory, node, remove
 from opensvc_hb.cli.hbmgr.add.directories import Content
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Unfinished
@@ -400,9 +401,8 @@ def test_the_same_command_in_the_renamed_directory_finds_nothing_to_do(cluster, 
 def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, monkeypatch):
     """The command would lose its terminal half-way."""
     cluster.add_all()
-    monkeypatch.chdir(cluster.data)
-    monkeypatch.setattr(remove.os.path, "ismount", lambda _path: True)
-    with pytest.raises(SetupRefused, match="your shell stands in the data of web"):
+    monkeypatch.setattr(before_stop, "shell_in", lambda _holdings: "/srv/web")
+    with pytest.raises(before_stop.StopRefused, match="your shell stands in /srv/web"):
         removed(cluster)
 
 

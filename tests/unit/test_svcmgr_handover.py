@@ -10,6 +10,9 @@ from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.agent.sync.remote import ssh_argv
 from opensvc_hb.cli.handover import Handover
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux import busy
+from opensvc_hb.linux.started_mark import set_mark
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
@@ -41,6 +44,27 @@ def test_a_stop_that_fails_ends_a_switch(site):
     (site.top / "up").touch()
     assert command(site, "n2").switch("svc") == 1
     assert site.commands == []
+    assert "start fs#1" not in site.journal  # no start has brought it up here
+
+
+def test_a_service_whose_stop_fails_is_started_again(site):
+    """The part that was stopped comes back."""
+    site.service("svc", BASE + FS + "fails = stop\n[fs#2]\ntype = fake\nfile = FILE:up2\n")
+    (site.top / "up").touch()
+    (site.top / "up2").touch()
+    set_mark(site.root, "svc")
+    assert command(site, "n2").switch("svc") == 1
+    assert (site.commands, site.journal[-1]) == ([], "start fs#2")
+    assert site.log[-1] == "ERROR SVC the stop failed, so it was started here again"
+
+
+def test_an_obstacle_refuses_the_switch_before_anything_is_stopped(site, monkeypatch):
+    """Without a daemon, the command itself looks."""
+    site.service("svc", BASE + FS)
+    monkeypatch.setattr(busy, "stop_obstacles", lambda *_: ["a swap file"])
+    with pytest.raises(HbError, match="nothing was stopped: svc: a swap file"):
+        command(site, "n2").switch("svc")
+    assert site.journal == []
 
 
 @pytest.mark.parametrize(

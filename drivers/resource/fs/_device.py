@@ -13,11 +13,12 @@ from pathlib import Path
 from typing import Callable, ClassVar, Dict, List, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.resource import ActionError, Concern, Status
+from opensvc_hb.linux.busy import THAW_WAIT_S, frozen
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.processes import boottime
 
-from .._commands import still_held
+from .._commands import attempt, still_held
 from .._disk_names import disk_name, disks_with, number_of
 from .._loop_devices import devices_of, is_backed_by
 from .._places import hidden_files, place_of, siblings_of
@@ -117,6 +118,12 @@ class DeviceFileSystem(FileSystem):
         Another mount namespace or an open file can keep the device in use, and so block a takeover.
         """
         before = mounts_at(self.mounts(), self.mnt)
+        for mount in self.own_mounts(self.mounts())[-1:]:  # once it is unmounted, nobody could thaw it
+            why = frozen(mount, 1.0 if self.stop_by is None else THAW_WAIT_S)
+            if why and self.stop_by is not None:
+                raise ActionError(why)
+            if why:  # another node may soon have the disk
+                attempt(self.context, ["fsfreeze", "-u", mount.mount_point], ANSWER_TIMEOUT_S)
         super().stop()
         if self._claimed():
             self._end_claims(before)

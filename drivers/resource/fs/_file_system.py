@@ -25,6 +25,7 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux.mounts import (
+    READ_ONLY_TYPES,
     Mount,
     hidden_by,
     mount_points_of,
@@ -236,6 +237,9 @@ class FileSystem(Resource):
             self.activated = None
             end()
             self.activated = True
+            for mount in mounts_at(self.mounts(), self.mnt)[-1:] if not self.is_shared else ():
+                if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
+                    raise ActionError(f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro")
 
         return end_of_mount
 

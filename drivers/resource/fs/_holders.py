@@ -5,7 +5,7 @@ that is on *this* mount is told by the kernel's mount id: a bind mount of `/` ha
 everything. Only what is mounted nowhere any more, and lives on in what is open, is told by its number
 (`umount -l`).
 
-Never ended, but reported: process 1, this process and its ancestors, and our own daemon and commands.
+Never ended, but reported: process 1, this process and its ancestors, and our own daemon with its helpers.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _STATX_DEVICE_AT = 136  # Source: statx(2), linux/stat.h: stx_dev_major, stx_dev
 
 @dataclass(frozen=True)
 class Holder:
-    """A process that keeps a mount busy; process 1, our ancestors and our own programs may not be ended."""
+    """A process that keeps a mount busy; process 1, our ancestors and our daemon may not be ended."""
 
     pid: int
     command: str
@@ -93,7 +93,8 @@ def find_holders(holds: Holds, proc: Path) -> List[Holder]:
         if folder.name.isdigit() and holds(folder):
             words = _command_line(folder)
             pid = int(folder.name)
-            may_end = pid not in spared and not is_ours(words)
+            is_daemon = is_ours(words) and any(it == "daemon" or it.startswith("opensvc_hb.") for it in words)
+            may_end = pid not in spared and not is_daemon
             found.append(Holder(pid, program_in(words), may_end))
     return sorted(found, key=lambda holder: holder.pid)
 

@@ -11,11 +11,11 @@ import signal
 from pathlib import Path
 from typing import Callable, FrozenSet, Mapping, Optional, Sequence, Tuple
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
+from opensvc_hb.agent.resource import ActionError, CommandResult, Holding, HoldingKind, ResourceContext
+from opensvc_hb.linux.busy import stop_obstacles
 from opensvc_hb.linux.mounts import Mount, hidden_by, on_top_first, read_mounts
 
 from .._commands import attempt
-from .._loop_devices import bound_inside
 from ..share._exports import ETAB
 from ._holders import Holds, end_holders, find_holders, in_namespace, named, on_device, on_mounts
 from ._namespaces import Namespace, look_inside, other_namespaces, unmount_in
@@ -110,10 +110,10 @@ class Unmounting:
                 if self._gone(mount, space):
                     return
         holders = named(find_holders(in_the_way[-1], self._proc))
-        loops = ", ".join(bound_inside(mount.mount_point))
-        keeper = holders or loops or "no process that can be seen from here"
+        others = "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
+        why = f"held by {holders}" if holders else others or "held by no process that can be seen from here"
         where = "" if space is None else f" (in the mounts of process {space.pid})"
-        raise ActionError(f"{mount.mount_point}{where} is busy: held by {keeper}")
+        raise ActionError(f"{mount.mount_point}{where} is busy: {why}")
 
     def _ended(self, holds: Holds, number: signal.Signals, what: str) -> bool:
         """End processes that prevent the unmount; False if there are none that may be ended."""

@@ -31,7 +31,7 @@ from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.resource_monitor import restart_until_up, run_prepare
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.unsectioned import Unsectioned
-from opensvc_hb.core.health import ProbeResult, health_of, named, parts_of
+from opensvc_hb.core.health import ProbeResult, health_of, named, parts_of, still_up
 from opensvc_hb.core.states import Avail
 from opensvc_hb.errors import HbError
 from opensvc_hb.ini import DEFAULT
@@ -260,7 +260,8 @@ class InstalledAdapter(InstalledServices):
         look = found.left() if health.avail is Avail.DOWN else ProbeResult(health.avail)
         if look.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
-        return ProbeResult(look.avail, look.because or named(health.ailing), late, document)
+        up = f"{still_up(parts_of(document))}; " if health.avail is Avail.MIXED and not awaits else ""
+        return ProbeResult(look.avail, look.because or up + named(health.ailing), late, document)
 
     def gather(self, svcnames: Sequence[str]) -> None:
         """Do nothing: each service needs its own call of the agent."""

@@ -232,7 +232,8 @@ def _to_steer_nodes(add: Add) -> None:
     dead.add_argument("node", metavar="NODE")
     dead.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
     dead.add_argument("--force", action="store_true", help="although beats arrive that our key does not open")
-    add("leave", "hand the services to the other nodes, and end the daemon")
+    leave = add("leave", "hand the services to the other nodes, and end the daemon")
+    leave.add_argument("--force", action="store_true", help="although a service does not stop")
     reload = add("reload", "have the daemon read its files again")
     reload.add_argument(
         "--force", action="store_true", help="take it although protection is lost, or a service is forgotten"

@@ -37,6 +37,7 @@ from opensvc_hb.paths import Root, node_name, root
 
 # Commands that would complain of missing files one by one; the others ask the daemon first.
 _OF_A_CLUSTER = ("add", "check", "guard", "remove")
+_STOPS = ("off", "stop", "freeze-stop")
 
 
 def main(argv: Optional[Sequence[str]] = None) -> NoReturn:
@@ -104,6 +105,8 @@ def _verb(options: argparse.Namespace, place: Root) -> ExitCode:
         if not options.to.strip():
             raise WrongInvocation("switch: the name of the node after --to is empty")
         message["to"] = options.to.strip()
+    if options.command == "switch" or (options.command in _STOPS and sys.stdin.isatty()):
+        _check_stop(options, place, services)
     if options.command in ("stop", "freeze-stop"):
         _say_what_goes_down(options, place, services)
     with _waiting_shown(options, place, services):
@@ -113,6 +116,15 @@ def _verb(options: argparse.Namespace, place: Root) -> ExitCode:
 
         keep_forced(place, options.command, services)
     return code
+
+
+def _check_stop(options: argparse.Namespace, place: Root, names: Optional[List[str]]) -> None:
+    from opensvc_hb.cli.before_stop import check_stop
+
+    if not options.force:
+        found = ask(place, {"request": "instances", "services": names}).get("instances", {})
+        svcnames = [one["service"] for one in found.values() if one["state"] in ("STARTED", "FROZEN_START")]
+        check_stop(place, svcnames, by_daemon=True, obstacles=options.command == "leave")
 
 
 def _waiting_shown(
@@ -148,6 +160,7 @@ def _confirm_dead(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def _leave(options: argparse.Namespace, place: Root) -> ExitCode:
+    _check_stop(options, place, None)
     _say_what_goes_down(options, place, None)
     with _waiting_shown(options, place, None):
         return order(options, place, {"request": "leave"})

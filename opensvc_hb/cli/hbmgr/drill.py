@@ -11,8 +11,8 @@ import time
 from datetime import datetime
 from typing import Dict, List, Mapping, Sequence, Tuple
 
-from opensvc_hb.cli.hbmgr.add.node import mounts_of, service_in
-from opensvc_hb.cli.hbmgr.add.remove import must_stand_outside
+from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.add.node import service_in
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question
 from opensvc_hb.cli.hbmgr.history.events import have_written
 from opensvc_hb.cli.hbmgr.history.origin import known_here
@@ -94,7 +94,7 @@ def _check(place: Root, own: str, other: str, svcname: str, run: Procedure) -> N
     """Refuse a drill whose stop or start would fail; without ssh the other node's daemon is believed."""
     from opensvc_hb.agent.adapter import NodeAdapter
 
-    must_stand_outside(svcname, mounts_of(place, own, svcname))
+    check_stop(place, [svcname])
     ask = node_steps.here(place, own) if other == own else node_steps.there(other)
     try:
         errors = ask({"do": "service obstacles", "service": svcname})["errors"]

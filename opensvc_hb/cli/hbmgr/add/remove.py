@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import argparse
-import os
 from functools import partial
-from typing import Any, Iterator, List, Mapping, Sequence
+from typing import Any, Iterator, List, Mapping
 
 from opensvc_hb.agent.service_file.change import BadNameError
 from opensvc_hb.agent.service_file.names import is_service_name
+from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused, all_nodes
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.linux.written_places import is_below
-from opensvc_hb.paths import Root
+from opensvc_hb.paths import Root, root
 
 
 def remove(options: argparse.Namespace, place: Root) -> ExitCode:
@@ -36,7 +35,7 @@ def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
         next(iter(asks.values()))({"do": "service forget", "service": name})  # an interrupted add
         run.say(f"no node has the service {name}: nothing to do")
         return ExitCode.DONE
-    must_stand_outside(name, next(iter(found.values()))["mounts"])
+    check_stop(root(), [name])
     steps: List[Step] = []
     request: Mapping[str, Any]
     first = next((node for node, parts in found.items() if parts["is_loaded"]), None)
@@ -59,13 +58,6 @@ def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
     for line in _what_stays(name, next(iter(found.values()))):
         run.say(line)
     return ExitCode.DONE
-
-
-def must_stand_outside(name: str, mounts: Sequence[Sequence[str]]) -> None:
-    """Refuse to unmount the directory in which the operator's shell stands: the stop would end that shell."""
-    points = [point for _, point in mounts if os.path.ismount(point)]
-    if is_below(os.path.realpath("/proc/self/cwd"), map(os.path.realpath, points)):
-        raise SetupRefused(f"your shell stands in the data of {name}, and the stop would end it: cd / first")
 
 
 def _remove(ask: Ask, name: str) -> None:

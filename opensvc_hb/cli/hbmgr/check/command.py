@@ -287,13 +287,14 @@ def undeclared(place: Root, node: str, services: Sequence[Declaration]) -> Itera
 
 
 def local_data(place: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
-    """Yield a warning for each service that runs here, and has data that will not move."""
+    """Yield a warning for each service that runs here, and has data that will not move, or cannot stop."""
     from opensvc_hb.agent.adapter import NodeAdapter
     from opensvc_hb.agent.script_services import foreign_line
 
     adapter = NodeAdapter(place, node)
     for one in (one for one in services if foreign_line(place, one.svcname) is None):
         yield from adapter.local_data(one.svcname)
+        yield from (f"{one.svcname}: it cannot move: {it}" for it in adapter.stop_obstacles(one.svcname, 2.0))
 
 
 def declared_here(place: Root, node: str) -> Declarations:

@@ -1,0 +1,40 @@
+"""May a command stop these services here? Asked before anything is stopped."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from typing import Sequence
+
+from opensvc_hb.agent.adapter import NodeAdapter
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.busy import shell_in
+from opensvc_hb.paths import Root, node_name
+
+SHELL_NOTICE_S = 10.0
+
+
+class StopRefused(HbError):
+    """The stop would fail, or would end the caller's shell."""
+
+    exit_code = ExitCode.REFUSED
+
+
+def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obstacles: bool = False) -> None:
+    """Raise StopRefused if the caller's shell stands in a service's data, or, on request, for `obstacles`.
+
+    A stop `by_daemon` completes without the shell. So a person at a terminal is only warned, and may cancel.
+    """
+    adapter = NodeAdapter(root, node_name())
+    found = [f"{name}: {why}" for name in svcnames if obstacles for why in adapter.stop_obstacles(name)]
+    point = shell_in(it for name in svcnames for it in adapter.holdings(name))
+    shell = f"your shell stands in {point}, and the stop would end it"
+    if point and not (by_daemon and sys.stdin.isatty()):
+        found.append(f"{shell}: cd / first")
+    if found:
+        raise StopRefused(f"nothing was stopped: {'; '.join(found)}")
+    if point:
+        print(f"{shell}: press Ctrl-C within {SHELL_NOTICE_S:g} s, and cd / first", file=sys.stderr)
+        time.sleep(SHELL_NOTICE_S)
+    os.chdir("/")  # the working directory would keep a file system busy

@@ -1,0 +1,105 @@
+"""What would keep a service's storage busy is named before a stop; what the stop releases is not."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from opensvc_hb.cli import before_stop
+from opensvc_hb.linux import busy
+from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.paths import Root
+
+HOLDINGS = [Holding(HoldingKind.MOUNT_POINT, "/srv/web"), Holding(HoldingKind.VOLUME_GROUP, "web-vg")]
+TABLE = "22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 253:0 / /srv/web rw - ext4 /dev/mapper/web--vg-data rw\n"
+
+
+def swap(path):
+    return {"proc/swaps": f"Filename Type Size Used Priority\n{path} file 2044 0 -2\n"}
+
+
+def loop(path, autoclear=0):
+    folder = "sys/block/loop3"
+    return {
+        f"{folder}/dev": "7:3",
+        f"{folder}/loop/backing_file": path,
+        f"{folder}/loop/autoclear": autoclear,
+    }
+
+
+def mounted(source, point, device="7:3", parent=22):
+    return {"proc/self/mountinfo": f"{TABLE}40 {parent} {device} / {point} rw - ext4 {source} rw\n"}
+
+
+def obstacles(top, files):
+    for name, text in {"proc/self/mountinfo": TABLE, **files}.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text(str(text))
+    return list(busy.stop_obstacles(HOLDINGS, 60.0, top))
+
+
+@pytest.mark.parametrize(
+    ("files", "remedy"),
+    [
+        (swap(r"/srv/web/swap\040file"), "swapoff /srv/web/swap file"),
+        ({**swap("/dev/dm-4"), "sys/block/dm-4/dm/name": "web--vg-swap"}, "swapoff /dev/dm-4"),
+        (loop("/srv/web/a.img"), "losetup -d /dev/loop3"),
+        ({**loop("/srv/web/a.iso", 1), **mounted("/dev/loop3", "/mnt")}, "losetup -d /dev/loop3"),
+        ({**loop("/srv/web/a.img"), **mounted("/dev/loop3", "/srv/web/a", parent=30)}, "-d /dev/loop3"),
+        (mounted("/dev/mapper/web--vg-snapshot", "/backup", "253:1"), "umount /backup"),
+        (mounted("tmpfs", "/srv", "0:50"), "umount /srv"),
+    ],
+)
+def test_an_obstacle_is_named_with_its_remedy(tmp_path, files, remedy):
+    """Swap space, loop devices, a volume of the group that is mounted elsewhere, a mount that hides ours."""
+    (found,) = obstacles(tmp_path, files)
+    assert found.endswith(remedy)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        swap("/srv/web2/swap"),
+        {**swap("/dev/dm-4"), "sys/block/dm-4/dm/name": "web--vg--2-swap"},
+        loop("/srv/other.img"),
+        {**loop("/srv/web/a.img", 1), **mounted("/dev/loop3", "/srv/web/a", parent=30)},
+        mounted("tmpfs", "/srv/web/cache", "0:50", parent=30),
+        mounted("/dev/mapper/web--vg-data", "/also", "253:0"),
+    ],
+)
+def test_bystanders_and_what_the_stop_releases_are_no_obstacles(tmp_path, files):
+    """Similar names of others, nested mounts with their loop devices, a second mount of our device."""
+    assert obstacles(tmp_path, files) == []
+
+
+@pytest.mark.parametrize(("shell", "command", "found"), [("/sys/block", "/", "/sys"), ("/", "/sys", "")])
+def test_only_a_parent_process_counts_as_the_shell(shell, command, found):
+    """The command itself can leave the directory."""
+    code = (
+        f"import os; from opensvc_hb.linux.busy import *; os.chdir({command!r}); "
+        "print(shell_in([Holding(HoldingKind.MOUNT_POINT, '/sys')]))"
+    )
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    argv = ["sh", "-c", '"$@"; :', "sh", sys.executable, "-c", code]
+    said = subprocess.run(argv, cwd=shell, env=environment, capture_output=True, text=True, check=True).stdout
+    assert said.strip() == found
+
+
+@pytest.mark.parametrize(("by_daemon", "is_terminal"), [(False, True), (True, False), (True, True)])
+def test_no_shell_is_ended_without_a_warning(tmp_path, monkeypatch, capsys, by_daemon, is_terminal):
+    """Only a person may let the daemon go on; any other caller is refused."""
+    waited = []
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(before_stop, "shell_in", lambda _holdings: "/srv/web")
+    monkeypatch.setattr(before_stop.time, "sleep", waited.append)
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: is_terminal)
+    if by_daemon and is_terminal:
+        before_stop.check_stop(Root(tmp_path), [], by_daemon)
+        assert waited == [before_stop.SHELL_NOTICE_S]
+        assert "press Ctrl-C within 10 s" in capsys.readouterr().err
+    else:
+        with pytest.raises(
+            before_stop.StopRefused, match="nothing was stopped: your shell stands in /srv/web"
+        ):
+            before_stop.check_stop(Root(tmp_path), [], by_daemon)
