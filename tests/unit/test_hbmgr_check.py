@@ -10,8 +10,13 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.preflight import concerns_here
 from opensvc_hb.cli.hbmgr.asking import folded
-from opensvc_hb.cli.hbmgr.check.command import Findings, named_apart, taken_by_nobody, unknown_there
+from opensvc_hb.cli.hbmgr.check.command import Findings, caveats, takeover_obstacles
 from opensvc_hb.cli.hbmgr.command import _show_check
+from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.states import State
+from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.control.report import status_document
+from tests.unit.test_daemon_alarms import NOW, pair
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -102,55 +107,67 @@ def test_a_node_under_another_name(site, name):
     assert found(site) == []
 
 
-def status(liveness="alive", last="STOPPED", openha=False):
+def status(own, theirs, liveness="alive", why=""):
     """What a daemon knows of a service and its peer."""
-    instances = {"n1": {"state": "STARTED"}, "n2": {"state": "UNKNOWN", "last_heard_state": last}}
-    return {
-        "peers": {"n2": {"liveness": liveness, "runs_openha": openha}},
-        "services": {"web": {"service": "svc", "nodes": ["n1", "n2"], "instances": instances}},
-    }
-
-
-def test_a_service_that_two_nodes_have_by_files_that_name_only_themselves():
-    """One of the two would never take it over from the other, and no copy of the file says so."""
-    told = status()
-    assert named_apart(told) == named_apart({}) == []
-    told["services"]["web"]["nodes"] = ["n1"]
-    [line] = named_apart(told)
-    assert line.startswith("web: n2 has it as well, and its file here does not name n2: one of the two")
+    instances = {"n1": {"state": own}, "n2": {"state": theirs, "last_heard_state": theirs}}
+    service = {"service": "web", "instances": instances, "cannot_start": {"n1": "", "n2": why}}
+    peers = {"n2": {"liveness": liveness}}
+    return {"node": "n1", "phase": "running", "services": {"web": service}, "peers": peers, "alarms": []}
 
 
 def test_a_service_that_the_other_node_does_not_know():
     """Only a node that is heard, and speaks of all of its services, can be said to lack one."""
-    [line] = unknown_there(status(last=None))
-    assert line.startswith(
-        "web: n2 does not know it, and cannot take it over: see what hbmgr check says there"
-    )
-    assert unknown_there(status()) == []
-    assert unknown_there(status("unknown", None)) == []
-    assert unknown_there(status(last=None, openha=True)) == []
-    assert unknown_there({}) == []
+
+    def obstacles(**peer):
+        state = pair(State.STARTED, digest=b"another!", **peer)
+        return list(takeover_obstacles(status_document(state, {}, Notices(), NOW)))
+
+    [line] = obstacles()
+    assert line.startswith("svc1: deb2 does not have svc1.env, or has it disabled, and cannot take it over")
+    assert obstacles(liveness=Liveness.UNKNOWN) == []
+    assert list(takeover_obstacles({})) == []
+
+
+def test_a_service_that_two_nodes_have_by_files_that_name_only_themselves():
+    """That alarm is an error of the check; an alarm that prevents no takeover only changes the verdict."""
+    document = status("STARTED", "STOPPED")
+    document["alarms"] = [
+        {"id": "node-not-listed", "service": "web", "text": "n2 also has this service"},
+        {"id": "link-down", "service": "", "text": "n2 is not heard on eth1"},
+    ]
+    assert list(takeover_obstacles(document)) == ["web: n2 also has this service"]
+    assert caveats(document) == ["the daemon reports 2 alarms: hbmgr status"]
 
 
 @pytest.mark.parametrize(
-    ("own", "theirs", "liveness", "why", "told"),
+    ("own", "theirs", "liveness", "why", "error", "is_noted"),
     [
-        ("STARTED", "STOPPED", "alive", "n2 cannot start it: no script", [False]),
-        ("STARTED", "FROZEN_STOP", "alive", "it is frozen on n2", [True]),
-        ("STARTED", "STOPPED", "alive", "", []),
-        ("STOPPED", "STARTED", "alive", "n2 has it STARTED", []),
-        ("STARTED", "UNKNOWN", "unknown", "n2 is not heard", []),
+        ("STARTED", "STOPPED", "alive", "n2 cannot start it", "nobody could take it now: n2 cannot", True),
+        ("STARTED", "FROZEN_STOP", "alive", "it is frozen on n2", "", True),
+        ("FROZEN_STOP", "STARTED", "alive", "n2 has it STARTED", "", True),
+        ("STARTED", "STOPPED", "alive", "", "", False),
+        ("STOPPED", "STARTED", "alive", "n2 has it STARTED", "", False),
+        ("STARTED", "UNKNOWN", "unknown", "n2 is not heard", "", True),
+        ("STOP_FAILED", "STOPPED", "alive", "", "its stop failed on n1", True),
+        ("STOPPED", "STOP_FAILED", "alive", "n2 has it STOP_FAILED", "its stop failed on n2", True),
     ],
 )
-def test_a_service_that_nobody_could_take_is_told_before_it_must_move(own, theirs, liveness, why, told):
+def test_a_service_that_nobody_could_take_is_told_before_it_must_move(
+    own, theirs, liveness, why, error, is_noted
+):
     """What somebody has frozen there is meant so: a note, and no error. A silent node has an alarm."""
-    instances = {"n1": {"state": own}, "n2": {"state": theirs, "last_heard_state": theirs}}
-    service = {"service": "web", "instances": instances, "cannot_start": {"n1": "", "n2": why}}
-    document = {"node": "n1", "services": {"web": service}, "peers": {"n2": {"liveness": liveness}}}
-    lines = list(taken_by_nobody(document))
-    assert [is_meant for _line, is_meant in lines] == told
-    assert all(line == f"web: nobody could take it now: {why}" for line, _is_meant in lines)
-    assert list(taken_by_nobody({})) == []
+    document = status(own, theirs, liveness, why)
+    expected = [f"web: {error}"] if error else []
+    assert [line[: len(f"web: {error}")] for line in takeover_obstacles(document)] == expected
+    assert bool(caveats(document)) is is_noted
+
+
+def test_without_a_daemon_not_all_is_well_but_the_exit_code_stays(capsys):
+    """The files may be right, and yet this node takes nothing over."""
+    notes = tuple(caveats({}))
+    findings = Findings((), notes, "n1", hints=notes, caveats=notes)
+    assert _show_check(Namespace(format="text", all=False), findings, "hbmgr check") == 0
+    assert capsys.readouterr().out.startswith("no error, but see the notes: n1\nnote: no daemon answers here")
 
 
 @pytest.mark.parametrize(

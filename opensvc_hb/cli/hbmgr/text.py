@@ -42,18 +42,54 @@ _STATE_COLOURS = {
 def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None) -> str:
     """Return the status page: alarms, this node, peers, links, services, notes."""
     document = readable(document)
-    lines = [_verdict(len(told_alarms(document)), colours), *alarm_lines(document, colours), ""]
-    lines += [*node_lines(document), "", "links", *links_lines(document, colours)]
+    words, notes = verdict(document)
+    lines = [_paint(words, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
+    lines += [line for note in notes for line in wrapped("note  ", 6, note)]
+    lines += [
+        *alarm_lines(document, colours),
+        "",
+        *node_lines(document),
+        "",
+        "links",
+        *links_lines(document, colours),
+    ]
     lines += ["", *services_lines(document, colours, zone)]
     for note in document["notes"]:
         lines += ["", *wrapped("note  ", 6, note)]
     return "\n".join(lines) + "\n"
 
 
-def _verdict(alarms: int, colours: bool) -> str:
-    if not alarms:
-        return _paint("all is well", _GREEN, colours)
-    return _paint("1 alarm" if alarms == 1 else f"{alarms} alarms", _RED, colours)
+def verdict(document: st.NodeStatus) -> Tuple[str, List[str]]:
+    """Return the status in a few words; if there is no alarm, also the notes that keep it from being well."""
+    if count := len(told_alarms(document)):
+        return "1 alarm" if count == 1 else f"{count} alarms", []
+    notes = takeover_notes(document)
+    return "no alarm, but not every service is protected" if notes else "all is well", notes
+
+
+def takeover_notes(document: st.NodeStatus) -> List[str]:
+    """Return why services would not be taken over now, also if that is intended. A note is no alarm."""
+    if document["phase"] != "running":
+        return [f"this daemon is {document['phase']}, and takes nothing over now"]
+    notes: List[st.AlarmStatus] = [
+        {"id": "", "service": name, "subject": "", "severity": "", "text": why, "command": ""}
+        for name, service in document["services"].items()
+        if (why := _why_unprotected(document["node"], name, service))
+    ]
+    return [text for text, _commands in told_alarms({"alarms": notes})]
+
+
+def _why_unprotected(here: str, name: str, service: st.ServiceStatus) -> str:
+    states, running, target = st.states_of(service), st.runs_on(service), service.get("wish") or {}
+    if not running:
+        return "" if target.get("word") == "off" else "it runs on no node"
+    if states[running[0]] == "FROZEN_START":
+        return f"it is frozen on {running[0]} (maintenance mode), so no node would take it over"
+    why = {node: f"it is {state} on {node}" for node, state in states.items() if state != "STOPPED"}
+    if states[here] == "FROZEN_STOP":
+        why[here] = f"it is frozen on {here}; there: hbmgr unfreeze {name}"
+    reasons = [service.get("cannot_start", {}).get(n) or why.get(n, "") for n in states if n not in running]
+    return f"no node could take it over: {'; '.join(reasons)}" if reasons and all(reasons) else ""
 
 
 def alarm_lines(document: st.NodeStatus, colours: bool = False) -> List[str]:

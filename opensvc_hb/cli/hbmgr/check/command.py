@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
 from opensvc_hb.agent.declared import Declaration, Declarations
-from opensvc_hb.agent.installed.commands import ending
 from opensvc_hb.agent.service_file.names import strange_files
 from opensvc_hb.agent.unobeyed import unobeyed
 from opensvc_hb.cli.hbmgr.agent_driver import is_ours
@@ -17,6 +16,7 @@ from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import fitting
 from opensvc_hb.cli.hbmgr.drill import last_moves
 from opensvc_hb.cli.hbmgr.drop_in import runs_here
+from opensvc_hb.cli.hbmgr.text import takeover_notes, verdict
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.daemon.advice import lasting_notes
@@ -39,7 +39,7 @@ from opensvc_hb.ownership import WHOLE_SCRIPT
 from opensvc_hb.paths import Root
 from opensvc_hb.printable import one_for_each_file
 from opensvc_hb.services_table import ServiceLine, services_path
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.status_types import NodeStatus, runs_on
 
 # So many errors of one file are shown: who mends it needs them, and a page of the web has hundreds.
 LINES_OF_A_FILE = 10
@@ -58,6 +58,7 @@ class Findings:
     services: Mapping[str, str] = field(default_factory=dict)  # by their hb names
     hints: Tuple[str, ...] = ()  # those of the notes that name a line to change
     warnings: Tuple[str, ...] = ()  # those of the notes that tell of data that will not move
+    caveats: Tuple[str, ...] = ()  # those of the notes that say why a takeover may not happen now
 
 
 def check_files(place: Root, node: str, with_machine: bool) -> Findings:
@@ -78,6 +79,7 @@ class _Check:
         self._shown: List[str] = []  # the notes of resources that are hints
         # How the errors of the cluster's files begin, which the services' readers repeat.
         self._told: Tuple[str, ...] = ()
+        self._caveats: List[str] = []
         self._grade: Optional[Grade] = None
         self._choice = choose(place)
 
@@ -94,9 +96,9 @@ class _Check:
             self._judge(files, declared.services)
         if self._with_machine:
             self._look_at_node(declared.disabled)
-        hints = (*self._shown, *self._unobeyed(), *self._hints())
+        hints = (*self._caveats, *self._shown, *self._unobeyed(), *self._hints())
         warnings = tuple(local_data(self._place, self._node, declared.services)) if self._with_machine else ()
-        self._notes += warnings
+        self._notes += [*warnings, *self._caveats]
         links, count = len(files.links) if files else 0, len(declared.services)
         return Findings(
             errors=tuple(self._errors),
@@ -107,6 +109,7 @@ class _Check:
             services={declaration.name: declaration.svcname for declaration in declared.services},
             hints=hints,
             warnings=warnings,
+            caveats=tuple(self._caveats),
         )
 
     def _read_files(self) -> Optional[ClusterFiles]:
@@ -185,11 +188,8 @@ class _Check:
                 self._shown += [finding.text] if finding.is_hint else []
         status = ask_daemon(self._place, {"request": "status"}).get("status", {})
         self._obstacles += ailing(self._place, status)
-        suffix = ".env" if self._choice.driving is None else ending(self._choice.driving)
-        self._obstacles += unknown_there(status, suffix)
-        self._obstacles += named_apart(status, suffix)
-        for line, is_meant in taken_by_nobody(status):
-            (self._notes if is_meant else self._obstacles).append(line)
+        self._obstacles += takeover_obstacles(status)
+        self._caveats = caveats(status)
         why = "its file disables it, or its heartbeat: it is not taken over here"
         self._notes += [f"{svcname}: {why}" for svcname in disabled]
         has_daemon = is_locked(str(self._place.lock))
@@ -315,43 +315,24 @@ def ailing(place: Root, status: NodeStatus) -> List[str]:
     return here + [f"services may fail to start on {node}: see hbmgr check there" for node in there]
 
 
-def taken_by_nobody(status: NodeStatus) -> Iterator[Tuple[str, bool]]:
-    """Yield a line for each local service that a live peer cannot take over, and whether by a freeze."""
+def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
+    """Report the services that the daemon knows would not be taken over, unless that is intended."""
+    for alarm in status.get("alarms", ()):
+        if alarm.get("id") in ("peer-lacks-service", "node-not-listed"):
+            yield f"{alarm['service']}: {alarm['text']}"
     for name, service in status.get("services", {}).items():
-        if service["instances"][status["node"]]["state"] not in ("STARTED", "FROZEN_START"):
-            continue
-        for node, why in service.get("cannot_start", {}).items():
-            if not why or node == status["node"] or status["peers"][node]["liveness"] != "alive":
-                continue
-            there = service["instances"][node]
-            if there["last_heard_state"] is not None:
-                yield f"{name}: nobody could take it now: {why}", there["state"] == "FROZEN_STOP"
+        for node, there in service["instances"].items():
+            why, peer = service.get("cannot_start", {}).get(node), status["peers"].get(node)
+            is_standby = peer and peer["liveness"] == "alive" and status["node"] in runs_on(service)
+            if there["state"] == "STOP_FAILED":
+                yield f"{name}: its stop failed on {node}, so no node starts it; there: hbmgr status {name}"
+            elif is_standby and why and there["last_heard_state"] not in (None, "FROZEN_STOP"):
+                yield f"{name}: nobody could take it now: {why}"
 
 
-def named_apart(status: NodeStatus, suffix: str = ".env") -> List[str]:
-    """Report services that a peer also has, although their file on this node does not list that peer."""
-    return [
-        f"{name}: {node} has it as well, and its file here does not name {node}: one of the two runs it. "
-        f"Name both in DEFAULT.nodes on both, or remove {service['service']}{suffix} where it is not to run"
-        for name, service in status.get("services", {}).items()
-        for node in service["instances"]
-        if node not in service["nodes"]
-    ]
-
-
-def unknown_there(status: NodeStatus, suffix: str = ".env") -> List[str]:
-    """Report services that a live peer does not know, and therefore cannot take over."""
-    # A node that runs the C program says nothing of services that only this one has.
-    found = []
-    for name, service in status.get("services", {}).items():
-        for node, instance in service["instances"].items():
-            peer = status["peers"].get(node)
-            if peer is None or peer["liveness"] != "alive" or peer["runs_openha"]:
-                continue
-            if instance["last_heard_state"] is None:
-                svcname = service["service"]
-                found.append(
-                    f"{name}: {node} does not know it, and cannot take it over: see what hbmgr check says "
-                    f"there, or send its file: scp -p /etc/opensvc/{svcname}{suffix} {node}:/etc/opensvc/"
-                )
-    return found
+def caveats(status: NodeStatus) -> List[str]:
+    """Return why not all is well although a check finds no error; these notes keep the exit status."""
+    if not status:
+        return ["no daemon answers here, so nothing shows that a takeover would work: hbmgr status"]
+    alarms = [f"the daemon reports {verdict(status)[0]}: hbmgr status"] if status["alarms"] else []
+    return [*alarms, *takeover_notes(status)]

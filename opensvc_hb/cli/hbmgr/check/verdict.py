@@ -21,9 +21,8 @@ def verdict_lines(found: Findings) -> List[str]:
     wrong = [*found.errors, *found.obstacles]
     things = "1 thing" if len(wrong) == 1 else f"{len(wrong)} things"
     warnings = "1 warning" if len(found.warnings) == 1 else f"{len(found.warnings)} warnings"
-    verdict = (
-        f"{f'{things} to fix' if wrong else warnings if found.warnings else 'all is well'}: {found.summary}"
-    )
+    well = "no error, but see the notes" if found.caveats else "all is well"
+    verdict = f"{f'{things} to fix' if wrong else warnings if found.warnings else well}: {found.summary}"
     services = _services(found, wrong)
     width = max(map(len, services), default=0)
     return [verdict, *(f"  {name:<{width}}  {services[name]}" for name in sorted(services))]

@@ -11,7 +11,7 @@ from typing import Iterable, Iterator, List, NamedTuple, Sequence, Tuple
 from opensvc_hb.cli.hbmgr.report.page import ALLOWED
 from opensvc_hb.cli.hbmgr.report.style import STYLE
 from opensvc_hb.cli.hbmgr.status.peer_words import peer_words
-from opensvc_hb.cli.hbmgr.text import duration_text, told_alarms, whose
+from opensvc_hb.cli.hbmgr.text import duration_text, told_alarms, verdict, whose
 from opensvc_hb.printable import readable
 from opensvc_hb.status_types import LinkStatus, NodeStatus, ServiceStatus, runs_on, states_of
 
@@ -20,6 +20,7 @@ _CHANGES = ("STARTING", "STOPPING")
 _STYLE = """
 .state { margin: 1rem 0; padding: .7rem .9rem; border-left: .35rem solid #1a8a5f; background: var(--bare) }
 .state.bad { border-color: var(--bad); color: inherit }
+.state.note { border-color: #c98a00 }
 .state p + p { margin-top: .7rem }
 code { display: block; font: .9rem/1.5 ui-monospace, monospace; user-select: all }
 h2 small { color: var(--faint); font-weight: normal }
@@ -51,16 +52,15 @@ def status_page(document: NodeStatus, moved: Sequence[Line], when: str) -> str:
     document = readable(document)
     unusual = [line for name, service in document["services"].items() for line in _unusual(name, service)]
     links = [link for link in document["links"] if link["role"] == "listener" or link["status"] != "UP"]
-    alarms = told_alarms(document)
+    state, notes = verdict(document)
     parts = [
-        _alarms(alarms),
+        _alarms(state, told_alarms(document), notes),
         *_list("Not as usual", sorted(unusual, key=lambda line: not line.is_bad)),
         *_list("Moved lately", moved),
         *_nodes(document),
         *_list("Paths of the heartbeat", map(_link, links)),
     ]
     about = f"As {escape(document['node'])} sees it, {escape(when)}"
-    state = _count(len(alarms), "alarm") if alarms else "all is well"
     return page(" and ".join([document["node"], *document["peers"]]), about, "\n".join(parts), state)
 
 
@@ -83,14 +83,14 @@ def page(nodes: str, about: str, body: str, state: str) -> str:
     )
 
 
-def _alarms(alarms: Sequence[Tuple[str, Sequence[str]]]) -> str:
-    if not alarms:
+def _alarms(state: str, alarms: Sequence[Tuple[str, Sequence[str]]], notes: Sequence[str]) -> str:
+    if not alarms and not notes:
         return '<div class="state"><p><b>All is well.</b> No alarm.</p></div>'
-    lines = []
+    lines = [f"<p>{escape(note)}</p>" for note in notes]
     for text, commands in alarms:
         typed = "".join(f"<code>{escape(command)}</code>" for command in commands)
         lines.append(f"<p>{escape(text)}{typed}</p>")
-    return f'<div class="state bad"><p><b>{_count(len(alarms), "alarm")}</b></p>{"".join(lines)}</div>'
+    return f'<div class="state {"bad" if alarms else "note"}"><p><b>{state}</b></p>{"".join(lines)}</div>'
 
 
 def _unusual(name: str, service: ServiceStatus) -> Iterator[Line]:
