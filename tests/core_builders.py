@@ -11,7 +11,7 @@ from opensvc_hb.core.instance import Instance, NextStart, Offer
 from opensvc_hb.core.messages import Beat, Entry, Hearing, LinkHeard, link_tag, table_digest
 from opensvc_hb.core.monitoring import monitor_rows
 from opensvc_hb.core.negotiation import holding_rule
-from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink, Phase, Sent
+from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink, Phase, RestartPromise, Sent
 from opensvc_hb.core.states import PERMISSIVE, Avail, Role, State
 from opensvc_hb.core.step import step
 
@@ -80,8 +80,7 @@ def make_peer(config, entries=(), liveness=Liveness.ALIVE, now=NOW, **rest):
         liveness=liveness,
         hears_us_at=now if liveness is Liveness.ALIVE else None,
         left_until=now + 3.0 if liveness is Liveness.LEFT else None,
-        promised_until=now + 30.0 if liveness is Liveness.RESTARTING else None,
-        promise_s=30.0 if liveness is Liveness.RESTARTING else 0.0,
+        promise=RestartPromise(30.0, now + 30.0) if liveness is Liveness.RESTARTING else RestartPromise(),
     )
     return replace(peer, **rest)
 
@@ -114,7 +113,7 @@ def make_instance(state, service="svc1", **rest):
 
 def settled(peer, now=NOW):
     """The peer acknowledged our offer, in good time."""
-    return replace(peer, acked=200, trusted_until=now + 3.0)
+    return replace(peer, ack=replace(peer.ack, sequence=200), trusted_until=now + 3.0)
 
 
 def make_beat(config, entries=(), sequence=60, incarnation=3, acked=0, us=7, hears=True, holds=b"", **rest):

@@ -25,7 +25,7 @@ from opensvc_hb.core.events import DaemonStarted, NamesakeHeard, OwnLineHeard, S
 from opensvc_hb.core.instance import Instance, Offer
 from opensvc_hb.core.lease import lapse
 from opensvc_hb.core.messages import Hearing
-from opensvc_hb.core.node_state import NodeState, Peer, Phase
+from opensvc_hb.core.node_state import DuplicateSigns, NameQueries, NodeState, Peer, PeerAck, Phase
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.situation import DuplicateNode, LeaseLoss
 from opensvc_hb.core.states import RUNNING
@@ -39,6 +39,7 @@ GLANCE_SHARE = 0.35  # within this share of T a node that lives has sent three b
 
 REBIRTH_PAUSE_S = 10.0  # an incarnation is raised for a peer's sake no more often than this
 
+NO_QUERIES = NameQueries()
 _NEVER = float("inf")
 _LOST = "its store was lost"
 _TWIN = "another machine sends beats in its name"
@@ -57,6 +58,10 @@ def first_look(event: DaemonStarted, now: float) -> Optional[DuplicateCheck]:
     is_new = event.stored.incarnation == 0 and bool(config.lease_links)
     looks = event.was_off and not event.lease_services and config.protocol is Protocol.NATIVE
     return DuplicateCheck(now) if looks and not is_new and config.links_from(config.node) else None
+
+
+def initial_signs(event: DaemonStarted) -> DuplicateSigns:
+    return DuplicateSigns(check_done=event.booted and not event.was_off)
 
 
 def answer(state: NodeState) -> DuplicateNode:
@@ -85,31 +90,31 @@ def heard(turn: Turn, event: NamesakeHeard) -> None:
         if event.link_id in peer.links:
             # One that was never heard is about to speak. Of one that was, and after a while, a call that
             # somebody sends again must not hold a takeover.
-            since = turn.now if peer.called_from is None else peer.called_from
+            since = turn.now if peer.name_queries.first_at is None else peer.name_queries.first_at
             counts = not peer.heard and turn.now < since + CALLS_LAST * turn.config.longest_timeout_s
             silent_from = turn.now if counts else peer.silent_from
-            turn.put_peer(replace(peer, called_at=turn.now, called_from=since, silent_from=silent_from))
+            turn.put_peer(replace(peer, name_queries=NameQueries(since, turn.now), silent_from=silent_from))
 
 
 def spoke_on(turn: Turn, peer: Peer) -> Peer:
     """Return the peer; if another machine called in its name before this beat, raise an alarm."""
-    if peer.called_at is None:
+    if peer.name_queries.last_at is None:
         return peer
     if peer.twin_at is None:
         text = f"two machines use the name {peer.node}"
         turn.journal("", "alarm", text, "one of them was just switched on, and starts nothing")
-    return replace(peer, called_at=None, twin_at=turn.now)
+    return replace(peer, name_queries=NameQueries(peer.name_queries.first_at), twin_at=turn.now)
 
 
 def warned(turn: Turn, peer: Peer) -> None:
     """Raise an alarm because a peer hears another machine with our name; our services keep running."""
     if turn.state.look is None:
-        if turn.state.twin_at is None:
+        if turn.state.duplicates.seen_at is None:
             text = f"another machine was switched on as {turn.config.node}"
             turn.journal(
                 "", "alarm", text, f"{peer.node} hears it: it starts nothing, what runs here goes on"
             )
-        turn.update(twin_at=turn.now)
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
 
 
 def note_report(turn: Turn, peer: Peer, hearing: Hearing) -> None:
@@ -171,7 +176,8 @@ def progress(turn: Turn) -> None:
     if look is None or turn.now < over_at(turn.seen()):
         return
     state = turn.state
-    turn.update(look=None, has_looked=True, looked_at=None if state.has_looked else turn.now)
+    ended_at = None if state.duplicates.check_done else turn.now
+    turn.update(look=None, duplicates=replace(state.duplicates, check_done=True, check_ended_at=ended_at))
     for peer in list(turn.peers.values()):
         turn.put_peer(replace(peer, heard_from_at=turn.now))  # it could not hear us before
     text = f"no other machine uses the name {state.config.node}"
@@ -196,10 +202,10 @@ def outdone(turn: Turn, peer: Peer, hearing: Hearing) -> Peer:
     # Either our own record of our lives was lost, or another machine sends them. It is another machine if
     # that one is heard, or if the peer had acknowledged us in this life.
     state = turn.state
-    is_known = peer.acked > 0 or state.reborn_at is not None
-    if _is_too_soon(state.reborn_at, turn.now) or _is_unclear(state):
+    is_known = peer.ack.sequence > 0 or state.duplicates.raised_by_peer_at is not None
+    if _is_too_soon(state.duplicates.raised_by_peer_at, turn.now) or _is_unclear(state):
         return peer  # each of its beats says so again
-    turn.update(reborn_at=turn.now)
+    turn.update(duplicates=replace(state.duplicates, raised_by_peer_at=turn.now))
     _excuse_nothing(turn)
     known = f"{peer.node} had accepted {hearing.incarnation} from this node"
     if (is_known or hearing.links) and not _runs_something(turn):
@@ -213,17 +219,17 @@ def outdone(turn: Turn, peer: Peer, hearing: Hearing) -> Peer:
 def _is_unclear(state: NodeState) -> bool:
     """Tell whether a daemon that skipped the duplicate name check is still probing its services."""
     had_leave = bool(state.left_guarded) and not state.lease.is_broken
-    return state.phase is Phase.VERIFYING and not state.has_looked and not had_leave
+    return state.phase is Phase.VERIFYING and not state.duplicates.check_done and not had_leave
 
 
 def _met(turn: Turn, how: str) -> None:
     """Handle a duplicate of our name: raise an alarm, and stop sending beats if nothing runs here."""
     _excuse_nothing(turn)
     if _runs_something(turn):
-        if turn.state.twin_at is None:
+        if turn.state.duplicates.seen_at is None:
             text = f"another machine uses the name {turn.config.node}"
             turn.journal("", "alarm", text, f"{how}: what runs here goes on")
-        turn.update(twin_at=turn.now)
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
         return
     _listen(turn, 0, how)
     _found(turn, how)
@@ -275,13 +281,13 @@ def slot_found(turn: Turn, event: SlotFound) -> None:
         return
     if _is_unclear(state):
         return  # each of our beats brings it again
-    if (not state.has_looked or _has_just_looked(state, turn.now)) and not _runs_something(turn):
-        turn.update(looked_at=None)
+    if (not state.duplicates.check_done or _has_just_looked(state, turn.now)) and not _runs_something(turn):
+        turn.update(duplicates=replace(state.duplicates, check_ended_at=None))
         _listen(turn, event.incarnation, f"its slot {event.link_id} held {event.incarnation}")
         return
-    if not _is_too_soon(state.found_at, turn.now):
-        is_first = state.found_at is None
-        turn.update(found_at=turn.now)
+    if not _is_too_soon(state.duplicates.raised_by_slot_at, turn.now):
+        is_first = state.duplicates.raised_by_slot_at is None
+        turn.update(duplicates=replace(state.duplicates, raised_by_slot_at=turn.now))
         known = f"its slot {event.link_id} held {event.incarnation}"
         _begin_anew(turn, event.incarnation, f"{known}: {_LOST if is_first else _TWIN}", not is_first)
 
@@ -290,10 +296,10 @@ def _has_just_looked(state: NodeState, now: float) -> bool:
     """Tell whether our duplicate name check has only just ended, as another machine's may have."""
     # Then a newer beat in our slot means a lost store only after another check has found nobody. The same
     # holds until the disk has taken one of our beats, because nobody can have heard us there.
-    if state.looked_at is None or state.phase is not Phase.RUNNING:
+    ended_at = state.duplicates.check_ended_at
+    if ended_at is None or state.phase is not Phase.RUNNING:
         return False
-    has_written = state.written is not None
-    return not has_written or now < state.looked_at + GLANCE_SHARE * state.config.longest_timeout_s
+    return state.written is None or now < ended_at + GLANCE_SHARE * state.config.longest_timeout_s
 
 
 def _is_too_soon(raised_at: Optional[float], now: float) -> bool:
@@ -308,7 +314,7 @@ def _begin_anew(turn: Turn, above: int, why: str, is_twin: bool = False) -> None
     state = turn.state
     turn.update(incarnation=above + 1, sequence=0, sent=(), longer_from=0, written=None)
     if is_twin:
-        turn.update(twin_at=turn.now)
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
     text = f"incarnation {state.incarnation} -> {above + 1}"
     turn.journal("", "alarm" if is_twin else "node", text, why)
     stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
@@ -331,4 +337,4 @@ def _unacknowledged(peer: Peer) -> Peer:
     """Return the peer with its acknowledgements and our claim on its lease cleared."""
     # That we acquired its lease is forgotten as well: this node may have been restored from a snapshot, and
     # the peer may have acquired ours since.
-    return replace(peer, holds_digest=b"", acked=0, acked_at=None, trusted_until=0.0, claim=None, taken=None)
+    return replace(peer, ack=PeerAck(), trusted_until=0.0, claim=None, taken=None)

@@ -25,7 +25,7 @@ from opensvc_hb.core.config import TakeoverPolicy
 from opensvc_hb.core.events import PowerTold
 from opensvc_hb.core.guardian import END_SHARE
 from opensvc_hb.core.membership import judge
-from opensvc_hb.core.node_state import GIVEN_UP, Fence, Liveness, NodeState, Peer
+from opensvc_hb.core.node_state import GIVEN_UP, Fence, Liveness, NodeState, Peer, RestartPromise
 from opensvc_hb.core.owners import could_have
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.situation import ProofState
@@ -103,7 +103,7 @@ def waits_s(state: NodeState, peer: Peer) -> float:
     if lease.is_leased(state):
         return wait_s
     timeout_s = state.config.longest_timeout_s
-    deaf_s = heard_at - (peer.acked_at if peer.acked_at is not None else peer.heard_from_at)
+    deaf_s = heard_at - (peer.ack.sent_at if peer.ack.sent_at is not None else peer.heard_from_at)
     if deaf_s >= DEAF_SHARE * timeout_s:
         wait_s = max(wait_s, 2 * delay_s - deaf_s)
     still_s = peer.silent_from - heard_at
@@ -126,7 +126,7 @@ def defend(turn: Turn) -> None:
 
 def _said_goodbye(peer: Peer) -> bool:
     """Tell whether the peer's daemon exited cleanly; a new daemon fences only after hearing this node."""
-    return peer.left_until is not None or peer.promise_s > 0
+    return peer.left_until is not None or peer.promise.within_s > 0
 
 
 def _runs_what_is_also(turn: Turn, peer: Peer) -> bool:
@@ -227,19 +227,9 @@ def pronounce_dead(turn: Turn, peer: Peer) -> None:
     """Mark a silent peer as confirmed dead, and re-evaluate all services."""
     silence_s = max((link.timeout_s for link in peer.links.values()), default=0.0)
     _call_off(turn, peer, "somebody confirms that it is dead")
-    turn.put_peer(
-        replace(
-            peer,
-            confirmed_dead=True,
-            promise_s=0.0,
-            promised_until=None,
-            left_until=None,
-            claim=None,
-            fence=None,
-            # It was silent for long enough, whatever we heard of it ourselves: no need to listen first.
-            silent_from=min(peer.silent_from, turn.now - silence_s),
-        )
-    )
+    # The peer was silent for long enough, whatever we heard of it ourselves: no need to listen first.
+    peer = replace(peer, confirmed_dead=True, silent_from=min(peer.silent_from, turn.now - silence_s))
+    turn.put_peer(replace(peer, promise=RestartPromise(), left_until=None, claim=None, fence=None))
     reservations_lost.owner_is_dead(turn, peer.node)
     # What runs here needs no disk from now on, nor does what is started in this very turn.
     turn.update(lease=lease.vouched(turn.seen(), turn.now))

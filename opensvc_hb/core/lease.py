@@ -176,11 +176,11 @@ def acknowledged(turn: Turn) -> None:
     if not is_leased(state):
         return
     peers = [peer for peer in turn.peers.values() if not peer.confirmed_dead]
-    times = [peer.acked_at for peer in peers]
+    times = [peer.ack.sent_at for peer in peers]
     known = [at for at in times if at is not None]
     if known and len(known) == len(times):
         names = " and ".join(peer.node for peer in peers)
-        timeout_s = _told_timeout_s(state, min(peer.acked for peer in peers))
+        timeout_s = _told_timeout_s(state, min(peer.ack.sequence for peer in peers))
         turn.update(lease=_renew(state, min(known), f"{names} acknowledged our beat", timeout_s))
 
 
@@ -211,7 +211,7 @@ def promised(turn: Turn) -> None:
     state = turn.state
     farewell_at = None if state.farewell is None else sent_at(state, state.farewell)
     # One that is dead, confirmed or not, has not acknowledged it, and may be back meanwhile.
-    heard = all(state.farewell is not None and p.acked >= state.farewell for p in turn.peers.values())
+    heard = all(state.farewell is not None and p.ack.sequence >= state.farewell for p in turn.peers.values())
     lease = state.lease
     if farewell_at is None or not heard or lease.is_broken:
         return

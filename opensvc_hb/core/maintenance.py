@@ -41,7 +41,7 @@ def _leaves_alone(peer: Peer, instance: Instance, digest: bytes) -> bool:
     if peer.is_legacy:
         return openha_peer.never_starts(peer, instance.service)
     frozen_at = instance.frozen_at
-    return frozen_at is not None and peer.acked >= frozen_at and peer.holds_digest == digest
+    return frozen_at is not None and peer.ack.sequence >= frozen_at and peer.ack.table_digest == digest
 
 
 def _no_longer_excused(turn: Turn) -> None:

@@ -70,7 +70,7 @@ def offer_is_settled(offer: Offer, incarnation: int, peer: Peer, now: float) -> 
     return (
         peer.table_current
         and offer.incarnation == incarnation
-        and peer.acked >= offer.sequence
+        and peer.ack.sequence >= offer.sequence
         and now < peer.trusted_until
     )
 

@@ -24,7 +24,7 @@ from opensvc_hb.core.events import LegacyBeat
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.messages import Entry
-from opensvc_hb.core.node_state import Legacy, Liveness, NodeState, Peer, without_dialogue
+from opensvc_hb.core.node_state import Legacy, Liveness, NodeState, Peer, RestartPromise
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, State
 from opensvc_hb.core.summarise import summary_of
@@ -104,9 +104,8 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
 def _forgotten(peer: Peer) -> Peer:
     """Return the peer with all data from native beats cleared, except its highest incarnation."""
     return replace(
-        without_dialogue(peer),
-        promise_s=0.0,
-        promised_until=None,
+        peer.without_dialogue(),
+        promise=RestartPromise(),
         unended=frozenset(),
         config_digest=b"",
         longest_timeout_s=0.0,

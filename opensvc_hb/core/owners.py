@@ -83,7 +83,7 @@ def _names_us(config: Config, peer: Peer, name: str) -> bool:
 def is_told(peer: Peer, digest: bytes) -> bool:
     """Tell whether a peer holds our table with this digest, or does not need to know it."""
     return (
-        peer.holds_digest == digest
+        peer.ack.table_digest == digest
         or peer.confirmed_dead
         or peer.is_legacy
         or peer.liveness is Liveness.LEFT

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.events import PromiseFound
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.core.node_state import NodeState, Peer
+from opensvc_hb.core.node_state import NodeState, Peer, RestartPromise
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.turn import Turn
 
@@ -20,19 +20,23 @@ from opensvc_hb.core.turn import Turn
 WRITES_SHARE = 0.3
 
 
+def counted_from(now: float, within_s: float) -> RestartPromise:
+    return RestartPromise(within_s, now + within_s if within_s > 0 else None)
+
+
 def note_promise(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     """Record a peer's restart promise, counted from now; it is stored before it is acknowledged."""
     if beat.restarting_for_s > 0:
-        if peer.promise_s != beat.restarting_for_s:
+        if peer.promise.within_s != beat.restarting_for_s:
             turn.persist()
             turn.send()
             turn.journal(
                 "", "peer", f"{peer.node} restarts its daemon", f"promised within {beat.restarting_for_s:g} s"
             )
-        return replace(peer, promise_s=beat.restarting_for_s, promised_until=turn.now + beat.restarting_for_s)
-    if peer.promise_s > 0:
+        return replace(peer, promise=counted_from(turn.now, beat.restarting_for_s))
+    if peer.promise.within_s > 0:
         turn.persist()
-        return replace(peer, promise_s=0.0, promised_until=None)
+        return replace(peer, promise=RestartPromise())
     return peer
 
 
@@ -41,16 +45,14 @@ def found(turn: Turn, event: PromiseFound) -> None:
     within_s = event.restarting_for_s
     for peer in list(turn.peers.values()):
         read = (peer.incarnation, peer.sequence if peer.heard else peer.kept_sequence)
-        is_news = (event.incarnation, event.sequence) > read and peer.promise_s < within_s
+        is_news = (event.incarnation, event.sequence) > read and peer.promise.within_s < within_s
         if event.link_id not in peer.links or not is_news or peer.confirmed_dead:
             continue
         text = f"{peer.node} had stopped its daemon, and promised to be back"
         why = f"found in its slot: {within_s:g} s from now on. If that node is off"
         turn.journal("", "peer", text, f"{why}: hbmgr confirm-dead {peer.node}")
         turn.persist()
-        turn.put_peer(
-            replace(peer, promise_s=within_s, promised_until=turn.now + within_s, claim=None, drain=None)
-        )
+        turn.put_peer(replace(peer, promise=counted_from(turn.now, within_s), claim=None, drain=None))
 
 
 def is_written(state: NodeState, sequence: int, now: float) -> bool:

@@ -121,7 +121,7 @@ def _may_be_old(state: NodeState, instance: Instance, replica: Replica) -> bool:
 
 def _has_said(peer: Peer, replica: Replica) -> bool:
     """Tell whether a live peer has sent its table since the replicas were disconnected."""
-    return peer.liveness is Liveness.ALIVE and peer.table_current and peer.acked >= replica.cut_from
+    return peer.liveness is Liveness.ALIVE and peer.table_current and peer.ack.sequence >= replica.cut_from
 
 
 def _runs_there(peer: Peer, instance: Instance, replica: Replica) -> bool:

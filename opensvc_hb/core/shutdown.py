@@ -8,15 +8,16 @@ ordinary timeout, as for a daemon that was killed.
 
 from __future__ import annotations
 
-from typing import List
+from typing import List, Optional
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core import lease, pending_stop, promises
 from opensvc_hb.core.ending import told_why
 from opensvc_hb.core.events import DaemonStopping, StopKind
 from opensvc_hb.core.instance import Instance, Purpose
-from opensvc_hb.core.node_state import GIVEN_UP, Liveness, Phase
+from opensvc_hb.core.node_state import GIVEN_UP, Liveness, Phase, Shutdown
 from opensvc_hb.core.owners import listed
+from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import GIVES_WAY, RUNNING, RUNS, UP, State
 from opensvc_hb.core.summarise import resources_up
 from opensvc_hb.core.takeover_candidates import goes_down
@@ -37,13 +38,13 @@ def stopping(turn: Turn, event: DaemonStopping) -> None:
     if turn.going:
         turn.reply(event.command_id, ExitCode.DONE, "already stopping")
         return
-    turn.update(farewell_command=event.command_id)
-    if turn.state.phase is Phase.VERIFYING:
-        turn.update(stop_asked=event.kind)  # a last word needs a true table
+    is_early = turn.state.phase is Phase.VERIFYING  # a final beat needs a true table
+    turn.update(shutdown=Shutdown(event.command_id, deferred=event.kind if is_early else None))
+    if is_early:
         return
     turn.all_dirty()
     if event.kind is StopKind.LEAVE:
-        turn.update(phase=Phase.LEAVING, phase_until=turn.now + turn.config.policies.leave_within_s)
+        _enter(turn, Phase.LEAVING, turn.now + turn.config.policies.leave_within_s)
         turn.journal("", "node", "this node leaves", "its instances end here first")
         _tell_what_goes_down(turn)
         return
@@ -63,9 +64,14 @@ def _tell_what_goes_down(turn: Turn) -> None:
             turn.journal(name, kind, "it will be down: this node leaves, and no other takes it", nobody)
 
 
+def _enter(turn: Turn, phase: Phase, until: Optional[float]) -> None:
+    turn.update(phase=phase, shutdown=replace(turn.state.shutdown, phase_until=until))
+
+
 def _say_farewell(turn: Turn, phase: Phase) -> None:
     wait_s = min(FAREWELL_MAX_S, turn.config.longest_timeout_s)
-    turn.update(phase=phase, farewell=turn.next_sequence, phase_until=turn.now + wait_s)
+    _enter(turn, phase, turn.now + wait_s)
+    turn.update(farewell=turn.next_sequence)
     turn.send()
 
 
@@ -84,14 +90,14 @@ def progress(turn: Turn) -> None:
     if turn.state.phase is Phase.RESTARTING:
         # The C program knows no restart: the sooner the next daemon is back, the better.
         listening = [peer for peer in listening if not peer.is_legacy]
-    heard = all(peer.acked >= farewell for peer in listening)
+    heard = all(peer.ack.sequence >= farewell for peer in listening)
     if turn.state.phase is Phase.LEFT:
         # While the store takes long, beats repeat older states: the last word is heard with its table.
-        heard = heard and all(peer.holds_digest == turn.told_digest for peer in listening)
+        heard = heard and all(peer.ack.table_digest == turn.told_digest for peer in listening)
     if turn.state.phase is Phase.RESTARTING and listening:
         # A peer that acknowledged the promise may forget it: see `promises`.
         heard = heard and promises.is_written(turn.state, farewell, turn.now)
-    until = turn.state.phase_until
+    until = turn.state.shutdown.phase_until
     if not heard and (until is None or turn.now < until):
         return
     if not listening:
@@ -113,10 +119,10 @@ def progress(turn: Turn) -> None:
     code = ExitCode.FAILED if left_behind else ExitCode.DONE
     if turn.state.phase is Phase.RESTARTING:
         lease.promised(turn)
-    command_id = turn.state.farewell_command
+    command_id = turn.state.shutdown.command_id
     answer = None if command_id is None else fx.Reply(command_id, code, f"{word}: {text}")
     turn.effects.append(fx.Exit(f"{word}: {text}", answer))
-    turn.update(phase=Phase.GONE, phase_until=None)
+    _enter(turn, Phase.GONE, None)
 
 
 def _down(turn: Turn) -> List[str]:
@@ -135,7 +141,7 @@ def _left_behind(turn: Turn) -> List[str]:
 def _end_instances(turn: Turn) -> None:
     for instance in list(turn.instances.values()):
         _end(turn, instance)
-    until = turn.state.phase_until
+    until = turn.state.shutdown.phase_until
     late = until is not None and turn.now >= until
     left = [i.service for i in turn.instances.values() if i.state in RUNS]
     if left and not late:

@@ -85,7 +85,7 @@ def stored(state: NodeState) -> Stored:
     peers = {
         p.node: StoredPeer(
             p.incarnation,
-            p.promise_s,
+            p.promise.within_s,
             tuple(sorted(p.maintenance)),
             p.confirmed_dead,
             p.longest_timeout_s,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Mapping, Optional
 
-from opensvc_hb.core import duplicate_node, instance_health, pending_stop, pill, retrying
+from opensvc_hb.core import duplicate_node, instance_health, pending_stop, pill, promises, retrying
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import DaemonStarted, DaemonStopping
 from opensvc_hb.core.forgetting import GONE
@@ -76,7 +76,7 @@ def begin(turn: Turn, event: DaemonStarted) -> None:
         next_beat_at=turn.now
         + (event.config.beat_interval_s if event.lease_until is None and not look else 0.0),
         look=look,
-        has_looked=event.booted and not event.was_off,
+        duplicates=duplicate_node.initial_signs(event),
     )
     turn.state = state
     turn.instances = {}
@@ -121,13 +121,11 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
     record = event.stored.peers.get(peer.node)
     if record is None:
         return peer
-    promised = now + record.restarting_for_s if record.restarting_for_s > 0 else None
     return replace(
         peer,
         incarnation=record.incarnation,
         kept_sequence=record.sequence,
-        promise_s=record.restarting_for_s,
-        promised_until=promised,
+        promise=promises.counted_from(now, record.restarting_for_s),
         maintenance=frozenset(record.maintenance),
         unended=frozenset(record.unended),
         confirmed_dead=record.confirmed_dead and not event.booted,
@@ -291,5 +289,5 @@ def verified(turn: Turn) -> None:
         turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")
         turn.send()
         turn.all_dirty()
-        if turn.state.stop_asked is not None:
-            stopping(turn, DaemonStopping(turn.state.stop_asked, turn.state.farewell_command))
+        if turn.state.shutdown.deferred is not None:
+            stopping(turn, DaemonStopping(turn.state.shutdown.deferred, turn.state.shutdown.command_id))

@@ -263,7 +263,7 @@ class Turn:
             next_beat_at=self.now + self._pause_s(),
         )
         beat = make_beat(self.state)
-        known = all(peer.holds_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
+        known = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
         unheard = any(not peer.heard for peer in self.peers.values())
         return fx.SendNow(beat, with_table=unheard or not known)
 

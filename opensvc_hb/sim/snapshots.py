@@ -37,7 +37,7 @@ def taken(host: Host, now: float) -> Optional[Snapshot]:
     at_work = host.is_busy or host.effects or host.waiting or host.writing is not None or runner.actions
     if core is None or core.phase is not Phase.RUNNING or at_work or host.store.fails:
         return None
-    if core.look is not None or core.reborn_at is not None:
+    if core.look is not None or core.duplicates.raised_by_peer_at is not None:
         return None
     parts = tuple(frozenset(known) for known in (runner.running, runner.mixed, runner.broken, runner.hidden))
     watch, reading = host.guardian.watch, host.clock.reads(now)

@@ -79,7 +79,7 @@ class TakeoverWatch:
         over_s = self._world.now - said_at - bound_s
         if over_s < 0 or policies.takeover is TakeoverPolicy.ASK or not _works(host):
             return None
-        if peer.promised_until is not None and core.last_at < peer.promised_until + bound_s:
+        if peer.promise.until is not None and core.last_at < peer.promise.until + bound_s:
             return None
         if len(core.config.nodes) > 2 and peer.config_digest not in (b"", core.config.digest):
             return None  # row U20

@@ -26,6 +26,17 @@ FIELDS = {
     "Instance.paused_until": "next_start.paused_until",
     "Instance.stop_next": "pending_stop.requested_state",
     "Instance.yielding": "pending_stop.cancelled_for",
+    "NodeState.farewell_command": "shutdown.command_id",
+    "NodeState.found_at": "duplicates.raised_by_slot_at",
+    "NodeState.phase_until": "shutdown.phase_until",
+    "NodeState.reborn_at": "duplicates.raised_by_peer_at",
+    "NodeState.stop_asked": "shutdown.deferred",
+    "NodeState.twin_at": "duplicates.seen_at",
+    "Peer.acked": "ack.sequence",
+    "Peer.acked_at": "ack.sent_at",
+    "Peer.holds_digest": "ack.table_digest",
+    "Peer.promise_s": "promise.within_s",
+    "Peer.promised_until": "promise.until",
 }
 
 # "Enum.MEMBER": "MEMBER"

@@ -37,7 +37,7 @@ from opensvc_hb.core.events import (
 from opensvc_hb.core.instance import Purpose, RunningAction
 from opensvc_hb.core.messages import Hearing, LinkHeard
 from opensvc_hb.core.negotiation import holding_rule
-from opensvc_hb.core.node_state import Lease, Liveness, Phase, Written, new_node
+from opensvc_hb.core.node_state import DuplicateSigns, Lease, Liveness, PeerAck, Phase, Written, new_node
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
@@ -248,7 +248,7 @@ def test_the_original_is_told_by_its_peer_and_goes_on():
     """What runs there stays, and the operator learns why there is an alarm."""
     state = original()
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], warns=True))
-    assert (after.instances["svc1"].state, after.look, after.twin_at) == (State.STARTED, None, NOW)
+    assert (after.instances["svc1"].state, after.look, after.duplicates.seen_at) == (State.STARTED, None, NOW)
     (entry,) = [entry for entry in only(effects, fx.Journal) if entry.kind == "alarm"]
     assert entry.text == "another machine was switched on as deb1"
     texts = [alarm.line for alarm in alarms(AlarmInput(after, NOW))]
@@ -269,7 +269,7 @@ def test_a_call_between_two_beats_of_one_life_is_a_second_machine():
     _, effects = run(again, 2.0)
     assert only(effects, fx.SendNow)[0].beat.warns
     anew, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], incarnation=4))
-    assert (anew.peers["deb2"].twin_at, anew.peers["deb2"].called_at) == (None, None)
+    assert (anew.peers["deb2"].twin_at, anew.peers["deb2"].name_queries.last_at) == (None, None)
 
 
 def test_a_call_is_a_sign_of_life_of_a_peer_that_was_never_heard():
@@ -298,7 +298,7 @@ def test_calls_that_somebody_sends_again_hold_no_takeover_for_long():
 @pytest.mark.parametrize(("own", "is_silent"), [(State.STOPPED, True), (State.STARTED, False)])
 def test_of_two_that_speak_the_outdone_one_that_runs_nothing_falls_silent(own, is_silent):
     """The peer had acknowledged us in this life: no store was lost."""
-    state = original(own, acked=150)
+    state = original(own, ack=PeerAck(150))
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=9, acked=3))
     assert (after.look is not None) is is_silent
     assert bool(only(effects, fx.SendNow)) is not is_silent
@@ -309,7 +309,7 @@ def test_of_two_that_speak_the_outdone_one_that_runs_nothing_falls_silent(own, i
 def test_a_look_at_what_does_not_run_makes_no_original(purpose):
     """A copy whose check hangs for a minute would speak on, and outdo the machine that runs the services."""
     look = RunningAction(41, ActionVerb.VERIFY, purpose, State.STOPPED, NOW)
-    state = original(State.START_FAILED, acked=150)
+    state = original(State.START_FAILED, ack=PeerAck(150))
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], action=look)})
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=9, acked=3))
     assert (after.look is not None, after.incarnation) == (True, 7)
@@ -324,7 +324,7 @@ def test_an_overwritten_slot_is_an_alarm_where_something_runs():
         peer = make_peer(config, [make_entry(State.STOPPED)])
         state = make_node(config, [make_instance(own)], peer, lease=LEASE)
         after, _ = step(state, NamesakeHeard(slot), NOW)
-        assert (after.look is not None, after.twin_at is not None) == (is_silent, not is_silent)
+        assert (after.look is not None, after.duplicates.seen_at is not None) == (is_silent, not is_silent)
 
 
 def test_a_node_whose_place_was_taken_while_it_stood_still_says_nothing():
@@ -359,17 +359,22 @@ def test_a_higher_number_in_the_slot_of_a_node_that_has_just_listened_may_be_a_m
     Unless the disk has taken none of our words yet: then the copy could not hear them.
     """
     config = make_config(links=("dio",))
-    parts = {"looked_at": looked_at, "written": written}
+    parts = {"duplicates": DuplicateSigns(check_ended_at=looked_at), "written": written}
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), **parts)
     after, _ = step(state, SlotFound(config.lease_links["deb1"].id, 9, 4), NOW)
-    assert (after.look is not None, after.looked_at) == (listens, None if listens else looked_at)
+    assert (after.look is not None, after.duplicates.check_ended_at) == (
+        listens,
+        None if listens else looked_at,
+    )
     assert after.incarnation == (7 if listens else 10)
 
 
 def test_a_daemon_begun_anew_that_runs_nothing_listens_before_it_outdoes_its_slot():
     """Somebody may have taken the place of this node while its daemon was down."""
     config = make_config(links=("net", "dio"))
-    state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), has_looked=False)
+    state = make_node(
+        config, [make_instance(State.STOPPED)], make_peer(config), duplicates=DuplicateSigns(check_done=False)
+    )
     found = SlotFound(config.lease_links["deb1"].id, 9, 4)
     after, effects = step(state, found, NOW)
     assert (after.look is not None, after.incarnation, only(effects, fx.SendNow)) == (True, 7, [])

@@ -22,7 +22,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Policies
 from opensvc_hb.core.events import PeerConfirmedDead, PowerTold, Ticked
 from opensvc_hb.core.fencing import waits_s
-from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.node_state import Liveness, RestartPromise
 from opensvc_hb.core.states import State
 from opensvc_hb.core.step import step
 
@@ -120,7 +120,7 @@ def test_who_runs_a_service_has_a_silent_node_switched_off_too():
 
 
 @pytest.mark.parametrize(
-    "goodbye", [{"left_until": NOW - 50.0}, {"promise_s": 60.0, "promised_until": NOW - 1.0}]
+    "goodbye", [{"left_until": NOW - 50.0}, {"promise": RestartPromise(60.0, NOW - 1.0)}]
 )
 def test_a_node_whose_daemon_ended_in_order_is_not_switched_off_for_what_runs_here(goodbye):
     """It is being halted, or an administrator is at work on it."""
@@ -263,5 +263,9 @@ def test_a_node_that_its_peer_did_not_hear_comes_behind_it(deaf_s, first_s, seco
         peer = state.peers["deb2"]
         heard_at = max(link.heard_at for link in peer.links.values())
         since = heard_at - deaf_s
-        peer = replace(peer, acked_at=None if is_reborn else since, heard_from_at=since if is_reborn else 0.0)
+        peer = replace(
+            peer,
+            ack=replace(peer.ack, sent_at=None if is_reborn else since),
+            heard_from_at=since if is_reborn else 0.0,
+        )
         assert waits_s(state, peer) == pytest.approx(wait_s)

@@ -46,7 +46,7 @@ from opensvc_hb.core.instance import PendingStop, Purpose, RunningAction
 from opensvc_hb.core.lease import guarded
 from opensvc_hb.core.messages import repeated, table_digest
 from opensvc_hb.core.negotiation import act, holding_rule
-from opensvc_hb.core.node_state import Lease, Liveness, Phase, Sent, Written, new_node
+from opensvc_hb.core.node_state import Lease, Liveness, PeerAck, Phase, Sent, Written, new_node
 from opensvc_hb.core.silence_times import claimable_at
 from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step, steps
@@ -71,7 +71,7 @@ def running(until=NOW + HOLD_S, peer_liveness=Liveness.UNKNOWN, state=State.STAR
     """A node that runs svc1, its lease good until `until`."""
     made = config(**(policies or {}))
     entries = [make_entry(State.STOPPED)] if peer_liveness is Liveness.ALIVE else []
-    peer = make_peer(made, entries, peer_liveness, acked=150)
+    peer = make_peer(made, entries, peer_liveness, ack=PeerAck(150))
     instance = make_instance(state, epoch=3, highest_epoch=3)
     return make_node(made, [instance], peer, lease=Lease(until, until - HOLD_S, "its slot"), **rest)
 
@@ -537,7 +537,7 @@ def test_maintenance_is_not_excused_by_who_acknowledged_an_older_table():
     state, effects = command(before, Verb.FREEZE_START, NOW + 1.1)
     said = repeated(announcement.beat, only(effects, fx.SendNow)[0].beat)
     state, _ = receive(state, acknowledging(state.config, said.sequence, said.table_digest), NOW + 1.2)
-    assert state.peers["deb2"].acked >= state.instances["svc1"].frozen_at
+    assert state.peers["deb2"].ack.sequence >= state.instances["svc1"].frozen_at
     assert not state.instances["svc1"].excused
 
 

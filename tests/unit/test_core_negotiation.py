@@ -28,7 +28,7 @@ from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
 from opensvc_hb.core.instance import Offer
 from opensvc_hb.core.messages import LinkHeard
 from opensvc_hb.core.negotiation import act, holding_rule, offer_is_settled
-from opensvc_hb.core.node_state import Liveness, Phase
+from opensvc_hb.core.node_state import Liveness, PeerAck, Phase
 from opensvc_hb.core.situation import Verdict
 from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, Role, State
 from opensvc_hb.core.step import step
@@ -149,7 +149,7 @@ def test_an_offer_is_settled_by_an_acknowledgement_in_the_snapshot_of_its_states
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"acked": 199}, "it has processed our beats up to the one before the offer"),
+        ({"ack": PeerAck(199)}, "it has processed our beats up to the one before the offer"),
         ({"table_current": False}, "its states are of an older beat than its acknowledgement"),
         ({"trusted_until": NOW}, "what it heard of us is 0.6 of the timeout old: it may count us out"),
     ],

@@ -1,15 +1,26 @@
-"""Each record inside the state of the core is built and changed by one module."""
+"""Each record inside the state of the core is filled by one module; others may only clear it."""
 
 from __future__ import annotations
 
 import ast
 import dataclasses
+import re
 from pathlib import Path
 
 import pytest
 
 from opensvc_hb import core
-from opensvc_hb.core import disk_loss, handover, instance_health, next_start, pending_stop
+from opensvc_hb.core import (
+    disk_loss,
+    duplicate_node,
+    handover,
+    instance_health,
+    membership,
+    next_start,
+    pending_stop,
+    promises,
+    shutdown,
+)
 from opensvc_hb.core.instance import Instance
 
 OWNERS = {
@@ -18,14 +29,20 @@ OWNERS = {
     "disk_loss": disk_loss,
     "switchover": handover,
     "health": instance_health,
+    "ack": membership,
+    "promise": promises,
+    "name_queries": duplicate_node,
+    "duplicates": duplicate_node,
+    "shutdown": shutdown,
 }
 """The owner of the record in each of these fields."""
 INSTANCE_FIELDS_MAX = 25
 
 
 def sets_field(call, field, owner):
-    """Tell whether a call sets the field to anything but the result of a function of its owner."""
-    return any(k.arg == field and not ast.unparse(k.value).startswith(f"{owner}.") for k in call.keywords)
+    """Tell whether a call sets the field to anything but an empty record, or a value from its owner."""
+    values = [ast.unparse(keyword.value) for keyword in call.keywords if keyword.arg == field]
+    return any(not re.match(rf"{owner}\.|[A-Z]\w+\(\)$", value) for value in values)
 
 
 @pytest.fixture(scope="module")

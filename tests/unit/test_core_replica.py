@@ -22,7 +22,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import ReplicaTold, SlotView, Ticked
 from opensvc_hb.core.instance import Replica, obstacle
 from opensvc_hb.core.messages import CANNOT_START, COPY_IS_OLD
-from opensvc_hb.core.node_state import Claim, Lease, Liveness
+from opensvc_hb.core.node_state import Claim, Lease, Liveness, PeerAck
 from opensvc_hb.core.replica import Proof, proof
 from opensvc_hb.core.states import State, Verb
 from opensvc_hb.core.step import step
@@ -40,7 +40,7 @@ def node(state, seen=WHOLE, theirs=State.STOPPED, links=("net", "dio"), liveness
     made = replace(made, services={"svc1": service})
     replica = None if seen is None else Replica(seen, NOW - 0.5, 190)
     instance = make_instance(state, epoch=3, highest_epoch=3, replica=replica)
-    other = make_peer(made, [make_entry(theirs, epoch=3)], liveness, acked=180, **peer)
+    other = make_peer(made, [make_entry(theirs, epoch=3)], liveness, ack=PeerAck(180), **peer)
     held = {"lease": Lease(NOW + 2.0, NOW, "its slot"), "held_from": 10.0}
     return make_node(made, [instance], other, **held)
 
@@ -59,7 +59,7 @@ def given_up(state):
 )
 def test_nothing_starts_from_a_copy_that_is_old_or_unknown(seen, why):
     """The other node is off: the lease is claimed for a whole copy alone."""
-    state = node(State.STOPPED, seen, liveness=Liveness.UNKNOWN, acked_at=None)
+    state = node(State.STOPPED, seen, liveness=Liveness.UNKNOWN)
     instance = state.instances["svc1"]
     assert obstacle(state.config.services["svc1"], instance).startswith(why)
     assert ("F2" in rule_ids(state, NOW)) is bool(why)
@@ -100,7 +100,7 @@ def test_who_hears_since_the_loss_that_it_runs_there_gives_its_copy_up():
     state, _ = step(node(State.STOPPED, CUT, State.STARTED), Ticked(), NOW)
     assert not given_up(state)
     heard = node(State.STOPPED, CUT, State.STARTED)
-    peers = {"deb2": replace(heard.peers["deb2"], acked=190)}
+    peers = {"deb2": replace(heard.peers["deb2"], ack=PeerAck(190))}
     state, effects = step(replace(heard, peers=peers), Ticked(), NOW)
     assert given_up(state)
     assert entry_of(effects).file == CANNOT_START, "it is marked by others: until then that is no proof"
@@ -114,7 +114,7 @@ def test_a_forced_copy_is_given_up_while_the_service_runs_on_the_other_node():
     state, _ = step(node(State.STOPPED, forced), Ticked(), NOW)
     assert not given_up(state)
     heard = node(State.STOPPED, forced, State.STARTED)
-    peers = {"deb2": replace(heard.peers["deb2"], acked=190)}
+    peers = {"deb2": replace(heard.peers["deb2"], ack=PeerAck(190))}
     state, _ = step(replace(heard, peers=peers), Ticked(), NOW)
     assert given_up(state)
 
@@ -131,7 +131,7 @@ def test_a_forced_copy_is_given_up_while_the_service_runs_on_the_other_node():
 )
 def test_who_has_not_held_its_lease_since_then_gives_its_copy_up(seen, held_from, until, gives_up):
     """Whether anything runs here or not: the other node may have claimed it, and gone on alone."""
-    state = node(State.STOPPED, seen, liveness=Liveness.UNKNOWN, acked_at=None)
+    state = node(State.STOPPED, seen, liveness=Liveness.UNKNOWN)
     state = replace(state, lease=replace(state.lease, until=until), held_from=held_from)
     state, _ = step(state, Ticked(), NOW)
     assert given_up(state) is gives_up
@@ -153,7 +153,7 @@ def test_a_copy_in_use_is_never_given_up():
 
 def silent(**claim):
     """A node whose service waits for a silent peer, whose slot was read a moment ago."""
-    state = node(State.STARTED, CUT, liveness=Liveness.UNKNOWN, acked_at=None)
+    state = node(State.STARTED, CUT, liveness=Liveness.UNKNOWN)
     slot = SlotView(digest=b"x", unchanged_since=NOW - 20, read_at=NOW - 0.1, incarnation=3)
     peer = replace(state.peers["deb2"], slot=slot, claim=Claim(NOW - 1, NOW + 1, **claim) if claim else None)
     return replace(state, peers={"deb2": peer})
@@ -198,7 +198,7 @@ def test_the_word_of_a_living_node_counts_since_the_loss():
     told = {"svc1": make_entry(State.STOPPED, file=COPY_IS_OLD, unable="old")}
     state = node(State.STARTED, CUT, table=told)
     assert proof(state, "svc1", NOW) is Proof.NONE
-    state = replace(state, peers={"deb2": replace(state.peers["deb2"], acked=190)})
+    state = replace(state, peers={"deb2": replace(state.peers["deb2"], ack=PeerAck(190))})
     assert proof(state, "svc1", NOW) is Proof.OLD_THERE
     connected = node(State.STARTED, WHOLE, table=told)
     assert proof(connected, "svc1", NOW) is Proof.NONE, (

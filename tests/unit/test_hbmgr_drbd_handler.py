@@ -12,7 +12,7 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.core.events import ReplicaTold
 from opensvc_hb.core.instance import Replica
 from opensvc_hb.core.messages import COPY_IS_OLD
-from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.node_state import Liveness, PeerAck
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -48,7 +48,7 @@ def node(state=State.STARTED, theirs=State.STOPPED, mark="", told=None, **peer):
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
     cut = Replica(told or ReplicaTold("svc1", is_cut=True, connected_at=NOW), NOW - 60, 190)
     other = make_peer(
-        config, [make_entry(theirs, file=mark, unable="old" if mark else "")], acked=200, **peer
+        config, [make_entry(theirs, file=mark, unable="old" if mark else "")], ack=PeerAck(200), **peer
     )
     return make_node(config, [make_instance(state, replica=cut)], other)
 

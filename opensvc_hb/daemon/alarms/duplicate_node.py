@@ -17,7 +17,7 @@ def duplicate_names(sight: AlarmInput) -> Iterator[Alarm]:
     if state.look is not None and state.look.trace_at is not None:
         what = f"another machine uses the name {name} ({state.look.trace}), so nothing starts here"
         yield Alarm("duplicate-node", f"{what}: rename one of the two; first type there:", _END, subject=name)
-    elif state.twin_at is not None and sight.now - state.twin_at < TWIN_SHOWN_S:
+    elif state.duplicates.seen_at is not None and sight.now - state.duplicates.seen_at < TWIN_SHOWN_S:
         what = f"another machine sends heartbeats as {name}: rename it"
         yield Alarm("duplicate-node", f"{what}; first type there:", _END, subject=name)
     for peer in state.peers.values():

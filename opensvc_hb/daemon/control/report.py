@@ -114,7 +114,7 @@ def _peer(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: float) -
         "same_configuration": not peer.config_digest or peer.config_digest == state.config.digest,
         "runs_openha": peer.is_legacy,
         "restarting_for_s": (
-            None if peer.promised_until is None else round(max(0.0, peer.promised_until - now), 3)
+            None if peer.promise.until is None else round(max(0.0, peer.promise.until - now), 3)
         ),
         "waiting_for_s": round(waits, 3) if peer.liveness is Liveness.WAITING else None,
         "confirmed_dead": peer.confirmed_dead,
