@@ -31,6 +31,15 @@ def room_problem(root: Root) -> str:
     return complaint((root.var, root.log, root.outputs))
 
 
+def process_problem() -> str:
+    """Return why no process can be created, "" if one can. A thread is cheaper, and has the same limits."""
+    try:
+        threading.Thread(name="fork-probe", daemon=True).start()
+    except RuntimeError:
+        return "this node cannot create processes, so it cannot start, stop or monitor services"
+    return ""
+
+
 @dataclass(eq=False)
 class NodeHealth:
     """The thread that checks this node's health."""
@@ -44,6 +53,7 @@ class NodeHealth:
 
     def __post_init__(self) -> None:
         self.room = ""  # what the last look at the folders said
+        self.processes = ""  # the last result of `process_problem`
         self._cards = b""
         self._told = self._seen = ""
         self._closing = threading.Event()
@@ -56,7 +66,7 @@ class NodeHealth:
 
     def look(self) -> None:
         """Check the node once; a change is reported when the next check confirms it."""
-        self.room = self.look_at_room()
+        self.room, self.processes = self.look_at_room(), process_problem()
         why, before = self.judge(self.room), self._seen
         self._seen = why
         if bool(why) is bool(before) is not bool(self._told):

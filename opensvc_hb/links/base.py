@@ -95,6 +95,7 @@ class Links:
         host: Optional[Host] = None,
         # returns why the disk of a link of ours must not be written, "" when it may
         objection: Callable[[Link], str] = lambda _link: "",
+        former: Iterable[Link] = (),  # to and from removed nodes: used and counted, but they cause no events
     ) -> None:
         self._services = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
@@ -114,17 +115,20 @@ class Links:
         )
         self._carriers = carriers
         self._own_lines: List[Listener] = []
-        self._threads = [self._thread_of(link) for link in config.links]
-        self._senders = [thread for thread in self._threads if isinstance(thread, Sender)]
+        self._threads = [self._thread_of(link, self._around) for link in config.links]
         self._listeners = [thread for thread in self._threads if isinstance(thread, Listener)]
+        for link in former:
+            mute = self._around._replace(put=lambda _event: None, decoders={link.node: TableDecoder()})
+            self._threads.append(self._thread_of(link, mute))
+        self._senders = [thread for thread in self._threads if isinstance(thread, Sender)]
         for sender in self._senders:
             if sender.link.type.is_disk:
                 sender.objection = partial(objection, sender.link)
         self._introduce()
 
-    def _thread_of(self, link: Link) -> Union[Sender, Listener]:
-        make = make_sender if link.node == self._around.node else make_listener
-        return make(link, self._carrier_of(link), self._around)
+    def _thread_of(self, link: Link, around: LinkContext) -> Union[Sender, Listener]:
+        make = make_sender if link.node == around.node else make_listener
+        return make(link, self._carrier_of(link), around)
 
     def _carrier_of(self, link: Link) -> Union[Carrier, SlotCarrier]:
         around = self._around

@@ -145,6 +145,20 @@ def test_an_answer_may_come_later_from_another_thread(path):
         assert json.loads(answers.readline())["text"] == "late"
 
 
+def test_clients_are_answered_in_turn_when_no_thread_can_be_made(path, monkeypatch):
+    """A client that stays connected does not keep the next one waiting."""
+
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    with serving(path):
+        monkeypatch.setattr(threading.Thread, "start", refuse)
+        with connected(path) as (connection, answers):
+            connection.sendall(line_of("echo", text="first"))
+            assert json.loads(answers.readline())["text"] == "first"
+            assert ask(path, "echo", text="second")["text"] == "second"
+
+
 def test_only_the_first_answer_counts(path):
     """A second answer to one request is ignored, also while the next request waits."""
     with serving(path) as server, connected(path) as (connection, answers):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from dataclasses import replace
 
 import pytest
@@ -35,6 +36,25 @@ def test_what_lasts_is_told_once_and_what_passes_is_not():
     for _ in range(9):
         health.look()
     assert told == [NodeAils("another"), NodeAils("")]
+
+
+def test_a_node_that_cannot_fork_reports_it(monkeypatch):
+    """A leak has used up the process numbers."""
+
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    told = []
+    health = NodeHealth(lambda: "", lambda _room: health.processes, told.append)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        health.look()
+        health.look()
+    sight = AlarmInput(make_node(make_config()), NOW, Notices(processes=health.processes))
+    assert "cannot-fork" in [alarm.id for alarm in alarms(sight)]
+    health.look()
+    health.look()
+    assert [bool(event.why) for event in told] == [True, False]
 
 
 def test_hardware_addresses_are_told_when_they_change():

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import queue
+import shutil
 from dataclasses import replace
 
 import pytest
 from core_builders import NOW, make_config, make_node, make_peer
-from waiting import LIMIT_S
+from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.config import Protocol, Service, TakeoverPolicy
 from opensvc_hb.core.events import ConfigurationChanged
 from opensvc_hb.core.node_state import Legacy
 from opensvc_hb.daemon.advice import guard_notes
 from opensvc_hb.daemon.configuration.composing import combine, compose, too_much
+from opensvc_hb.daemon.configuration.file_check import FileCheck
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.reloading import Configuration
 from opensvc_hb.daemon.control.report import link_document
@@ -234,6 +236,63 @@ def test_a_reload_that_takes_protection_away_needs_a_word(running):
     assert inbox.empty()
     assert reload("takeover = automatic", is_final=True).lost == ()
     assert inbox.get(timeout=LIMIT_S).event.config.policies.takeover is TakeoverPolicy.AUTOMATIC
+
+
+def replace_folder_without_monitor(hb):
+    shutil.copytree(hb.rename(hb.with_name("old")), hb, ignore=shutil.ignore_patterns("monitor"))
+
+
+def spoil_target_of_link(hb):
+    (hb / "hb.conf").unlink()
+    (hb / "hb.conf").symlink_to(hb.parents[1] / "deployed")
+    (hb / "hb.conf").write_text("[hb]\nnotfy = /bin/true\n")
+
+
+@pytest.mark.parametrize(
+    ("spoil", "expected"),
+    [
+        (lambda hb: (hb / "key").chmod(0o644), "lets others read the key"),
+        (lambda hb: (hb / "hb.conf").write_text(""), "takeover = ask would be lost"),
+        (replace_folder_without_monitor, "hb/monitor"),
+        (spoil_target_of_link, "notfy"),
+    ],
+)
+def test_spoilt_cluster_files_are_reported_without_a_reload(running, spoil, expected):
+    """The second check reports them, because a file may be half written at the first one."""
+    reload, _, _ = running
+    loaded = reload("takeover = ask")
+    check = FileCheck(reload.configuration)
+    spoil(reload.configuration.root.hb)
+    check.check()
+    assert check.errors == ()
+    check.check()
+    [error] = check.errors
+    assert expected in error
+    assert reload.configuration.loaded is loaded
+
+
+def test_the_check_reads_missed_services_but_puts_no_cluster_file_in_force(running):
+    """The watch is blind once /etc/opensvc was replaced."""
+    reload, _, inbox = running
+    root = reload.configuration.root
+    (root.hb / "hb.conf").write_text("[hb]\ntakeover = ask\n")
+    (root.etc / "svc002.env").touch()
+    reload.agent.declared = services(3)
+    FileCheck(reload.configuration).check()
+    config = inbox.get(timeout=LIMIT_S).event.config
+    assert (len(config.services), config.policies.takeover) == (3, TakeoverPolicy.AUTOMATIC)
+
+
+def test_a_refusal_ends_when_the_files_are_as_they_were(running):
+    """Configuration management has rewritten hb.conf while the daemon read it."""
+    reload, _, _ = running
+    reload("")
+    conf = reload.configuration.root.hb / "hb.conf"
+    text = conf.read_text()
+    assert reload("takeo").refused
+    conf.write_text(text)
+    FileCheck(reload.configuration).check()
+    wait_for(lambda: not reload.configuration.loaded.problems, "the alarm to end")
 
 
 def test_a_service_that_was_removed_is_not_waited_for(running):

@@ -30,6 +30,7 @@ from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 SUBJECTS: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     peers.not_understood,
     duplicate_node.duplicate_names,
+    peers.removed_but_running,
     node.openha_runs_here,
     unnoticed.takeovers,
     services.by_rule,

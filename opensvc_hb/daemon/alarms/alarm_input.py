@@ -10,6 +10,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Dict, FrozenSet, Mapping, NamedTuple, Optional, Sequence
 
+from opensvc_hb.core.config import Link
 from opensvc_hb.core.negotiation import holding_rule
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.situation import Rule
@@ -59,6 +60,8 @@ class Notices:
     store: str = ""  # why states are not stored, "" when they are
     spared: str = ""  # why states are kept in memory alone, "" when they are on the disk
     room: str = ""  # why programs cannot write their files here, "" when they can
+    processes: str = ""  # why no process can be created here, "" when one can
+    former_links: Sequence[Link] = ()  # to and from nodes that were removed from the cluster
     agent: str = ""  # why the installed agent can start nothing here, "" when it can, or none drives
     slow_agent: str = ""  # that the installed agent answers late, "" when it does not
     damaged: str = ""  # why what an earlier daemon had stored could not be read, "" when it could

@@ -39,6 +39,8 @@ def ailing(sight: AlarmInput) -> Iterator[Alarm]:
     if notices.room:
         what = f"programs cannot write their files here, and services may fail to start: {notices.room}"
         yield Alarm("disk-full", what)
+    if notices.processes:
+        yield Alarm("cannot-fork", f"{notices.processes}; look:", "systemd-cgtop --order=tasks -n 1")
     if notices.agent:
         what = f"this node can start nothing: {notices.agent}; look:"
         yield Alarm("agent-unusable", what, "hbmgr agent check")

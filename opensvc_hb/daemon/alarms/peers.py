@@ -40,6 +40,15 @@ def not_understood(sight: AlarmInput) -> Iterator[Alarm]:
         yield Alarm("peer-runs-openha", what, f"hbmgr reload{insists}", subject=node)
 
 
+def removed_but_running(sight: AlarmInput) -> Iterator[Alarm]:
+    """Report each node that was removed from the cluster, and still sends heartbeats."""
+    heard = {name: each.last_at for name, each in sight.counters.items() if each.last_at is not None}
+    links = [k for k in sight.notices.former_links if k.id in heard and sight.now < heard[k.id] + k.timeout_s]
+    for node in sorted({link.node for link in links} - {sight.state.config.node}):
+        what = f"{node} was removed, but its daemon runs, and starts services if its networks fail; there:"
+        yield Alarm("removed-node-runs", what, "hbmgr leave; rm /etc/opensvc/hb/key", subject=node)
+
+
 def unheard(sight: AlarmInput) -> Iterator[Alarm]:
     """Report each node that is not heard on every link, or does not hear us."""
     for peer in sight.state.peers.values():

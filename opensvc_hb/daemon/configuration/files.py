@@ -7,7 +7,7 @@ Runs in: commands, the main thread until the daemon runs, then the configuration
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, List, Optional, Tuple, TypeVar
 
@@ -33,7 +33,7 @@ class ClusterFiles:
     links: Tuple[Link, ...]
     keyring: keys.Keyring
     settings: Settings
-    notes: Tuple[str, ...] = ()  # accepted, but worth saying (an image file in place of a disk)
+    notes: Tuple[str, ...] = field(default=(), compare=False)  # accepted, but worth saying
     services: Services = NO_SERVICES  # the services file. What is wrong with it keeps back nothing else.
 
     @property

@@ -76,6 +76,9 @@ def _suffix(root: Root, svcname: str) -> str:
 class LostProtectionError(HbError):
     """The files are valid, but would remove protection, so an operator must confirm the change."""
 
+    def __init__(self, lost: Sequence[str]) -> None:
+        super().__init__(f"/etc/opensvc/hb/: {'; '.join(lost)}; to take it anyway: hbmgr reload --force")
+
 
 class RefusedFenceError(HbError):
     """A fence agent is missing, or rejects its settings in hb.conf; detected now, not at a takeover."""
@@ -123,11 +126,12 @@ class Configuration:
         done: Callable[[Loaded], None] = lambda _loaded: None,
         is_final: bool = False,
         forget: Tuple[str, ...] = (),
+        only_services: bool = False,
     ) -> None:
         """Request a reload of the whole configuration; safe in a signal handler."""
         # `is_final`: take what the files say although protection is lost, or services are forgotten.
         # `forget`: these services, by name in the heartbeat, were removed, and are not waited for.
-        self._requests.put(_Request(done, is_final, forget))
+        self._requests.put(_Request(done, is_final, forget, only_services))
 
     def compare_holdings(self, svcname: str, found: List[str]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
@@ -135,7 +139,7 @@ class Configuration:
         # If one reload has not removed a difference, a second one would not.
         if pair[0] != pair[1] and self._compared.get(svcname) != pair and self._requests.empty():
             self._compared[svcname] = pair
-            self._requests.put(_Request(lambda _loaded: None, False, (), only_services=True))
+            self.reload(only_services=True)
         elif pair[0] == pair[1]:
             self._compared.pop(svcname, None)
 
@@ -205,8 +209,7 @@ class Configuration:
         without_key = self.who_lacks(files.keyring.sealing.mark)
         lost = losses(before.config, loaded.config, before.files.keyring, files.keyring, without_key)
         if lost and not is_final:
-            what = f"/etc/opensvc/hb/: {'; '.join(lost)}; to take it anyway: hbmgr reload --force"
-            self._refuse(LostProtectionError(what), lost)
+            self._refuse(LostProtectionError(lost), lost)
             return
         loaded = replace(loaded, waiting=waiting_for_restart(files.settings, self._at_start), seen=seen)
         if only_services and before.refused:

@@ -35,14 +35,14 @@ Look = FrozenSet[Tuple[str, int, int]]
 
 
 def look_of(root: Root) -> Look:
-    """Return path, size and mtime of the services' files; an unreadable directory counts as empty."""
+    """Return path, size and ctime of the services' files; an unreadable directory counts as empty."""
     found = set()
     for directory in (root.etc, *root.namespace_folders()):
         with contextlib.suppress(OSError), os.scandir(directory) as entries:
             for entry in entries:
                 with contextlib.suppress(FileNotFoundError):
                     status = entry.stat()
-                    found.add((entry.path, status.st_size, status.st_mtime_ns))
+                    found.add((entry.path, status.st_size, status.st_ctime_ns))
     return frozenset(found)
 
 

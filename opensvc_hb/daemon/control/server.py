@@ -179,10 +179,8 @@ class ControlServer:
         self._clients[client] = thread
         try:
             thread.start()
-        except RuntimeError as error:  # the system has no more threads for us
-            log.warning("control socket: a caller is sent away: %s", error)
-            del self._clients[client]
-            client.socket.close()
+        except RuntimeError:  # the system has no more threads for us, and an operator wants to know why
+            self._serve(client, only_once=True)
 
     def _has_room(self) -> bool:
         """Tell whether another client fits; a closed or idle connection is dropped to make room."""
@@ -206,12 +204,12 @@ class ControlServer:
             thread.join(max(0.0, until - time.monotonic()))
             client.end(socket.SHUT_RDWR)
 
-    def _serve(self, client: ClientConnection) -> None:
+    def _serve(self, client: ClientConnection, only_once: bool = False) -> None:
         """Answer one client until it disconnects, is too slow, or the daemon ends."""
         limits = self._limits
         try:
             while not self._is_stopping.is_set():
-                line = client.read_line(limits.line_bytes, limits.idle_s, limits.slow_s)
+                line = client.read_line(limits.line_bytes, 1.0 if only_once else limits.idle_s, limits.slow_s)
                 if line is None:
                     return
                 reply = client.new_request()
@@ -224,8 +222,8 @@ class ControlServer:
                     data = encode_answer(answer)
                 client.socket.settimeout(limits.slow_s)
                 client.socket.sendall(data)
-                if len(line) > limits.line_bytes:
-                    return  # where the next request begins is not known any more
+                if only_once or len(line) > limits.line_bytes:
+                    return  # after a line that was too long, the start of the next request is unknown
         except OSError:
             return  # it is gone, or too slow
         finally:

@@ -1,0 +1,63 @@
+"""Could a new daemon start from the cluster's files as they are now? Changed files are not put in force.
+
+The files are read at intervals: inotify misses a replaced folder, a link's target, and files that hb.conf
+names. Runs in: a thread of its own, because a file system or a name service may hang.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import Tuple
+
+from opensvc_hb.daemon.configuration.composing import compose
+from opensvc_hb.daemon.configuration.files import read_cluster_files
+from opensvc_hb.daemon.configuration.protection import losses
+from opensvc_hb.daemon.configuration.reloading import Configuration, LostProtectionError
+from opensvc_hb.daemon.configuration.watch import look_of
+from opensvc_hb.errors import HbError
+from opensvc_hb.printable import one_for_each_file
+
+INTERVAL_S = 10.0
+
+
+class FileCheck:
+    """Reports errors of the cluster's files, and reloads services whose change the watch has missed."""
+
+    def __init__(self, configuration: Configuration) -> None:
+        self.errors: Tuple[str, ...] = ()  # found twice in a row: a file may be half written for a moment
+        self.closing = threading.Event()
+        self._configuration = configuration
+        self._last_errors: Tuple[str, ...] = ()
+        self._last_seen: object = None
+
+    def start(self) -> None:
+        threading.Thread(target=self._run, name="file-check", daemon=True).start()
+
+    def check(self) -> None:
+        root, loaded = self._configuration.root, self._configuration.loaded
+        node, services = loaded.config.node, tuple(loaded.config.services.values())
+        try:
+            files = read_cluster_files(root, node, with_machine=False, may_be_late=lambda _link: True)
+            if files.links != loaded.files.links:  # only then are disks opened
+                read_cluster_files(root, node, may_be_late=lambda _link: True)
+            lost = losses(loaded.config, compose(node, files, services), loaded.files.keyring, files.keyring)
+            if lost:
+                raise LostProtectionError(lost)
+        except HbError as error:
+            errors = tuple(one_for_each_file(error.each_line()))
+        else:
+            errors = tuple(map(str, (*files.settings.late, *files.services.errors[:1])))
+            seen = (look_of(root), loaded.refused)
+            if seen not in ((loaded.seen, False), self._last_seen):
+                # If the files are as they were, a complete reload only ends the alarm of a refused one.
+                self._configuration.reload(only_services=files != loaded.files)
+            self._last_seen = seen
+        self.errors, self._last_errors = errors if self._last_errors else (), errors
+
+    def _run(self) -> None:
+        while not self.closing.wait(INTERVAL_S):
+            try:
+                self.check()
+            except Exception:  # the top of a thread
+                logging.getLogger("configuration").exception("the cluster's files could not be checked")
