@@ -324,6 +324,9 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     peers = rivals(turn.seen(), instance)
     epoch = next_epoch(instance, any(peer.liveness in GIVEN_UP for peer in peers))
     instance = replace(instance, epoch=epoch, highest_epoch=epoch)
+    entries = [peer.table[service.name] for peer in peers if service.name in peer.table]
+    _, last_run = max(((entry.epoch, entry.file) for entry in entries), default=(0, ""))
+    instance = next_start.await_file(instance, "" if last_run == service.file else last_run)
     instance = change_state(turn, instance, State.STARTING, reason, rule)
     by = _permitted_until(turn, peers)
     turn.run(instance, ActionVerb.START, Purpose.RULE, State.STARTED, service.start_limit_s, by)

@@ -28,6 +28,10 @@ def request_retry(instance: Instance, is_requested: bool = True) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, retry_requested=is_requested))
 
 
+def await_file(instance: Instance, digest: str) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, awaited_file=digest))
+
+
 def pause(instance: Instance, until: Optional[float]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, paused_until=until))
 

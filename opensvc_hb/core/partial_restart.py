@@ -5,6 +5,8 @@ started. A service that is frozen while started, was only declared to run, or ma
 
 An operator on another node learns the result, and what is still down (`Entry.unable`). If nothing could be
 started, the start has failed like any other, and another node tries.
+
+The same happens if a service was started from half a file, once the file is again as the last owner had it.
 """
 
 from __future__ import annotations
@@ -25,10 +27,19 @@ from opensvc_hb.errors import ExitCode
 
 def progress(turn: Turn, name: str) -> None:
     """Probe a started service if an operator has ordered `on` or `start` and no action is running."""
-    instance = turn.instances[name]
+    instance, file = turn.instances[name], turn.config.services[name].file
+    if file and file == instance.next_start.awaited_file and instance.state is State.STARTED:
+        instance = turn.put(next_start.request_retry(next_start.await_file(instance, "")))
     is_free = instance.action is None and instance.verified and not turn.going
     if instance.next_start.retry_requested and instance.state in UP and is_free:
         turn.run(instance, ActionVerb.VERIFY, Purpose.MEND, instance.state, VERIFY_LIMIT_S)
+
+
+def file_changed(turn: Turn, instance: Instance, old_digest: str) -> None:
+    """Await the old file if it changed during a start: a worker reads the file sooner than the daemon."""
+    is_recent = instance.state is State.STARTED and turn.now < instance.since + 2.0
+    if (is_recent or instance.state is State.STARTING) and not instance.next_start.awaited_file:
+        turn.put(next_start.await_file(instance, old_digest))
 
 
 def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:

@@ -1,0 +1,62 @@
+"""A service that was started from half a file gets its other resources when the file is whole."""
+
+from dataclasses import replace
+
+from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
+
+from opensvc_hb.core import effects as fx
+from opensvc_hb.core.events import ActionFinished, ActionResult, ConfigurationChanged, Ticked
+from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.step import step
+
+
+def with_file(digest):
+    config = make_config()
+    return replace(config, services={"svc1": replace(config.services["svc1"], file=digest)})
+
+
+def finish(state, effects, avail, now):
+    [run] = only(effects, fx.RunAction)
+    return step(state, ActionFinished("svc1", run.action_id, run.verb, ActionResult.DONE, avail), now)
+
+
+def take_over(digest):
+    """Return a node that has taken the service over from a peer whose file was `whole`."""
+    config = with_file(digest)
+    peer = make_peer(config, [make_entry(State.STARTED, 3, file="whole")], Liveness.UNKNOWN)
+    state, effects = step(make_node(config, [make_instance(State.STOPPED)], peer), Ticked(), NOW)
+    state, _ = finish(state, effects, Avail.UP, NOW)
+    assert state.instances["svc1"].state is State.STARTED
+    return state
+
+
+def change_file(state, digest, now):
+    return step(replace(state, last_at=now), ConfigurationChanged(with_file(digest)), now)
+
+
+def verbs(effects):
+    return [run.verb for run in only(effects, fx.RunAction)]
+
+
+def test_the_rest_starts_once_when_the_file_is_as_the_last_owner_had_it():
+    """A file that is still incomplete starts nothing."""
+    state, effects = change_file(take_over("half"), "more", NOW + 10)
+    assert verbs(effects) == []
+    state, effects = finish(*change_file(state, "whole", NOW + 11), Avail.MIXED, NOW + 11)
+    assert verbs(effects) == [ActionVerb.START]
+    state, _ = finish(state, effects, Avail.UP, NOW + 11)
+    state, _ = change_file(state, "edit", NOW + 20)
+    assert verbs(change_file(state, "whole", NOW + 21)[1]) == []
+
+
+def test_the_daemon_may_see_half_a_file_only_after_the_start():
+    """The daemon reads files once they have been quiet for a moment."""
+    state, _ = change_file(take_over("whole"), "half", NOW + 0.3)
+    assert verbs(change_file(state, "whole", NOW + 10)[1]) == [ActionVerb.VERIFY]
+
+
+def test_an_edit_of_a_running_service_starts_nothing():
+    """Nor does the edit that takes it back."""
+    state, effects = change_file(take_over("whole"), "edit", NOW + 10)
+    assert verbs(effects) == verbs(change_file(state, "whole", NOW + 11)[1]) == []
