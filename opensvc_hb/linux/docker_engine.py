@@ -15,7 +15,7 @@ from urllib.parse import quote
 from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
 
 LOOK_LIMIT_S = 10.0  # how long a whole look may take: a status has a bounded time
-# The same for everything else, beyond the grace of a stop: one that hangs holds up no switch.
+# The limit of each order but a start, beyond the grace of a stop: one that hangs holds up no switch.
 ACT_LIMIT_S = 60.0
 SHORT_ID_DIGITS = 12
 _KIND = "sha256:"

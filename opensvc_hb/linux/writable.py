@@ -14,7 +14,6 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, parse_mountinfo
 
 ROOM_BYTES = 1 << 20  # with less than this a program that writes when it starts may fail
-_UNUSED_ATTRIBUTE = "user.opensvc_hb.never_set"
 
 
 def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
@@ -55,7 +54,7 @@ def is_given_up(mount: Mount, sys_path: Path = Path("/sys")) -> bool:
         # frozen, so it is tried only after an error. The kernel counts no errors of a lost or read-only disk.
         errors = text_of(sys_path / "fs/ext4" / disk.resolve().name / "errors_count")
         is_suspect = mount.fs_type != "xfs" and (errors, text_of(disk / "ro")) != ("0", "0")
-        (os.removexattr if is_suspect else os.getxattr)(mount.mount_point, _UNUSED_ATTRIBUTE)
+        (os.removexattr if is_suspect else os.getxattr)(mount.mount_point, "user.opensvc_hb.never_set")
     except OSError as error:
         return error.errno in (errno.EIO, errno.EROFS)
     return False

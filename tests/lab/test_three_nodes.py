@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import released
+from lab import LIMIT_S
 from lab_config import ProbeService
 from ssh_node import SshNodes
 
@@ -189,6 +190,15 @@ def test_a_node_is_replaced_and_another_one_leaves_for_good(trio):
             node.write(f"etc/opensvc/hb/{file}", "".join(line for line in lines if not line.startswith("n1")))
         node.hbmgr("reload", "--force").check()
     trio.wait(lambda: set(n3.status()["peers"]) == {"n2"}, "n1 is forgotten")
+    n1.daemon.wait(LIMIT_S)
+    n1.start_daemon()
+    trio.wait(lambda: "n1 was removed" in alarms(n3), "n3 reports the removed node")
+    n1.hbmgr("leave").check()
+    n1.daemon.wait(LIMIT_S)
+    (n1.root / "etc/opensvc/hb/key").unlink()
+    assert "key: does not exist" in n1.hbmgr("daemon").err
+    assert n1.svcmgr("-s", "all", "start").status != 0
+    assert runs_on(trio, "all") == ["n2"]
     n3.hbmgr("unfreeze", "s12").check()
     n2.kill()
     trio.wait(lambda: runs_on(trio, "all") == ["n3"], "the last one has it")

@@ -6,9 +6,11 @@ from core_builders import NOW, make_config, make_entry, make_instance, make_node
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import ActionFinished, ActionResult, ConfigurationChanged, Ticked
+from opensvc_hb.core.negotiation import act
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
+from opensvc_hb.core.turn import Turn
 
 
 def with_file(digest):
@@ -25,14 +27,17 @@ def take_over(digest):
     """Return a node that has taken the service over from a peer whose file was `whole`."""
     config = with_file(digest)
     peer = make_peer(config, [make_entry(State.STARTED, 3, file="whole")], Liveness.UNKNOWN)
-    state, effects = step(make_node(config, [make_instance(State.STOPPED)], peer), Ticked(), NOW)
-    state, _ = finish(state, effects, Avail.UP, NOW)
+    turn = Turn(make_node(config, [make_instance(State.STOPPED)], peer), NOW)
+    act(turn, "svc1")
+    state, _ = finish(*turn.close(), Avail.UP, NOW)
     assert state.instances["svc1"].state is State.STARTED
     return state
 
 
 def change_file(state, digest, now):
-    return step(replace(state, last_at=now), ConfigurationChanged(with_file(digest)), now)
+    while state.last_at + 0.5 < now:  # a longer gap would count as a stall
+        state, _ = step(state, Ticked(), state.last_at + 0.5)
+    return step(state, ConfigurationChanged(with_file(digest)), now)
 
 
 def verbs(effects):

@@ -137,11 +137,8 @@ class DiskMd(Resource):
             self.context.info(f"{self.label} is already up")
             return
         device = f"/dev/md/{self.uuid.replace(':', '')[:NAME_CHARS]}"
-        must(
-            self.context,
-            ["mdadm", "--assemble", device, f"--uuid={self.uuid}"],
-            self.context.limit_s("start"),
-        )
+        argv = ["mdadm", "--assemble", device, f"--uuid={self.uuid}"]
+        must(self.context, argv, self.context.limit_s("start"))
         for _ in range(STOP_COUNT):
             self.activated = self._found()[1] not in _GONE
             if self.activated:

@@ -239,11 +239,8 @@ class DiskVg(Resource):
             self.context.warning(f"{self.name} had the tag of {', '.join(foreign)}: replaced")
         if group.tags != (self.tag,):
             removed = [word for tag in foreign for word in ("--deltag", f"@{tag}")]
-            must(
-                self.context,
-                ["vgchange", *removed, "--addtag", f"@{self.tag}", self.name],
-                self.context.limit_s("start"),
-            )
+            argv = ["vgchange", *removed, "--addtag", f"@{self.tag}", self.name]
+            must(self.context, argv, self.context.limit_s("start"))
         self._must_be_ours(self._existing())
 
     def _must_be_ours(self, group: lvm.VolumeGroup) -> None:
@@ -299,9 +296,8 @@ class DiskVg(Resource):
 
     def _remove_tag(self) -> None:
         """Remove our tag; if that fails, only a start by hand on another node is refused."""
-        result = attempt(
-            self.context, ["vgchange", "--deltag", f"@{self.tag}", self.name], self.context.limit_s("stop")
-        )
+        argv = ["vgchange", "--deltag", f"@{self.tag}", self.name]
+        result = attempt(self.context, argv, self.context.limit_s("stop"))
         if result.status != 0:
             self.context.warning(f"{self.name} keeps the tag of {self.tag}")
 

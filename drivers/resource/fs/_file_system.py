@@ -285,11 +285,8 @@ class FileSystem(Resource):
                     self.context.warning(f"{self.dev} is mounted on {mount.mount_point}, too")
             if self.is_shared and len(on_top_first(table, own)) > len(own):
                 # what is mounted on it is seen on the other places, too, and must stay there
-                must(
-                    self.context,
-                    ["mount", "--make-rprivate", own[-1].mount_point],
-                    self.context.limit_s("stop"),
-                )
+                argv = ["mount", "--make-rprivate", own[-1].mount_point]
+                must(self.context, argv, self.context.limit_s("stop"))
             unmounting.unmount(table, own, siblings_of(self.context, self.rid, table))
             table = self.mounts()
             own = self.own_mounts(table)

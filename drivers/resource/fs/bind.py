@@ -36,11 +36,8 @@ class FsBind(FileSystem):
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
         if volume_of(self.mnt) and not Path(self.mnt).exists():
             for engine in (engine for engine, home in self._engines() if is_below(self.mnt, [home])):
-                must(
-                    self.context,
-                    [engine, "volume", "create", volume_of(self.mnt)],
-                    self.context.limit_s("start"),
-                )
+                argv = [engine, "volume", "create", volume_of(self.mnt)]
+                must(self.context, argv, self.context.limit_s("start"))
         super().make_mount_point()
 
     def concerns(self) -> Tuple[str, ...]:
@@ -56,9 +53,7 @@ class FsBind(FileSystem):
         """Yield each container engine that answers, with its data directory."""
         for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
             with contextlib.suppress(ActionError):
-                done = self.context.run(
-                    [engine, "info", "--format", f"{{{{.{field}}}}}"], self.context.limit_s("start")
-                )
+                done = self.context.run([engine, "info", "--format", f"{{{{.{field}}}}}"], timeout_s=300.0)
                 if done.status == 0 and done.stdout.startswith("/"):
                     yield engine, os.path.realpath(done.stdout.strip())
 

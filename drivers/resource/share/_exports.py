@@ -115,9 +115,8 @@ def exportfs(context: ResourceContext, *words: str) -> None:
     """Log and run an exportfs command; raises ActionError or NotInstalledError."""
     line = " ".join(("exportfs", *words))
     context.info(line)
-    result = context.run(
-        [*QUICK_NAMES, "exportfs", *words], context.limit_s("start" if "-i" in words else "stop")
-    )
+    limit_s = context.limit_s("start" if "-i" in words else "stop")
+    result = context.run([*QUICK_NAMES, "exportfs", *words], limit_s)
     if result.status == NOT_FOUND:
         raise NotInstalledError
     reason = " ".join(result.stderr.split())

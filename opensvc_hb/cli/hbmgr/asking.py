@@ -12,7 +12,7 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
 
 # Commands wait for the end of the actions that they cause, which have limits of their own.
-COMMAND_LIMIT_S = 7 * 86400.0  # the daemon answers when start_timeout or stop_timeout has passed
+COMMAND_LIMIT_S = 7 * 86400.0
 
 
 NO_CLUSTER = "this node is in no cluster yet: hbmgr setup NODE"

@@ -21,18 +21,16 @@ from opensvc_hb.printable import one_for_each_file
 INTERVAL_S = 10.0
 
 
-class FileCheck:
+class FileCheck(threading.Thread):
     """Reports errors of the cluster's files, and reloads services whose change the watch has missed."""
 
     def __init__(self, configuration: Configuration) -> None:
+        super().__init__(name="file-check", daemon=True)
         self.errors: Tuple[str, ...] = ()  # found twice in a row: a file may be half written for a moment
         self.closing = threading.Event()
         self._configuration = configuration
         self._last_errors: Tuple[str, ...] = ()
         self._last_seen: object = None
-
-    def start(self) -> None:
-        threading.Thread(target=self._run, name="file-check", daemon=True).start()
 
     def check(self) -> None:
         root, loaded = self._configuration.root, self._configuration.loaded
@@ -55,7 +53,7 @@ class FileCheck:
             self._last_seen = seen
         self.errors, self._last_errors = errors if self._last_errors else (), errors
 
-    def _run(self) -> None:
+    def run(self) -> None:
         while not self.closing.wait(INTERVAL_S):
             try:
                 self.check()
