@@ -137,9 +137,7 @@ class Monitoring:
     resources: Tuple[Monitored, ...] = ()
     action: MonitorAction = MonitorAction.FREEZE_STOP
     restart_window_s: float = 600.0  # a restart counts for so long
-    # how often the service may change its node within `move_window_s` before the monitor moves it no more;
-    # moves by any node count
-    moves_max: int = 2
+    moves_max: int = 2  # how often the monitors of all nodes together may move it within `move_window_s`
     move_window_s: float = 3600.0
     prepares: bool = False  # the service has a command to be run before the monitor action
 

@@ -125,9 +125,5 @@ def _answer(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: 
             turn.reply(waiter.command_id, ends_as, f"{instance.service}: {text}{more}")
     waiting = tuple(w for w in instance.waiting if w.verb is not Verb.SWITCH)
     is_told = tells_taker(turn.config.services[instance.service], instance)
-    sequence = instance.state_sequence + is_told  # or nobody would read the change
-    switchover = replace(instance.switchover, to="", until=None)
-    turn.put(replace(instance, switchover=switchover, waiting=waiting, state_sequence=sequence))
-    if is_told:
-        turn.persist()
-        turn.send()
+    instance = replace(instance, switchover=replace(instance.switchover, to="", until=None), waiting=waiting)
+    (turn.announce if is_told else turn.put)(instance)

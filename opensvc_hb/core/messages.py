@@ -50,6 +50,7 @@ class Entry:
     # part of the digest: it changes with `state_sequence`.
     handed_to: str = ""
     asks: str = ""  # `EPOCH NODE WHO`: a request for a switch; it changes with `state_sequence`, too
+    monitor_moves: int = 0  # the moves that the sender's monitor began lately; changes with `state_sequence`
 
     @property
     def ailing(self) -> str:

@@ -52,7 +52,7 @@ class MonitorSituation:
     tries: Tries = Tries.SPENT
     confirmed: bool = False  # down was seen twice in a row
     taker: TakeoverReadiness = TakeoverReadiness.READY
-    moved_often: bool = False  # the service changed its node as often as it may for now
+    moved_often: bool = False  # the monitors have moved the service as often as they may for now
     action: MonitorAction = MonitorAction.FREEZE_STOP
     unprepared: bool = False  # the service has a command to be run first, and it was not run
 
@@ -179,7 +179,7 @@ MONITOR_RULES: Tuple[MonitorRule, ...] = (
     MonitorRule(
         "M12",
         MonitorVerdict.HOLD,
-        "the monitored resource is down, and the service has changed its node as often as max_moves allows: "
+        "the monitored resource is down, and the monitor has moved the service as often as max_moves allows: "
         "it stays until an operator moves it, or the window has passed",
         moved_often=True,
         alarm=True,

@@ -6,6 +6,8 @@ stopping daemon come first, and a frozen service is left alone.
 
 A restart is an action like any other; the end of the service or an operator's command cancels it. A move
 works like an operator's freeze-stop or switch: the other node starts the service by its own rules.
+
+Each node stores the moves that its own monitor began, and announces their number. `max_moves` limits the sum.
 """
 
 from __future__ import annotations
@@ -27,9 +29,8 @@ from opensvc_hb.core.monitor_rules import (
 )
 from opensvc_hb.core.negotiation import holding_rule
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase
-from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import RUNNING, ActionVerb, ProbeStatus, State
+from opensvc_hb.core.states import ActionVerb, ProbeStatus, State
 from opensvc_hb.core.summarise import is_shared
 from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates
 from opensvc_hb.core.turn import Turn, begin_stop, decision_inputs
@@ -40,7 +41,6 @@ from opensvc_hb.core.watching import (
     at_rest,
     moved_by_monitor,
     not_restarted,
-    runs_on,
     within,
     within_upgrade_limit,
 )
@@ -109,13 +109,12 @@ def monitor_situation(
     if known.answer is None:
         return None
     monitoring = state.config.services[instance.service].monitoring
-    moves = within(watching.moves, monitoring.move_window_s, now)
     return MonitorSituation(
         answer=known.answer,
         tries=_tries(instance, known, resource, monitoring, now),
         confirmed=known.downs_count >= 2,
         taker=taker_of(state, instance.service, now),
-        moved_often=len(moves) >= monitoring.moves_max,
+        moved_often=_moves_count(state, instance, now) >= monitoring.moves_max,
         action=monitoring.action if resource.moves else MonitorAction.NONE,
         unprepared=monitoring.prepares and not watching.is_prepared,
     )
@@ -149,9 +148,12 @@ def monitor_rows(state: NodeState, instance: Instance, now: float) -> List[Tuple
 def progress(turn: Turn, name: str) -> None:
     """Apply the monitor table to the resources of one service."""
     instance = turn.instances[name]
-    if not turn.config.services[name].monitoring.resources or not instance.verified:
+    monitoring = turn.config.services[name].monitoring
+    if instance.watching.moves and has_old_move(turn.state, instance, turn.now):
+        moves = within(instance.watching.moves, monitoring.move_window_s, turn.now)
+        instance = turn.announce(replace(instance, watching=replace(instance.watching, moves=moves)))
+    if not monitoring.resources or not instance.verified:
         return
-    instance = _follow(turn, instance)
     if instance.state is not State.STARTED:
         rest = at_rest(instance.watching)
         if rest is not instance.watching:
@@ -183,32 +185,23 @@ def progress(turn: Turn, name: str) -> None:
         act(turn, instance, first, rule)
 
 
-def _follow(turn: Turn, instance: Instance) -> Instance:
-    """Note on which node the service runs, to count its moves."""
-    # Epochs do not suffice: two nodes that did not hear each other may both have used the same.
-    if instance.state in (State.STARTED, State.FROZEN_START):
-        node = turn.config.node
-    elif instance.state in RUNNING:
-        return instance  # it begins or ends here
-    else:
-        node = _runs_elsewhere(turn, instance)
-    watching = runs_on(instance.watching, node, turn.now) if node else instance.watching
-    if watching is not instance.watching:
-        instance = turn.note(replace(instance, watching=watching))
-    return instance
+def has_old_move(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether the oldest move no longer counts; the service must have one."""
+    window_s = state.config.services[instance.service].monitoring.move_window_s
+    return now - instance.watching.moves[0] >= window_s
 
 
-def _runs_elsewhere(turn: Turn, instance: Instance) -> str:
-    """Return the peer that runs the service, or started it after this node did; "" if there is none."""
-    found = []
-    for peer in rivals(turn.seen(), instance):
-        entry = peer.table.get(instance.service)
-        if entry is None:
-            continue
-        has_it = entry.state in RUNNING and peer.liveness is Liveness.ALIVE
-        if has_it or entry.epoch > instance.epoch:
-            found.append((has_it, entry.epoch, peer.node))
-    return max(found)[2] if found else ""
+def _count_move(turn: Turn, instance: Instance) -> Instance:
+    return turn.announce(replace(instance, watching=moved_by_monitor(instance.watching, turn.now)))
+
+
+def _moves_count(state: NodeState, instance: Instance, now: float) -> int:
+    """Return how often the monitors of this node and of its live peers have moved a service lately."""
+    # A silent peer's count would never expire. The node that would take the service is always alive.
+    name = instance.service
+    live = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table]
+    own = within(instance.watching.moves, state.config.services[name].monitoring.move_window_s, now)
+    return len(own) + sum(peer.table[name].monitor_moves for peer in live)
 
 
 def _note(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> Instance:
@@ -243,7 +236,7 @@ def _journal(
     monitoring = turn.config.services[instance.service].monitoring
     known = instance.watching.resource(resource.rid)
     restarts = len(within(known.restarts, monitoring.restart_window_s, turn.now))
-    moves = len(within(instance.watching.moves, monitoring.move_window_s, turn.now))
+    moves = _moves_count(turn.seen(), instance, turn.now)
     inputs = (
         ("resource", resource.rid),
         ("restarts", f"{restarts} of {resource.restart_count_max} in {monitoring.restart_window_s:g} s"),
@@ -315,15 +308,13 @@ def _told(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule
 def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _told(turn, instance, resource, rule, "freeze-stop")
     reason = f"{resource.rid} was down here{_because(instance.watching.resource(resource.rid))}"
-    moved = moved_by_monitor(instance.watching, turn.now)
-    instance = pending_stop.then_freeze(replace(instance, watching=moved), Freeze(MONITOR, reason, ""))
+    instance = pending_stop.then_freeze(_count_move(turn, instance), Freeze(MONITOR, reason, ""))
     begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
 
 
 def _switch(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _told(turn, instance, resource, rule, "switch")
-    moved = moved_by_monitor(instance.watching, turn.now)
-    instance = replace(handover.direct_to(instance, ""), watching=moved)
+    instance = handover.direct_to(_count_move(turn, instance), "")
     begin_stop(turn, instance, Purpose.HAND_OVER, State.STOPPED, rule.sentence, rule.id, "alarm")
 
 
@@ -331,9 +322,8 @@ def _reset(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRul
     """Reset the node. If the reset fails, the resource is checked twice more before the next attempt."""
     crashes = rule.verdict is MonitorVerdict.CRASH
     _told(turn, instance, resource, rule, "crash" if crashes else "reboot")
-    watching = moved_by_monitor(instance.watching, turn.now)
-    known = replace(watching.resource(resource.rid), answer=None, downs_count=0)
-    turn.put(replace(instance, watching=watching.with_resource(known)))
+    known = replace(instance.watching.resource(resource.rid), answer=None, downs_count=0)
+    _count_move(turn, replace(instance, watching=instance.watching.with_resource(known)))
     reason = f"{instance.service}: monitored resource {resource.rid} is down"
     turn.effects.append(fx.ResetNode(instance.service, crashes, reason))
 

@@ -117,9 +117,4 @@ def _states(turn: Turn, name: str) -> Dict[str, State]:
 
 
 def _announce(turn: Turn, instance: Instance, request: Optional[Asking]) -> Instance:
-    """Tell the peers; they read an entry only if its sequence has changed."""
-    instance = handover.with_request(instance, request)
-    instance = turn.put(replace(instance, state_sequence=instance.state_sequence + 1))
-    turn.persist()
-    turn.send()
-    return instance
+    return turn.announce(handover.with_request(instance, request))

@@ -26,6 +26,7 @@ from opensvc_hb.core.states import FROZEN, RUNNING, ActionVerb, Avail, State
 from opensvc_hb.core.stored_state import StoredInstance
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.turn import Turn, stop_verb
+from opensvc_hb.core.watching import Watching
 
 VERIFY_LIMIT_S = 60.0  # seconds that the agent has to tell what runs here; then the answer is unknown
 
@@ -91,7 +92,7 @@ def begin(turn: Turn, event: DaemonStarted) -> None:
         facts=Facts(after=BOOTED if event.booted else RESTARTED, life=state.incarnation),
     )
     pill.was_reset(turn, event.stored, event.booted)
-    records = {n: _after_boot(r) if event.booted else r for n, r in event.stored.instances.items()}
+    records = {n: _after_boot(r, turn.now) if event.booted else r for n, r in event.stored.instances.items()}
     keep_records(turn, records, event.is_whole)
     for name in event.config.services:
         add_service(turn, name, event.stored.instances.get(name), event.booted)
@@ -134,14 +135,15 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
     )
 
 
-def _after_boot(record: StoredInstance) -> StoredInstance:
+def _after_boot(record: StoredInstance, now: float) -> StoredInstance:
     """Return a stored record as it applies after a boot: STOPPED, or FROZEN_STOP if it was frozen."""
     # Source: OpenHA resets every state but FROZEN_STOP to STOPPED at boot; a new service is FROZEN_STOP. An
     # instance that was frozen while started stays frozen across a boot: FROZEN_STOP.
     is_frozen = record.state in FROZEN or record.ends_as is State.FROZEN_STOP
     state = State.FROZEN_STOP if is_frozen else State.STOPPED
     sequence = record.state_sequence + (state is not record.state)
-    return replace(record, state=state, state_sequence=sequence, ends_as=None)
+    moves = (now,) * len(record.moves)  # no clock tells how long the node was off: each window begins again
+    return replace(record, state=state, state_sequence=sequence, ends_as=None, moves=moves)
 
 
 def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted: bool) -> None:
@@ -150,7 +152,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
     if record is None:
         record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", NEW_SERVICE, "")
     if booted:
-        record = _after_boot(record)
+        record = _after_boot(record, turn.now)
     before = record.state
     # A peer may have announced the service before this node knew it.
     entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
@@ -171,6 +173,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         freeze=None if will_freeze else freeze,
         excused=record.excused and before is State.FROZEN_START,
         wish=record.wish,
+        watching=Watching(moves=tuple(min(at, turn.now) for at in record.moves)),
         unaware=frozenset(record.unaware) | unaware(turn.seen(), name, is_new),
     )
     instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)

@@ -32,6 +32,7 @@ class StoredInstance:
     # `PendingStop.final_state`. If it is FROZEN_STOP, the stored freeze is the one that follows the stop.
     ends_as: Optional[State] = None
     unaware: Tuple[str, ...] = ()  # as of `Instance`
+    moves: Tuple[float, ...] = ()  # `Watching.moves`, by the clock of the boot that stored them
 
 
 @dataclass(frozen=True)

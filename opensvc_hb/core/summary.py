@@ -44,6 +44,7 @@ class Summary:
     asked: Tuple[str, ...] = ()  # those with an action of `ASKING`
     offering: Tuple[str, ...] = ()  # with an offer out
     handing: Tuple[str, ...] = ()  # switched away
+    moved: Tuple[str, ...] = ()  # those that the monitor of this node has moved lately
     asking: Tuple[str, ...] = ()  # whose switch another node is asked for
     paused: Tuple[str, ...] = ()  # whose start could not be begun, or whose disks were just taken
     pausing: Tuple[str, ...] = ()  # whose next restart of a resource waits

@@ -109,6 +109,11 @@ class Turn:
         self._own_instances()[instance.service] = instance
         return instance
 
+    def announce(self, instance: Instance) -> Instance:
+        """Replace, store and announce an instance; peers read an entry only if its sequence has changed."""
+        self.must_persist = self.must_send = True
+        return self.put(replace(instance, state_sequence=instance.state_sequence + 1))
+
     def drop(self, name: str) -> Instance:
         return self._own_instances().pop(name)
 

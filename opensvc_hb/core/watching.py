@@ -1,7 +1,7 @@
 """The records of an instance's monitored resources, and how each event updates them.
 
 Decides nothing: `monitoring` does, by the rows of `monitor_rules`. Answers are kept while the service
-runs here, restarts and moves for as long as they count; a new daemon begins without any.
+runs here, restarts and moves for as long as they count; only the moves are stored.
 """
 
 from __future__ import annotations
@@ -17,8 +17,6 @@ ALL_IS_WELL = "M1"  # the row of a resource that is up
 UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may itself wait for an answer
 
 UNREACHED = "nobody reaches it"  # in the message of an address whose interface has no link
-
-MOVES_KEPT = 100  # more moves than that are never asked for
 
 
 @dataclass(frozen=True)
@@ -47,10 +45,7 @@ class Watching:
     """All of an instance's monitored resources."""
 
     resources: Tuple[WatchedResource, ...] = ()
-    ran_on: str = ""  # the node on which the service was last known to run; empty before anything is known
-    moves: Tuple[float, ...] = ()  # when the service changed its node, or was to, clock seconds, oldest first
-    # the newest of `moves` is the monitor's own; that it runs there then is no other one
-    is_moving: bool = False
+    moves: Tuple[float, ...] = ()  # the times of the moves that the monitor of this node began, oldest first
     paused_until: Optional[float] = None  # the next restart does not begin before; None for no such moment
     is_prepared: bool = False  # the command before the monitor action has been run
 
@@ -126,17 +121,4 @@ def within(moments: Tuple[float, ...], window_s: float, now: float) -> Tuple[flo
 
 def moved_by_monitor(watching: Watching, now: float) -> Watching:
     """Count a move ordered by the resource monitor, even if no node takes the service over."""
-    return replace(watching, moves=_more(watching, now), is_moving=True, is_prepared=False)
-
-
-def runs_on(watching: Watching, node: str, now: float) -> Watching:
-    """Record the node that runs the service; a change counts as a move."""
-    if node == watching.ran_on and not watching.is_moving:
-        return watching
-    has_moved = watching.ran_on not in ("", node) and not watching.is_moving
-    moves = _more(watching, now) if has_moved else watching.moves
-    return replace(watching, ran_on=node, moves=moves, is_moving=False)
-
-
-def _more(watching: Watching, now: float) -> Tuple[float, ...]:
-    return (*watching.moves, now)[-MOVES_KEPT:]
+    return replace(watching, moves=(*watching.moves, now), is_prepared=False)

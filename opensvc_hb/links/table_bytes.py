@@ -50,9 +50,9 @@ _STATE_MASK = 0x0F
 _RESOURCES_UP = 0x10
 _CONFIRMED = 0x20
 
-# An entry's name, the bytes behind it, its wish, its file's mark, why it cannot start, its file's time, and
-# where it was switched to.
-_Key = Tuple[bytes, bytes, bytes, str, str, int, str, str]
+# An entry's name, the bytes behind it, its wish, its file's mark, why it cannot start, where it was switched
+# to, its request for a switch, and the numbers from its notes.
+_Key = Tuple[bytes, bytes, bytes, str, str, str, str, Tuple[int, ...]]
 
 
 class TableEncoder:
@@ -170,30 +170,30 @@ def _entries(plain: bytes, known: Mapping[_Key, Entry], decoder: NotesDecoder) -
         raise MalformedError("the bytes end too early") from None
     if at != len(plain):
         raise MalformedError("bytes are left behind the table")
-    marks = marks_of(notes.get(len(read), b""), len(read))
-    reasons = lines_of(notes.get(len(read) + 1, b""))
-    times = times_of(notes.get(len(read) + 2, b""), len(read))
-    handed, asks = (lines_of(notes.get(len(read) + at, b"")) for at in (3, 4))
+    count = len(read)
+    marks = marks_of(notes.get(count, b""), count)
+    reasons, handed, asks = (lines_of(notes.get(count + at, b"")) for at in (1, 3, 4))
+    times, moves = (times_of(notes.get(count + at, b""), count) for at in (2, 5))
     keys = [
-        (*own, notes.get(at, b""), mark, reasons.get(at, ""), file_at, handed.get(at, ""), asks.get(at, ""))
-        for at, (own, mark, file_at) in enumerate(zip(read, marks, times))
+        (*own, notes.get(at, b""), mark, reasons.get(at, ""), handed.get(at, ""), asks.get(at, ""), numbers)
+        for at, (own, mark, numbers) in enumerate(zip(read, marks, zip(times, moves)))
     ]
     return [(key, known.get(key) or _entry(*key)) for key in keys]
 
 
 def _entry(
-    name: bytes, behind: bytes, wish: bytes, mark: str, unable: str, file_at: int, handed_to: str, asks: str
+    name: bytes, rest: bytes, wish: bytes, mark: str, unable: str, to: str, asks: str, numbers: Sequence[int]
 ) -> Entry:
     """Decode one entry from its bytes (flags, then three numbers) and its notes."""
     service = text_of(name, SERVICE_NAME_MAX_BYTES)
-    flags = behind[0]
+    flags = rest[0]
     try:
         state = State(flags & _STATE_MASK)
     except ValueError:
         raise MalformedError(f"{flags & _STATE_MASK} is no state") from None
-    state_sequence, at = number_at(behind, 1)
-    epoch, at = number_at(behind, at)
-    highest_epoch, _end = number_at(behind, at)
+    state_sequence, at = number_at(rest, 1)
+    epoch, at = number_at(rest, at)
+    highest_epoch, _end = number_at(rest, at)
     return Entry(
         service=service,
         state=state,
@@ -205,7 +205,8 @@ def _entry(
         wish=wish_of(wish),
         file=mark,
         unable=unable,
-        file_at=file_at,
-        handed_to=handed_to,
+        file_at=numbers[0],
+        monitor_moves=numbers[1],
+        handed_to=to,
         asks=asks,
     )

@@ -2,10 +2,10 @@
 
 A target (`wish`) has texts of any length, for which an entry of format version 1 has no room. A note is an
 entry with a special flag: its name is a piece of text that is no service's name, and its first two numbers
-are its service's position in the table and the target's count. The five positions after the last service
+are its service's position in the table and the target's count. The positions after the last service
 carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
-position), when the files were written, where services were switched to, and requests for a switch. Release
-0.1.0 ignores notes as unknown services; later releases ignore unknown positions.
+position), when the files were written, where services were switched to, requests for a switch, and the
+monitor's moves. Release 0.1.0 ignores notes as unknown services; later releases ignore unknown positions.
 
 Notes rarely change: encoder and decoder cache the last ones. Called by `table_bytes`, under its locks.
 """
@@ -52,6 +52,7 @@ class NotesEncoder:
             _lines([entry.file_at for entry in table]),
             _lines([entry.handed_to for entry in table]),
             _lines([entry.asks for entry in table]),
+            _lines([entry.monitor_moves for entry in table]),
         )
         behind = (_notes_behind(place, text) for place, text in enumerate(texts, start=len(table)))
         return list(chain(self._notes, *behind))
@@ -103,7 +104,7 @@ def lines_of(said: bytes) -> Dict[int, str]:
 
 
 def times_of(said: bytes, count: int) -> List[int]:
-    """Return the modification times of the files of `count` services; 0 for each unknown time."""
+    """Return a number for each of `count` services, such as its file's time; 0 for each unknown number."""
     times = [0] * count
     for line in said[1:].decode("utf-8", "replace").split("\n"):
         place, _, at = line.partition(" ")

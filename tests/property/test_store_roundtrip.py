@@ -16,7 +16,16 @@ TEXTS = st.text(st.characters(), max_size=40)  # lone surrogates too, as a comma
 NAMES = st.text(min_size=1, max_size=20)
 STATES = st.sampled_from(State)
 INSTANCES = st.builds(
-    StoredInstance, STATES, NUMBERS, NUMBERS, NUMBERS, TEXTS, TEXTS, TEXTS, ends_as=st.none() | STATES
+    StoredInstance,
+    STATES,
+    NUMBERS,
+    NUMBERS,
+    NUMBERS,
+    TEXTS,
+    TEXTS,
+    TEXTS,
+    ends_as=st.none() | STATES,
+    moves=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
 )
 PEERS = st.builds(
     StoredPeer,

@@ -46,6 +46,8 @@ MEMBERS = {}
 LEFT_OUT = {
     "Config.decided_per_s",  # removed
     "NodeState.undecided",  # removed
+    "Watching.ran_on",  # removed
+    "Watching.is_moving",  # removed
     "NodeState.held",  # the simulator does not read it
     "NodeState.summary",  # a cache, which today's core computes again
 }

@@ -27,6 +27,7 @@ from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.core.events import (
     ActionFinished,
     ActionResult,
+    DaemonStarted,
     NodeNotReset,
     ResourceReport,
     ResourcesReported,
@@ -43,10 +44,11 @@ from opensvc_hb.core.monitor_rules import (
 )
 from opensvc_hb.core.monitoring import MONITOR, monitor_rows, taker_of
 from opensvc_hb.core.negotiation import holding_rule
-from opensvc_hb.core.node_state import Lease, Liveness
+from opensvc_hb.core.node_state import Lease, Liveness, new_node
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.step import step
-from opensvc_hb.core.watching import UPGRADE_LIMIT_S
+from opensvc_hb.core.stored_state import Stored, StoredInstance
+from opensvc_hb.core.watching import UPGRADE_LIMIT_S, Watching
 from opensvc_hb.errors import ExitCode
 
 BOOLEANS = (False, True)
@@ -385,7 +387,7 @@ def test_without_a_taker_it_stays_and_moves_when_there_is_one():
 
 
 def test_a_service_that_has_moved_as_often_as_it_may_stays():
-    """Its start here counts when it ran elsewhere before."""
+    """The monitor of this node has used up max_moves."""
     config = watched_config(action=MonitorAction.SWITCH, moves_max=1)
     state = running_node(config)
     moved = replace(state.instances["svc1"].watching, moves=(NOW - 10.0,))
@@ -396,30 +398,65 @@ def test_a_service_that_has_moved_as_often_as_it_may_stays():
     assert row.id == "M12"
 
 
-@pytest.mark.parametrize("epoch", [3, 4, 5])
-def test_a_move_counts_whatever_its_epoch(epoch):
-    """Two nodes that did not hear each other may both have used the same epoch, or one a lower one."""
-    state, _ = tell(running_node(watched_config()), UP)
-    assert state.instances["svc1"].watching.ran_on == "deb1"
-    ended = replace(state.instances["svc1"], state=State.STOPPED, resources=Avail.DOWN)
-    state = replace(state, instances={"svc1": ended})
+def with_moves(config, own=(), theirs=0):
+    """A node that runs the service, after moves by its own monitor and by that of its peer."""
+    state = running_node(config, watching=Watching(moves=own))
+    peer = replace(state.peers["deb2"], table={"svc1": make_entry(State.STOPPED, monitor_moves=theirs)})
+    return replace(state, peers={"deb2": peer})
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "moves"), [(1, 0, True), (0, 1, True), (1, 1, False), (0, 2, False)]
+)
+def test_max_moves_limits_the_moves_of_both_nodes_together(own, theirs, moves):
+    """Each node announces the moves of its own monitor."""
+    _, effects = tell(with_moves(watched_config(moves_max=2), (NOW - 10.0,) * own, theirs), DOWN, DOWN)
+    assert actions(effects) == [ActionVerb.STOP] * moves
+
+
+@pytest.mark.parametrize("verb", [Verb.SWITCH, Verb.STOP])
+def test_a_planned_move_there_and_back_uses_up_no_move(verb):
+    """After a drill, the monitor may still move the service."""
+    state, _ = tell(running_node(watched_config(moves_max=1)), UP)
+    state, _ = finish(command(state, verb)[0], verb=ActionVerb.STOP, avail=Avail.DOWN)
     for sequence, there in enumerate((State.STARTED, State.STOPPING, State.STOPPED)):
-        entry = make_entry(there, epoch, sequence=2 + sequence)
+        entry = make_entry(there, 5, sequence=2 + sequence)
         state, _ = receive(state, make_beat(state.config, [entry], sequence=60 + sequence))
-        assert state.instances["svc1"].watching.moves == (NOW,)
-    back = replace(ended, epoch=6, highest_epoch=6, watching=state.instances["svc1"].watching)
-    state = replace(state, instances={"svc1": replace(back, state=State.STARTED, resources=Avail.UP)})
-    state, _ = tell(state, UP)
-    assert state.instances["svc1"].watching.moves == (NOW, NOW)
+    back = running_node(state.config, watching=state.instances["svc1"].watching)
+    assert actions(tell(back, DOWN, DOWN)[1]) == [ActionVerb.STOP]
 
 
-def test_the_last_words_of_a_dead_node_are_no_move():
-    """It had the service when it died; what was taken over from it and stopped here has not gone back."""
-    state, _ = tell(running_node(watched_config(), State.STARTED, liveness=Liveness.UNKNOWN), UP)
-    state, _ = command(state, Verb.FREEZE_STOP)
-    state, _ = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
-    assert state.instances["svc1"].state is State.FROZEN_STOP
-    assert state.instances["svc1"].watching.moves == ()
+def test_a_move_is_stored_before_the_reset():
+    """Otherwise two nodes with a broken program would reset each other for ever."""
+    _, effects = tell(running_node(watched_config(action=MonitorAction.REBOOT)), DOWN, DOWN)
+    persist, reset = (each for each in effects if isinstance(each, (fx.Persist, fx.ResetNode)))
+    assert persist.stored.instances["svc1"].moves == (NOW,)
+    assert isinstance(reset, fx.ResetNode)
+
+
+@pytest.mark.parametrize(
+    ("booted", "now", "counted_from"), [(False, 900.0, 500.0), (True, 20.0, 20.0), (True, 9000.0, 9000.0)]
+)
+def test_a_stored_move_keeps_its_time_after_a_restart_and_counts_from_a_boot(booted, now, counted_from):
+    """The clock of a new boot cannot be compared with the stored times."""
+    config = watched_config()
+    stored = Stored(3, {"svc1": StoredInstance(State.STARTED, 1, 4, 4, moves=(500.0,))})
+    state, effects = step(new_node(config), DaemonStarted(config, stored, booted), now)
+    assert state.instances["svc1"].watching.moves == (counted_from,)
+    assert only(effects, fx.Persist)[0].stored.instances["svc1"].moves == (counted_from,)
+
+
+def test_a_move_that_leaves_the_window_is_withdrawn_from_the_peers_and_the_store():
+    """This needs no event: the service is stopped here, and the node that runs it waits for a move."""
+    config = watched_config(move_window_s=60.0)
+    instance = make_instance(State.STOPPED, watching=Watching(moves=(NOW - 59.7, NOW - 5.0)))
+    state = make_node(config, [instance], make_peer(config, [make_entry(State.STARTED)]))
+    state, _ = step(state, Ticked(), NOW + 0.1)
+    before = state.summary
+    state, effects = step(state, Ticked(), NOW + 0.4)
+    assert [before.table[0].monitor_moves, only(effects, fx.SendNow)[0].beat.table[0].monitor_moves] == [2, 1]
+    assert state.summary.digest != before.digest
+    assert only(effects, fx.Persist)[0].stored.instances["svc1"].moves == (NOW - 5.0,)
 
 
 def test_a_switch_is_handed_over_as_an_operators():

@@ -181,3 +181,15 @@ def test_a_record_written_again_holds_up_nobody_and_shows_a_disk_that_fails(disk
     assert disk.written == [record(1), record(4)]
     assert told.events == []
     thread.close()
+
+
+def test_a_flush_waits_for_the_newest_record_but_not_for_a_hung_disk(disk, told):
+    """The node is reset next, and must be reset even if its disk hangs."""
+    thread = make(disk, told, quick_s=0.0)
+    thread.write(1, record(1))
+    thread.flush(0.01)
+    assert disk.written == []
+    disk.may_end.release()
+    thread.flush(LIMIT_S)
+    assert disk.written == [record(1)]
+    thread.close()

@@ -193,7 +193,7 @@ DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
     ),
     scoped(
         "max_moves",
-        "The monitor moves no service that has moved this often, for any reason, within move_window.",
+        "How often the monitors of all nodes together may move the service within move_window.",
         convert=moves,
         kind=Kind.NUMBER,
         default=2,

@@ -77,6 +77,8 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> D
         fields["ends_as"] = instance.ends_as.name
     if instance.unaware:
         fields["unaware"] = list(instance.unaware)
+    if instance.moves:
+        fields["moves"] = list(instance.moves)
     if instance.wish is not None:
         fields["wish"] = _wish_as_json(instance.wish, text_length)
     return fields
@@ -180,6 +182,7 @@ def _stored_from(payload: bytes) -> Stored:
                 wish=_wish_from(fields.get("wish")),
                 ends_as=State[fields["ends_as"]] if "ends_as" in fields else None,
                 unaware=tuple(fields.get("unaware", ())),
+                moves=tuple(map(float, fields.get("moves", ()))),
             )
             for name, fields in content["instances"].items()
         },

@@ -83,6 +83,11 @@ class StoreThread:
             self._changed.wait_for(lambda: number in self._written, self.quick_s)
             self._is_awaited = False
 
+    def flush(self, limit_s: float = 1.0) -> None:
+        """Wait until the newest record is written; do not wait for a hung disk."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._next is None and self._writing_since is None, limit_s)
+
     def write_again(self, stored: Stored) -> None:
         """Queue the stored record for writing again, to detect a disk that no longer accepts writes."""
         with self._changed:
