@@ -51,6 +51,7 @@ class Entry:
     handed_to: str = ""
     asks: str = ""  # `EPOCH NODE WHO`: a request for a switch; it changes with `state_sequence`, too
     monitor_moves: int = 0  # the moves that the sender's monitor began lately; changes with `state_sequence`
+    start_failed: bool = False  # whether the last start on the sender failed; changes with `state_sequence`
 
     @property
     def ailing(self) -> str:

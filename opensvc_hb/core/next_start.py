@@ -6,7 +6,7 @@ from typing import Optional
 
 from opensvc_hb.core.instance import Failure, Instance, NextStart, Offer
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import UP, State
+from opensvc_hb.core.states import UP, Avail, State
 
 _MAY_OFFER = frozenset({State.STOPPED, State.START_READY})
 _MAY_FAIL = _MAY_OFFER | {State.STARTING, State.START_FAILED}
@@ -18,6 +18,10 @@ def with_offer(instance: Instance, offer: Offer) -> Instance:
 
 def with_failure(instance: Instance, failure: Optional[Failure]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, failure=failure))
+
+
+def with_last_error(instance: Instance, message: Optional[str]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, last_error=message))
 
 
 def request_takeover(instance: Instance, is_requested: bool = True) -> Instance:
@@ -48,6 +52,7 @@ def note_guardian_kill(instance: Instance, at: Optional[float]) -> Instance:
 def in_state(instance: Instance, state: State) -> NextStart:
     """Return the part of the record that outlasts a change to `state`."""
     start = instance.next_start
+    has_started = state in UP and (instance.state is State.STARTING or instance.resources is Avail.UP)
     return replace(
         start,
         offer=start.offer if state is State.START_READY else None,
@@ -55,4 +60,5 @@ def in_state(instance: Instance, state: State) -> NextStart:
         waits_for=(),
         retry_requested=start.retry_requested and {instance.state, state} <= UP,
         failure=start.failure if state in _MAY_FAIL else None,
+        last_error=None if has_started else start.last_error,
     )

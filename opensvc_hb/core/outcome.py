@@ -207,9 +207,9 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
         return
     if problem is not None and event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN:
         # It was ended in the middle, and nobody has taken back what it began.
-        failure = retrying.failed(turn.seen(), instance, turn.now, event.exit_status).next_start.failure
+        instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
         begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
-        turn.put(next_start.with_failure(turn.instances[instance.service], failure))
+        turn.put(next_start.with_failure(turn.instances[instance.service], instance.next_start.failure))
         return
     if problem is not None:
         if event.avail is Avail.UNKNOWN:  # it may have left something here: until that is known, it has

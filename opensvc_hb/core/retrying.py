@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Tuple
 
 from opensvc_hb.core.instance import Failure, Instance, obstacle
-from opensvc_hb.core.next_start import with_failure
+from opensvc_hb.core.next_start import with_failure, with_last_error
 from opensvc_hb.core.node_state import GIVEN_UP, Liveness, NodeState
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.situation import Retry
@@ -34,6 +34,9 @@ def failed(state: NodeState, instance: Instance, now: float, exit_status: int = 
     count = before.count + 1 if before is not None and is_lately(before, now) else 1
     rest_s = RESTS_S[min(count, len(RESTS_S)) - 1]
     until = None if exit_status == NEEDS_A_PERSON else now + rest_s
+    is_new = instance.state in (State.STARTING, State.STARTED)  # else the detail is that of a later probe
+    if is_new or instance.next_start.last_error is None:
+        instance = with_last_error(instance, instance.health.detail)
     return with_failure(instance, Failure(count, now, until, _circumstances(state, instance)))
 
 

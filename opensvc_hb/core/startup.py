@@ -17,12 +17,12 @@ from opensvc_hb.core.forgetting import GONE
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.membership import new_peer
-from opensvc_hb.core.next_start import with_failure
+from opensvc_hb.core.next_start import with_last_error
 from opensvc_hb.core.node_state import Lease, NodeState, Peer, Phase
 from opensvc_hb.core.owners import unaware
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.shutdown import stopping
-from opensvc_hb.core.states import FROZEN, RUNNING, ActionVerb, Avail, State
+from opensvc_hb.core.states import FROZEN, RUNNING, UP, ActionVerb, Avail, State
 from opensvc_hb.core.stored_state import StoredInstance
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.turn import Turn, stop_verb
@@ -177,7 +177,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         unaware=frozenset(record.unaware) | unaware(turn.seen(), name, is_new),
     )
     instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)
-    instance = instance_health.note_adoption(instance, after_boot=booted)
+    instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
     turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, before, VERIFY_LIMIT_S)
 
 
@@ -196,12 +196,15 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     failed, has_failed = target is State.STOP_FAILED, target is State.START_FAILED
     freeze = instance.freeze or instance.pending_stop.freeze
     instance = pending_stop.then_become(instance, ends_as if failed else None, freeze if failed else None)
-    failure = retrying.failed(turn.seen(), instance, turn.now).next_start.failure if has_failed else None
+    if has_failed:
+        instance = retrying.failed(turn.seen(), instance, turn.now)
+    elif avail is Avail.UP and target in UP:
+        instance = with_last_error(instance, None)
     after_boot = instance.health.after_boot and avail in (Avail.MIXED, Avail.UNKNOWN)
     is_unknown = avail is Avail.UNKNOWN and target is State.FROZEN_STOP
     # An adopted running instance keeps the epoch it was started with: it was not started now.
     instance = replace(
-        instance_health.note_adoption(with_failure(instance, failure), after_boot, is_unknown),
+        instance_health.note_adoption(instance, after_boot, is_unknown),
         verified=True,
         state=target,
         state_sequence=instance.state_sequence + (target is not before),

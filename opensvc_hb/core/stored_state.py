@@ -33,6 +33,7 @@ class StoredInstance:
     ends_as: Optional[State] = None
     unaware: Tuple[str, ...] = ()  # as of `Instance`
     moves: Tuple[float, ...] = ()  # `Watching.moves`, by the clock of the boot that stored them
+    start_error: Optional[str] = None  # `NextStart.last_error`
 
 
 @dataclass(frozen=True)

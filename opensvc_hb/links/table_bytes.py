@@ -173,10 +173,10 @@ def _entries(plain: bytes, known: Mapping[_Key, Entry], decoder: NotesDecoder) -
     count = len(read)
     marks = marks_of(notes.get(count, b""), count)
     reasons, handed, asks = (lines_of(notes.get(count + at, b"")) for at in (1, 3, 4))
-    times, moves = (times_of(notes.get(count + at, b""), count) for at in (2, 5))
+    columns = (times_of(notes.get(count + at, b""), count) for at in (2, 5, 6))
     keys = [
         (*own, notes.get(at, b""), mark, reasons.get(at, ""), handed.get(at, ""), asks.get(at, ""), numbers)
-        for at, (own, mark, numbers) in enumerate(zip(read, marks, zip(times, moves)))
+        for at, (own, mark, numbers) in enumerate(zip(read, marks, zip(*columns)))
     ]
     return [(key, known.get(key) or _entry(*key)) for key in keys]
 
@@ -207,6 +207,7 @@ def _entry(
         unable=unable,
         file_at=numbers[0],
         monitor_moves=numbers[1],
+        start_failed=bool(numbers[2]),
         handed_to=to,
         asks=asks,
     )

@@ -4,8 +4,9 @@ A target (`wish`) has texts of any length, for which an entry of format version 
 entry with a special flag: its name is a piece of text that is no service's name, and its first two numbers
 are its service's position in the table and the target's count. The positions after the last service
 carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
-position), when the files were written, where services were switched to, requests for a switch, and the
-monitor's moves. Release 0.1.0 ignores notes as unknown services; later releases ignore unknown positions.
+position), when the files were written, where services were switched to, requests for a switch, the
+monitor's moves, and failed starts. Release 0.1.0 ignores notes as unknown services; later releases ignore
+unknown positions.
 
 Notes rarely change: encoder and decoder cache the last ones. Called by `table_bytes`, under its locks.
 """
@@ -53,6 +54,7 @@ class NotesEncoder:
             _lines([entry.handed_to for entry in table]),
             _lines([entry.asks for entry in table]),
             _lines([entry.monitor_moves for entry in table]),
+            _lines([int(entry.start_failed) for entry in table]),
         )
         behind = (_notes_behind(place, text) for place, text in enumerate(texts, start=len(table)))
         return list(chain(self._notes, *behind))

@@ -59,6 +59,7 @@ entries = st.builds(
     st.none() | wishes,
     st.just("") | st.text("azAZ09-_!", min_size=FILE_MARK_CHARS, max_size=FILE_MARK_CHARS),
     st.sampled_from(["", "", "app#1: script /srv/web does not exist", "7 ü", "\u2028" * 30]),
+    start_failed=st.booleans(),
     monitor_moves=st.integers(0, 100),
 )
 tables = st.lists(entries, max_size=30, unique_by=lambda entry: entry.service).map(

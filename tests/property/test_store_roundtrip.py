@@ -25,6 +25,7 @@ INSTANCES = st.builds(
     TEXTS,
     TEXTS,
     ends_as=st.none() | STATES,
+    start_error=st.none() | TEXTS,
     moves=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
 )
 PEERS = st.builds(

@@ -75,7 +75,7 @@ EVERY = list(itertools.product(State, (False, True), Avail))
 def adopted(before, booted, avail):
     """The state of an instance that was stored as `before`, once the agent has answered."""
     record = StoredInstance(before, 0, 0, 0)
-    return adopted_state((_after_boot(record) if booted else record).state, avail)
+    return adopted_state((_after_boot(record, NOW) if booted else record).state, avail)
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])

@@ -34,6 +34,7 @@ SUBJECTS: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     node.openha_runs_here,
     unnoticed.takeovers,
     services.by_rule,
+    services.failed_earlier,
     services.untold,
     services.up_though_stopped,
     services.endangered,

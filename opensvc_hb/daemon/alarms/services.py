@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Iterator, Mapping
 
+from opensvc_hb.core.config import Service
 from opensvc_hb.core.health import Reported, alarms_of, named, parts_of
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.monitoring import MONITOR, monitor_rows
 from opensvc_hb.core.negotiation import held_back_by, unwatched
 from opensvc_hb.core.node_state import NodeState, Phase
+from opensvc_hb.core.owners import listed
 from opensvc_hb.core.retrying import is_lately
 from opensvc_hb.core.rows.running import TRIED_AGAIN
 from opensvc_hb.core.situation import Rule
@@ -33,8 +35,6 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
         instance = state.instances[name]
         if _is_tried(instance, rule, sight.now):
             yield _of_tries(state, instance, sight.now)
-        elif instance.state is State.STOPPED and instance.next_start.failure is not None:
-            yield _of_before(state, instance)
         elif rule.alarm:
             if instance.state.name.endswith("FAILED"):
                 # what is down after that is down because of it
@@ -87,12 +87,29 @@ def _of_tries(state: NodeState, instance: Instance, now: float) -> Alarm:
     return Alarm("start-retried", f"{what}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
 
 
-def _of_before(state: NodeState, instance: Instance) -> Alarm:
-    """Return the alarm for a service that failed to start here, and now runs on another node."""
-    name = instance.service
-    cause = cause_of(instance.health.detail, state.config.services[name].svcname)
-    what = f"its last start here failed{f' ({cause})' if cause else ''}, and is tried again when it is needed"
-    return Alarm("start-failed-earlier", f"{what}; if that is fixed:", f"hbmgr retry {name}", name)
+def failed_earlier(sight: AlarmInput) -> Iterator[Alarm]:
+    """Report the nodes on which the last start of a service failed, until a start succeeds there."""
+    state = sight.state
+    for name, instance in state.instances.items():
+        service, error = state.config.services[name], instance.next_start.last_error
+        if len(service.nodes) < 2 or (instance.wish is not None and instance.wish.word is TargetState.OFF):
+            continue
+        advice = "so a takeover may fail; after the repair, test a start with:"
+        if error is not None and instance.state in _STOPPED:
+            cause = f" ({cause_of(error, service.svcname)})" if error else ""
+            what = f"its last start here failed{cause}, {advice}"
+            yield Alarm("start-failed-earlier", what, _trial(service, state.config.node), name)
+        for peer in listed(state, name):
+            entry = peer.table.get(name)
+            if entry is not None and entry.start_failed and entry.state in _STOPPED:
+                what = f"its last start on {peer.node} failed (see hbmgr status there), {advice}"
+                yield Alarm("peer-start-failed-earlier", what, _trial(service, peer.node), name, peer.node)
+
+
+def _trial(service: Service, node: str) -> str:
+    """Return the command that really starts a service on a node."""
+    name = service.name
+    return f"hbmgr drill {name}" if len(service.nodes) == 2 else f"hbmgr switch {name} --to {node}"
 
 
 def untold(sight: AlarmInput) -> Iterator[Alarm]:

@@ -79,6 +79,8 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> D
         fields["unaware"] = list(instance.unaware)
     if instance.moves:
         fields["moves"] = list(instance.moves)
+    if instance.start_error is not None:
+        fields["start_error"] = instance.start_error[:text_length]
     if instance.wish is not None:
         fields["wish"] = _wish_as_json(instance.wish, text_length)
     return fields
@@ -183,6 +185,7 @@ def _stored_from(payload: bytes) -> Stored:
                 ends_as=State[fields["ends_as"]] if "ends_as" in fields else None,
                 unaware=tuple(fields.get("unaware", ())),
                 moves=tuple(map(float, fields.get("moves", ()))),
+                start_error=fields.get("start_error"),
             )
             for name, fields in content["instances"].items()
         },

@@ -1,0 +1,92 @@
+"""A failed start is reported on all nodes until a start has succeeded on that node."""
+
+from __future__ import annotations
+
+import pytest
+
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.alarms.services import failed_earlier
+from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
+from opensvc_hb.sim.deeds import Hands
+from opensvc_hb.sim.scenes import parsed
+
+BOTH = {"deb1": ["peer-start-failed-earlier"], "deb2": ["start-failed-earlier"]}
+NONE = {"deb1": [], "deb2": []}
+
+
+class Cluster:
+    """A simulated cluster: the service runs on deb1, its start has failed on deb2, and `retry` was typed."""
+
+    def __init__(self, *options, how="fails"):
+        scene = parsed(["links=net:1,dio:1", "limit_s=2.0", "start_s=0.02", *options])
+        self.world, network = scene.world()
+        self._hands = Hands(self.world, network, scene.all_services(), is_truthful=True)
+        self.do(*(f"boot {node}" for node in scene.node_names), "on svc1 on deb1")
+        self.do(f"action svc1 start on deb2 {how}", "switch svc1 on deb1")
+        self.do("action svc1 start on deb2 works", "retry svc1 on deb1")
+        assert self.world.state("deb2", "svc1") == "STOPPED"
+
+    def do(self, *lines):
+        for line in lines:
+            self._hands.do(line)
+            self.world.run(5.0)
+
+    def alarms(self, node):
+        core = self.world.hosts[node].core
+        return list(failed_earlier(AlarmInput(core, core.last_at)))
+
+    def ids(self):
+        return {node: [alarm.id for alarm in self.alarms(node)] for node in self.world.hosts}
+
+
+@pytest.mark.parametrize("how", ["fails", "hangs"])
+def test_both_nodes_report_it_until_a_start_succeeds_there(how):
+    """`retry` starts nothing while the service runs elsewhere, so the alarm names a drill."""
+    cluster = Cluster(how=how)
+    assert cluster.ids() == BOTH
+    assert {alarm.command for node in BOTH for alarm in cluster.alarms(node)} == {"hbmgr drill svc1"}
+    cluster.do("switch svc1 on deb1", "switch svc1 on deb2")
+    assert (cluster.world.where("svc1"), cluster.ids()) == (["deb1"], NONE)
+    assert cluster.world.hosts["deb2"].stored.instances["svc1"].start_error is None
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ("daemon-kill deb2", "daemon-start deb2"),
+        ("kill deb2", "boot deb2"),
+        ("off svc1 on deb1", "on svc1 on deb1"),
+        ("freeze-stop svc1 on deb2", "unfreeze svc1 on deb2"),
+    ],
+    ids=["restart", "reboot", "off and on", "freeze"],
+)
+def test_the_alarm_and_its_cause_survive(lines):
+    """None of these tries a start on deb2."""
+    cluster = Cluster()
+    before = cluster.alarms("deb2")
+    assert "it fails here" in before[0].text
+    host = cluster.world.hosts["deb2"]
+    host.stored = decode_copy(encode_copy(host.stored, 1, copy_bytes_for(1))).stored
+    cluster.do(*lines)
+    assert (cluster.ids(), cluster.alarms("deb2")) == (BOTH, before)
+
+
+def test_it_prevents_no_takeover():
+    """The cause may have been fixed."""
+    cluster = Cluster()
+    cluster.do("kill deb1")
+    assert (cluster.world.where("svc1"), cluster.alarms("deb2")) == (["deb2"], [])
+
+
+def test_a_service_that_is_off_raises_no_alarm():
+    """It needs no takeover, and no drill is possible."""
+    cluster = Cluster()
+    cluster.do("off svc1 on deb1")
+    assert cluster.ids() == NONE
+
+
+def test_with_three_nodes_the_command_names_the_node():
+    """A drill might choose another one."""
+    cluster = Cluster("nodes=3")
+    commands = [alarm.command for node in cluster.world.hosts for alarm in cluster.alarms(node)]
+    assert commands == ["hbmgr switch svc1 --to deb2"] * 3
