@@ -283,6 +283,7 @@ class StopKind(enum.Enum):
 
     RESTART = "restart"  # the services run on; the peers are asked to wait `restart_within`
     LEAVE = "leave"  # the node goes: instances end here first, then the peers may start them at once
+    TRY_LEAVE = "try to leave"  # the same, but the node stays if a service does not stop
 
 
 @dataclass(frozen=True)

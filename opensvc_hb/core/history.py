@@ -327,6 +327,8 @@ class Historian:
                 if facts.seconds is not None:
                     self._is_taken(service, facts.node, at_s - facts.seconds)
                 service.starts[node] = Start(at_s, record.reason, record.rule, facts.node)
+            elif record.rule == "B1" and service.over:  # nothing was stopped, so the run goes on
+                service.doubt[node] = service.over.pop()
             self._changes(service, node, at_s, facts, Cause(why, record.rule, is_asked), at_s)
         elif facts.part and facts.after:
             self._of_part(service, at_s, record, facts)

@@ -26,6 +26,7 @@ COPY_IS_OLD = "!<!"
 UNABLE = frozenset({CANNOT_START, COPY_IS_OLD})
 
 LOOKED_AT = "?"  # what ails a service that runs there is being found out, since somebody wants it on
+STAYED = "- "  # in `Entry.asks`, before the reason why a move was given up; older releases ignore it
 
 
 @dataclass(frozen=True)

@@ -263,8 +263,8 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         why = why or f"since nobody could take it: {nobody}"
         _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
         return
-    instance = _wait(turn, direct_to(instance, event.to), event)
-    begin_stop(turn, instance, Purpose.HAND_OVER, State.STOPPED, _words(event), kind="operator")
+    instance, words = _wait(turn, direct_to(instance, event.to), event), _words(event)
+    begin_stop(turn, instance, Purpose.HAND_OVER, State.STOPPED, words, "", "operator", not event.force)
 
 
 def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:

@@ -12,8 +12,9 @@ from typing import Optional
 from opensvc_hb.core import disk_loss, instance_health, next_start, partial_restart, pending_stop, retrying
 from opensvc_hb.core.ending import stop_to_end
 from opensvc_hb.core.events import ActionFinished, ActionResult, GuardianActed, ResourcesReported, StartAwaits
+from opensvc_hb.core.failed_move import recover
 from opensvc_hb.core.handover import hand_over
-from opensvc_hb.core.instance import Freeze, Instance, Purpose, RunningAction
+from opensvc_hb.core.instance import HURRIED, Freeze, Instance, Purpose, RunningAction
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.monitoring import attempt_ended, is_watched, reported
 from opensvc_hb.core.node_state import NodeState
@@ -24,7 +25,7 @@ from opensvc_hb.core.split_brain import after_yielding, note_resources, stop_to_
 from opensvc_hb.core.startup import VERIFY_LIMIT_S, adopt
 from opensvc_hb.core.states import FAILED, UP, ActionVerb, Avail, State
 from opensvc_hb.core.target_sync import stop as stop_as_wished
-from opensvc_hb.core.turn import Turn, begin_stop, change_state
+from opensvc_hb.core.turn import Turn, begin_stop, change_state, stop_verb
 from opensvc_hb.errors import ExitCode
 
 # Actions that touch no resource: what is seen meanwhile of one is true.
@@ -172,7 +173,7 @@ def _gives_way(turn: Turn, instance: Instance, reason: str) -> bool:
     """If the action was cancelled to make way for a stop, begin that stop and return True."""
     if instance.pending_stop.cancelled_for is None:
         return False
-    if turn.going:
+    if turn.going or instance.pending_stop.cancelled_for is Purpose.LEAVE:
         stop_to_leave(turn, instance, reason)
     elif instance.pending_stop.cancelled_for is Purpose.LEASE:
         row = "P1" if turn.state.lease.had_by else "L1" if instance.disk_loss.freeze is None else "K1"
@@ -205,7 +206,7 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
         # It began as what ran before it had ended, and the guardian was still killing that.
         stop_to_end(turn, instance, f"the guardian may have ended this start, too{_because(event)}", "")
         return
-    if problem is not None and event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN:
+    if (event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN) or _was_killed(event):
         # It was ended in the middle, and nobody has taken back what it began.
         instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
         begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
@@ -224,6 +225,11 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
     change_state(turn, replace(instance, freeze=freeze), State.FROZEN_START, freeze.reason)
 
 
+def _was_killed(event: ActionFinished) -> bool:
+    """Tell whether an action's worker died before it had reported a result."""
+    return (event.outcome, event.avail, event.exit_status) == (ActionResult.FAILED, Avail.UNKNOWN, 0)
+
+
 def _start_problem(event: ActionFinished) -> Optional[str]:
     """Return why a finished start counts as failed; None if it succeeded."""
     # Source: an exit status is not proof, an agent may return 0 after a launcher has failed.
@@ -236,12 +242,20 @@ def _start_problem(event: ActionFinished) -> Optional[str]:
 
 def _stop_ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     """Process the end of a stop: it has failed if resources are still active, whatever its exit status."""
+    if event.outcome is ActionResult.NOT_BEGUN and recover(turn, instance, action, event):
+        return
+    if _was_killed(event) and action.since == instance.since and action.purpose not in HURRIED:  # only once
+        limit_s = turn.config.services[instance.service].stop_limit_s
+        turn.run(instance, stop_verb(turn, instance, action.purpose), action.purpose, action.then, limit_s)
+        return
     if event.avail is Avail.UNKNOWN and action.verb is ActionVerb.STOP:
         # Nobody could look: it was ended at its limit, or by the guardian, which stops the instance itself.
         # A verify waits for the service's lock, thus for any running action, and reports its result.
         turn.run(instance, ActionVerb.VERIFY, action.purpose, action.then, VERIFY_LIMIT_S)
         return
     problem = _stop_problem(event)
+    if problem is not None and recover(turn, instance, action, event):
+        return
     if problem is not None:
         # also where nobody can tell: until that is known, it may be held
         if action.then is State.START_FAILED:  # the clean-up of a start that timed out: nobody asked for that

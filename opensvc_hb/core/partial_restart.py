@@ -61,7 +61,7 @@ def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFi
         ailing = (ResourceReport("", ProbeStatus.DOWN if is_down else ProbeStatus.UNKNOWN, event.detail),)
     elif event.avail is Avail.UP:
         ailing = ()
-    staying = tuple(waiter for waiter in instance.waiting if waiter.verb not in STARTS)
+    staying = tuple(waiter for waiter in instance.waiting if waiter.verb not in {*STARTS, Verb.SWITCH})
     waiting = [waiter for waiter in instance.waiting if waiter not in staying]
     instance = instance_health.note_failed(instance, ailing, instance.health.all_up)
     instance = turn.put(replace(next_start.request_retry(instance, False), waiting=staying))
@@ -69,7 +69,7 @@ def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFi
     ails = what_ails(instance)
     for waiter in waiting:
         is_done = not ails or waiter.verb is Verb.FREEZE_START  # it is frozen, as it stands
-        code = ExitCode.DONE if is_done else ExitCode.FAILED
+        code = ExitCode.DONE if is_done and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
         text = f"{waiter.meanwhile}{f'; but {ails}' if ails else ''}"
         turn.reply(waiter.command_id, code, f"{instance.service}: {text}")
 

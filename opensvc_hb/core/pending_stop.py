@@ -23,6 +23,11 @@ def request(instance: Instance, state: State) -> Instance:
     return replace(instance, pending_stop=replace(instance.pending_stop, requested_state=state))
 
 
+def note_failure(instance: Instance, retry_until: Optional[float] = None, why_stayed: str = "") -> Instance:
+    stop = replace(instance.pending_stop, retry_until=retry_until, why_stayed=why_stayed)
+    return replace(instance, pending_stop=stop)
+
+
 def then_freeze(instance: Instance, freeze: Optional[Freeze]) -> Instance:
     return then_become(instance, instance.pending_stop.final_state, freeze)
 
@@ -48,4 +53,5 @@ def in_state(instance: Instance, state: State) -> PendingStop:
     stop = instance.pending_stop
     final = stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None
     freeze = stop.freeze if state in UNDER_WAY or final is not None else None
+    stop = replace(stop, retry_until=None, why_stayed=stop.why_stayed if state is State.STARTED else "")
     return replace(stop, freeze=freeze, requested_state=None, final_state=final)

@@ -13,6 +13,7 @@ from opensvc_hb.core import handover
 from opensvc_hb.core.events import CommandGiven
 from opensvc_hb.core.instance import Asking, Instance, Purpose
 from opensvc_hb.core.journal_entry import Facts
+from opensvc_hb.core.messages import LOOKED_AT, STAYED
 from opensvc_hb.core.node_state import Liveness, Peer
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import State, Verb
@@ -73,7 +74,7 @@ def _obey(turn: Turn, instance: Instance, peer: Peer) -> None:
     turn.journal(name, "operator", words, why and f"refused: {why}", facts=Facts(part="switch", who=who))
     if not why:
         handed = turn.put(handover.direct_to(instance, to))
-        begin_stop(turn, handed, Purpose.HAND_OVER, State.STOPPED, words, kind="operator")
+        begin_stop(turn, handed, Purpose.HAND_OVER, State.STOPPED, words, kind="operator", checks_first=True)
 
 
 def _follow(turn: Turn, instance: Instance, asking: Asking) -> None:
@@ -87,6 +88,9 @@ def _follow(turn: Turn, instance: Instance, asking: Asking) -> None:
         asking = replace(asking, has_begun=True, until=until)
         instance = _announce(turn, instance, asking)
     answer = _outcome(asking, states, turn.now)
+    if asking.has_begun and entry is not None and entry.asks.startswith(STAYED):
+        why = f"it stays on {asking.node}: {entry.asks.removeprefix(STAYED)}"
+        answer = None if entry.unable == LOOKED_AT else (ExitCode.FAILED, why)
     if answer is None:
         return
     for waiter in instance.waiting:

@@ -34,16 +34,18 @@ _LEAVES = "this node leaves"
 
 
 def stopping(turn: Turn, event: DaemonStopping) -> None:
-    """Begin the daemon's shutdown, as a restart or a leave; a second request changes nothing."""
+    """Begin the daemon's shutdown, as a restart or a leave; a second request can make a leave final."""
+    may_stay = event.kind is StopKind.TRY_LEAVE
     if turn.going:
+        turn.update(shutdown=replace(turn.state.shutdown, may_stay=may_stay and turn.state.shutdown.may_stay))
         turn.reply(event.command_id, ExitCode.DONE, "already stopping")
         return
     is_early = turn.state.phase is Phase.VERIFYING  # a final beat needs a true table
-    turn.update(shutdown=Shutdown(event.command_id, deferred=event.kind if is_early else None))
+    turn.update(shutdown=Shutdown(event.command_id, event.kind if is_early else None, may_stay=may_stay))
     if is_early:
         return
     turn.all_dirty()
-    if event.kind is StopKind.LEAVE:
+    if event.kind is not StopKind.RESTART:
         _enter(turn, Phase.LEAVING, turn.now + turn.config.policies.leave_within_s)
         turn.journal("", "node", "this node leaves", "its instances end here first")
         _tell_what_goes_down(turn)

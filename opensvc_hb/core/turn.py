@@ -7,7 +7,7 @@ A turn handles one event or a batch of them at one `now`, then closes: at most o
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, List, Mapping, Optional, Set, Tuple
+from typing import Any, Dict, FrozenSet, List, Mapping, Optional, Set, Tuple
 
 from opensvc_hb.core import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.core import effects as fx
@@ -166,30 +166,16 @@ class Turn:
         then: State,
         limit_s: float,
         begin_by: Optional[float] = None,
-        rid: str = "",
-        attempt: str = "",
+        **details: Any,  # further fields of `RunAction`
     ) -> Instance:
         """Order an action for an instance, which must not have one running."""
         assert instance.action is None, f"{instance.service} already has an action"
-        action_id = self.new_id()
-        svcname = self.config.services[instance.service].svcname
-        name = instance.service
-        at_once = verb is ActionVerb.STOP and purpose in HURRIED
+        name, action_id = instance.service, self.new_id()
+        svcname = self.config.services[name].svcname
+        details["at_once"] = verb is ActionVerb.STOP and purpose in HURRIED
         # if the service is already failing, a notice would only delay the move
-        gives_notice = purpose is Purpose.HAND_OVER and not instance.health.failed_resources
-        action = fx.RunAction(
-            name,
-            svcname,
-            action_id,
-            verb,
-            limit_s,
-            begin_by,
-            rid,
-            attempt,
-            at_once=at_once,
-            gives_notice=gives_notice,
-        )
-        self.effects.append(action)
+        details["gives_notice"] = purpose is Purpose.HAND_OVER and not instance.health.failed_resources
+        self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, begin_by, **details))
         return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, then, self.now)))
 
     def drop_question(self, instance: Instance, stops: bool = False) -> Instance:
@@ -316,11 +302,13 @@ def begin_stop(
     reason: str,
     rule: str = "",
     kind: str = "state",
+    checks_first: bool = False,
 ) -> None:
     """Begin to stop an instance, which then gets the state `then`."""
     verb = stop_verb(turn, instance, purpose)
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
-    turn.run(instance, verb, purpose, then, turn.config.services[instance.service].stop_limit_s)
+    limit_s = turn.config.services[instance.service].stop_limit_s
+    turn.run(instance, verb, purpose, then, limit_s, checks_first=checks_first and verb is ActionVerb.STOP)
 
 
 def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
@@ -362,7 +350,8 @@ def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
         return instance
     staying: List[Waiting] = []
     for waiter in instance.waiting:
-        if waiter.verb is Verb.SWITCH and (has_let_go(instance) or instance.switchover.request is not None):
+        is_handed = has_let_go(instance) and instance.switchover.until is not None
+        if waiter.verb is Verb.SWITCH and (is_handed or instance.switchover.request is not None):
             staying.append(waiter)  # the switch is done when the peer has it
             continue
         if waiter.verb in WISHES:

@@ -11,17 +11,10 @@ import subprocess
 from pathlib import Path
 from typing import Iterable, Iterator, Sequence
 
+from opensvc_hb.linux import mounts
 from opensvc_hb.linux.ending import ended_within
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.mounts import (
-    Mount,
-    hidden_by,
-    mounts_at,
-    on_top_first,
-    read_mounts,
-    real_path,
-    unescaped,
-)
+from opensvc_hb.linux.mounts import Mount, hidden_by, mounts_at, on_top_first, read_mounts
 from opensvc_hb.linux.processes import with_ancestors
 from opensvc_hb.linux.written_places import is_below
 from opensvc_hb.ownership import Holding, HoldingKind
@@ -41,7 +34,7 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
         is_volume = any(re.match(f"{re.escape(group)}-[^-]", name) for group in groups)
         return is_volume or is_below(path, (mount.mount_point for mount in going))
 
-    for path in (unescaped(line.split()[0]) for line in text_of(top / "proc/swaps").splitlines()[1:]):
+    for path in (mounts.unescaped(line.split()[0]) for line in text_of(top / "proc/swaps").splitlines()[1:]):
         if is_ours(path):
             yield f"{path} is in use as swap space: swapoff {path}"
     for loop in sorted(top.glob("sys/block/loop*")):
@@ -75,7 +68,7 @@ def frozen(mount: Mount, wait_s: float) -> str:
 
 def shell_in(holdings: Iterable[Holding]) -> str:
     """Return the mount point in which a parent process, such as the operator's shell, stands; else ""."""
-    folders = [real_path(f"/proc/{pid}/cwd", frozenset()) for pid in with_ancestors(os.getppid())]
+    folders = [mounts.real_path(f"/proc/{pid}/cwd", frozenset()) for pid in with_ancestors(os.getppid())]
     points = (mount.mount_point for mount in _mounts_of(holdings, read_mounts()))
     return next((point for point in points if any(is_below(it, [point]) for it in folders)), "")
 

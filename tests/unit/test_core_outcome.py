@@ -51,10 +51,10 @@ def node(own, peer_state=State.START_FAILED, liveness=Liveness.ALIVE, monitored=
     return make_node(config, [make_instance(own, epoch=3, **rest)], peer, next_id=10)
 
 
-def end(state, verb, outcome, avail, detail=""):
+def end(state, verb, outcome, avail, detail="", status=0):
     """The action under way ends so."""
     action_id = state.instances["svc1"].action.action_id
-    return step(state, ActionFinished("svc1", action_id, verb, outcome, avail, 0, detail), NOW)
+    return step(state, ActionFinished("svc1", action_id, verb, outcome, avail, status, detail), NOW)
 
 
 def told(state, avail, ailing=(), whole=False):
@@ -182,15 +182,16 @@ def test_what_a_failed_start_has_stopped_again_is_not_its_cause():
 def test_a_start_that_was_ended_in_the_middle_may_have_left_something():
     """Until somebody has looked it needs the lease, whatever was known before it began."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
-    state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN)
+    state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, status=1)
     assert own(state).state is State.START_FAILED
     assert needs_lease(state, own(state))
 
 
-def test_what_a_start_that_took_too_long_has_begun_is_stopped_and_tried_again():
+@pytest.mark.parametrize("how", [(ActionResult.TIMED_OUT, Avail.MIXED), (ActionResult.FAILED, Avail.UNKNOWN)])
+def test_a_start_that_timed_out_or_lost_its_worker_is_undone_and_tried_again(how):
     """Nobody has taken it back: it would wait for a person, and the other node could not have it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
-    state, effects = end(state, ActionVerb.START, ActionResult.TIMED_OUT, Avail.MIXED, "it hangs")
+    state, effects = end(state, ActionVerb.START, *how, "it hangs")
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.STOP]
     state, _ = end(state, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     assert own(state).state is State.START_FAILED
@@ -202,7 +203,7 @@ def test_what_a_start_that_took_too_long_has_begun_is_stopped_and_tried_again():
 def test_a_look_behind_a_start_that_was_ended_does_not_replace_its_reason(left):
     """The alarm goes on to say what has ended it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
-    state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, "it was killed by SIGKILL")
+    state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, "it was killed by SIGKILL", 1)
     state, effects = told(state, Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     state, _ = end(state, ActionVerb.VERIFY, ActionResult.DONE, Avail.MIXED if left else Avail.DOWN, left)

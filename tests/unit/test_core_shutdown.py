@@ -298,7 +298,7 @@ def test_nothing_is_said_before_every_service_was_verified(kind):
     assert only(effects, fx.Exit) == []
     event = ActionFinished("svc1", verify.action_id, verify.verb, ActionResult.DONE, Avail.UP)
     state, effects = step(state, event, NOW + 0.2)
-    if kind is StopKind.LEAVE:
+    if kind is not StopKind.RESTART:
         assert [a.verb for a in only(effects, fx.RunAction)] == [ActionVerb.STOP]
     else:
         assert [entry.state for entry in sent(effects).table] == [State.STARTED]

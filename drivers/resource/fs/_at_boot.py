@@ -11,7 +11,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Dict, Iterator, List, NamedTuple, Tuple
 
-from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import unescaped
 
 ENABLED_IN = ("etc/systemd/system", "run/systemd/system")
@@ -36,7 +36,7 @@ def system_mounts(top: Path) -> Iterator[SystemMount]:
 
 def _of_fstab(path: Path) -> Iterator[SystemMount]:
     """Yield the fstab entries that the system mounts: those without `noauto`, and automounts."""
-    for number, line in enumerate(_lines(path), 1):
+    for number, line in enumerate(text_of(path).splitlines(), 1):
         fields = line.split()
         if len(fields) < 3 or fields[0].startswith("#") or fields[2] == "swap":
             continue
@@ -70,12 +70,8 @@ def _of_units(top: Path) -> Iterator[SystemMount]:
 
 def _value(path: Path, name: str) -> Tuple[str, int]:
     found = ("", 0)
-    for number, line in enumerate(_lines(path), 1):
+    for number, line in enumerate(text_of(path).splitlines(), 1):
         key, sign, value = line.partition("=")
         if sign and key.strip() == name:
             found = (value.strip(), number)
     return found
-
-
-def _lines(path: Path) -> List[str]:
-    return bytes_of(path).decode("utf-8", "surrogateescape").splitlines()

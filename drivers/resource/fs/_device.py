@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Callable, ClassVar, Dict, List, Optional, Sequence, Tuple
 
@@ -35,23 +34,10 @@ LOOP_MAJOR = "7:"
 GONE = ("Input/output error", "No such device", "Transport endpoint is not connected")
 
 
-@dataclass(frozen=True)
-class Requests:
-    """Requests to a block device: how many are done since it is there, and how many wait now."""
-
-    done: int
-    waiting: int
-
-
-def requests_of(folder: Path) -> Optional[Requests]:
-    """Return the completed and in-flight requests of a device, from `stat` in its sysfs folder."""
-    try:
-        fields = [int(word) for word in (folder / "stat").read_text().split()]
-    except (OSError, ValueError):
-        return None
-    if len(fields) < 9:
-        return None
-    return Requests(done=sum(fields[at] for at in (0, 4, 11, 15) if at < len(fields)), waiting=fields[8])
+def requests_of(folder: Path) -> Tuple[int, int]:
+    """Return how many requests a device has completed, and how many wait, from `stat` in its sysfs folder."""
+    fields = [int(word) for word in text_of(folder / "stat").split()] + [0] * 16  # older kernels have fewer
+    return sum(fields[at] for at in (0, 4, 11, 15)), fields[8]
 
 
 def mapper_name(device: str) -> str:
@@ -300,18 +286,13 @@ class DeviceFileSystem(FileSystem):
     def _silence(self, mount: Mount) -> str:
         """Return a message if the device has pending requests and completes none for `silence_s`."""
         folder = self.sys_path / "dev/block" / mount.device
-        first = requests_of(folder)
-        deadline = boottime() + self.silence_s
-        while first is not None and first.waiting:
+        done, waiting = requests_of(folder)
+        first, deadline = done, boottime() + self.silence_s
+        while waiting and done == first:
             if boottime() >= deadline:
-                return (
-                    f"{mount.source} does not answer: {first.waiting} requests wait for {self.silence_s:g} s"
-                )
+                return f"{mount.source} does not answer: {waiting} requests wait for {self.silence_s:g} s"
             time.sleep(SILENCE_STEP_S)
-            now = requests_of(folder)
-            if now is None or now.done != first.done:
-                break
-            first = replace(first, waiting=now.waiting)
+            done, waiting = requests_of(folder)
         return ""
 
     def device_path(self, anew: bool = False) -> Optional[str]:

@@ -15,12 +15,11 @@ import ctypes
 import os
 import signal
 import struct
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, FrozenSet, Iterable, List, Optional, Sequence, Tuple
+from typing import Callable, FrozenSet, Iterable, List, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.ending import is_ours, left_after, program_in, send
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.processes import with_ancestors
 
@@ -35,8 +34,7 @@ _STATX_DEVICE = struct.Struct("=II")
 _STATX_DEVICE_AT = 136  # Source: statx(2), linux/stat.h: stx_dev_major, stx_dev_minor
 
 
-@dataclass(frozen=True)
-class Holder:
+class Holder(NamedTuple):
     """A process that keeps a mount busy; process 1, our ancestors and our daemon may not be ended."""
 
     pid: int
@@ -54,7 +52,7 @@ def on_mounts(mount_ids: FrozenSet[int], device: str) -> Holds:
     def holds(folder: Path) -> bool:
         if any(_mount_of_link(folder / name) in mount_ids for name in LINKS):
             return True
-        if any(_mount_of_descriptor(info) in mount_ids for info in _entries(folder / "fdinfo")):
+        if any(_mount_of_descriptor(folder / "fdinfo" / n) in mount_ids for n in names_in(folder / "fdinfo")):
             return True
         return any(
             _mount_of_link(folder / "map_files" / area) in mount_ids for area in _areas(folder, device)
@@ -69,19 +67,9 @@ def on_device(device: str) -> Holds:
     def holds(folder: Path) -> bool:
         if any(_device_of_link(folder / name) == device for name in LINKS):
             return True
-        if any(_device_of_link(link) == device for link in _entries(folder / "fd")):
+        if any(_device_of_link(folder / "fd" / fd) == device for fd in names_in(folder / "fd")):
             return True
         return bool(_areas(folder, device))
-
-    return holds
-
-
-def in_namespace(number: int) -> Holds:
-    def holds(folder: Path) -> bool:
-        try:
-            return os.readlink(folder / "ns/mnt") == f"mnt:[{number}]"  # noqa: PTH115 - text
-        except OSError:
-            return False  # it has ended
 
     return holds
 
@@ -91,8 +79,8 @@ def find_holders(holds: Holds, proc: Path) -> List[Holder]:
     found = []
     for folder in proc.iterdir():
         if folder.name.isdigit() and holds(folder):
-            words = _command_line(folder)
             pid = int(folder.name)
+            words = command_line(pid) or [text_of(folder / "comm") or "?"]
             is_daemon = is_ours(words) and any(it == "daemon" or it.startswith("opensvc_hb.") for it in words)
             may_end = pid not in spared and not is_daemon
             found.append(Holder(pid, program_in(words), may_end))
@@ -149,10 +137,6 @@ def _mount_of_descriptor(info: Path) -> Optional[int]:
     return None
 
 
-def _entries(folder: Path) -> List[Path]:
-    return [folder / name for name in names_in(folder)]
-
-
 def _areas(folder: Path, device: str) -> List[str]:
     """Return the address ranges of files of `device` that a process has mapped."""
     major, _, minor = device.partition(":")
@@ -165,11 +149,3 @@ def _areas(folder: Path, device: str) -> List[str]:
             # maps pads addresses to eight digits, map_files does not
             areas.append("-".join(f"{int(address, 16):x}" for address in fields[0].split("-")))
     return areas
-
-
-def _command_line(folder: Path) -> Tuple[str, ...]:
-    try:
-        words = (folder / "cmdline").read_bytes().decode(errors="replace").split("\0")
-        return tuple(word for word in words if word) or ((folder / "comm").read_text().strip(),)
-    except OSError:
-        return ("?",)

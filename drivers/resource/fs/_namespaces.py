@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import os
 import sys
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Dict, List, Sequence, Tuple
+from typing import Dict, List, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.linux.mounts import Mount, parse_mountinfo
@@ -19,8 +18,7 @@ PROGRAM = (sys.executable, "-IS", str(Path(__file__).with_name("_enter_namespace
 LOOK_TIMEOUT_S = 60.0
 
 
-@dataclass(frozen=True)
-class Namespace:
+class Namespace(NamedTuple):
     """A mount namespace other than ours."""
 
     pid: int
@@ -30,10 +28,10 @@ class Namespace:
 
 def other_namespaces(proc: Path) -> Tuple[Namespace, ...]:
     """Return the other mount namespaces in use; their tables lack mounts that a chroot hides."""
-    own = _number(proc / "self")
+    own = namespace_of(proc / "self")
     first: Dict[int, int] = {}
     for pid in sorted(int(folder.name) for folder in proc.iterdir() if folder.name.isdigit()):
-        first.setdefault(_number(proc / str(pid)), pid)
+        first.setdefault(namespace_of(proc / str(pid)), pid)
     found = []
     for number, pid in first.items():
         if number in (0, own):
@@ -66,7 +64,7 @@ def unmount_in(context: ResourceContext, space: Namespace, place: str, timeout_s
     return context.run([*PROGRAM, "umount", str(space.pid), str(space.number), place], timeout_s)
 
 
-def _number(folder: Path) -> int:
+def namespace_of(folder: Path) -> int:
     try:
         text = os.readlink(folder / "ns/mnt")  # noqa: PTH115 - text: mnt:[4026531841]
     except OSError:

@@ -17,15 +17,13 @@ from opensvc_hb.linux.mounts import Mount, hidden_by, on_top_first, read_mounts
 
 from .._commands import attempt
 from ..share._exports import ETAB
-from ._holders import Holds, end_holders, find_holders, in_namespace, named, on_device, on_mounts
-from ._namespaces import Namespace, look_inside, other_namespaces, unmount_in
+from ._holders import Holds, end_holders, find_holders, named, on_device, on_mounts
+from ._namespaces import Namespace, look_inside, namespace_of, other_namespaces, unmount_in
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
 # Signals, in turn, to the processes that keep a mount busy; the last is for those started meanwhile.
 LADDER = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
-
-Umount = Callable[[str], CommandResult]
 
 
 class Unmounting:
@@ -36,13 +34,13 @@ class Unmounting:
         context: ResourceContext,
         proc_path: Path = Path("/proc"),
         grace_s: float = 5.0,
-        umount: Optional[Umount] = None,
+        umount: Optional[Callable[[str], CommandResult]] = None,
         etab: Path = ETAB,
     ) -> None:
         self._context = context
         self._proc = proc_path
         self._grace_s = grace_s
-        self._umount = umount or self._by_tool
+        self._umount = umount or (lambda place: attempt(context, ["umount", place], context.limit_s("stop")))
         self._server = NfsServer(context, proc_path, etab)
 
     def mounts(self) -> Tuple[Mount, ...]:
@@ -102,7 +100,7 @@ class Unmounting:
         in_the_way = [on_mounts(self._copies(mount), mount.device)]
         if space is not None:
             # what a user took along into a namespace of his own is locked there until its last process ends
-            in_the_way.append(in_namespace(space.number))
+            in_the_way.append(lambda folder: namespace_of(folder) == space.number)
         for holds in in_the_way:
             for number in LADDER:
                 if not self._ended(holds, number, mount.mount_point):
@@ -147,9 +145,6 @@ class Unmounting:
     def _is_there(self, mount: Mount, space: Optional[Namespace]) -> bool:
         tables = [self.mounts()] if space is None else [s.mounts for s in look_inside(self._context, [space])]
         return any(other.mount_id == mount.mount_id for table in tables for other in table)
-
-    def _by_tool(self, place: str) -> CommandResult:
-        return attempt(self._context, ["umount", place], self._context.limit_s("stop"))
 
     def _write_back(self, mount: Mount) -> bool:
         try:

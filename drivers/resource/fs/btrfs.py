@@ -11,6 +11,7 @@ from typing import Callable, Dict, Sequence, Tuple
 
 from opensvc_hb.linux.mounts import Mount
 
+from .._disk_names import number_of
 from .._places import siblings_of
 from ._device import DeviceFileSystem
 from ._file_system import block_device, fs_keywords
@@ -32,14 +33,14 @@ class FsBtrfs(DeviceFileSystem):
         path = self.device_path()
         if path is None or not os.path.exists(path):  # noqa: PTH110 - a device node
             return lambda mount: mount.fs_type == "btrfs" and mount.source == self.dev
-        beside = self._disks_beside(path)
+        beside, number = {path, *self._disks_beside(path)}, number_of(path)
         known: Dict[str, bool] = {}
 
         def is_own(mount: Mount) -> bool:
             if mount.fs_type != "btrfs":
                 return False
             if mount.source not in known:
-                known[mount.source] = mount.source in beside or _same_device(mount.source, path)
+                known[mount.source] = mount.source in beside or number_of(mount.source) == number != ""
             return known[mount.source]
 
         return is_own
@@ -63,10 +64,3 @@ class FsBtrfs(DeviceFileSystem):
             if (folder / name).exists():
                 return frozenset(f"/dev/{disk.name}" for disk in folder.iterdir())
         return frozenset()
-
-
-def _same_device(one: str, other: str) -> bool:
-    try:
-        return os.stat(one).st_rdev == os.stat(other).st_rdev != 0  # noqa: PTH116 - device numbers
-    except OSError:
-        return one == other

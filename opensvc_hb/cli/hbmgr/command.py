@@ -163,7 +163,7 @@ def _leave(options: argparse.Namespace, place: Root) -> ExitCode:
     _check_stop(options, place, None)
     _say_what_goes_down(options, place, None)
     with _waiting_shown(options, place, None):
-        return order(options, place, {"request": "leave"})
+        return order(options, place, {"request": "leave", "may_stay": not options.force})
 
 
 def _reload(options: argparse.Namespace, place: Root) -> ExitCode:

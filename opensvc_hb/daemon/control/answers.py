@@ -288,9 +288,8 @@ class Answers:
 
     def _leave(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         self._note("leave", peer)
-        self._inbox.put(
-            Asked(ev.DaemonStopping(ev.StopKind.LEAVE, next(self._numbers)), _Collector(1, reply).add)
-        )
+        kind = ev.StopKind.TRY_LEAVE if request.get("may_stay") is True else ev.StopKind.LEAVE
+        self._inbox.put(Asked(ev.DaemonStopping(kind, next(self._numbers)), _Collector(1, reply).add))
 
     def _reload(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         force = request.get("force") is True

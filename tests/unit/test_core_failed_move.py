@@ -1,0 +1,164 @@
+"""A planned move whose stop is refused or fails: the service stays, unless another node can have it."""
+
+import pytest
+from core_builders import (
+    NOW,
+    announced,
+    answers,
+    command,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    settled,
+)
+
+from opensvc_hb.core import effects as fx
+from opensvc_hb.core import failed_move, next_start, pending_stop
+from opensvc_hb.core.events import ActionFinished, ActionResult, DaemonStopping, StopKind
+from opensvc_hb.core.node_state import Lease, Liveness, Phase
+from opensvc_hb.core.records import replace
+from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.core.target import TargetState, next_wish
+from opensvc_hb.errors import ExitCode
+
+BUSY = (ActionResult.FAILED, Avail.MIXED, 1, "fs#1 is busy")
+REFUSED = (ActionResult.NOT_BEGUN, Avail.UNKNOWN, 0, "a swap file")
+KILLED = (ActionResult.FAILED, Avail.UNKNOWN, 0, "killed")
+WELL = (ActionResult.DONE, Avail.UP)
+
+
+def running(links=("net",)):
+    config = make_config(links=links)
+    peer = settled(make_peer(config, [make_entry(State.STOPPED)]))
+    return make_node(config, [make_instance(State.STARTED)], peer, lease=Lease(NOW + 2.0))
+
+
+def switching(**how):
+    return command(running(**how), Verb.SWITCH)[0]
+
+
+def own(state):
+    return state.instances["svc1"]
+
+
+def with_own(state, instance):
+    return replace(state, instances={"svc1": instance})
+
+
+def with_peer(state, **changes):
+    return replace(state, peers={"deb2": replace(state.peers["deb2"], **changes)})
+
+
+def end(state, how):
+    action = own(state).action
+    return step(state, ActionFinished("svc1", action.action_id, action.verb, *how), NOW)
+
+
+def last_try(state):
+    """The time for retries is over, and the stop fails once more."""
+    return end(with_own(state, pending_stop.note_failure(own(state), retry_until=NOW)), BUSY)
+
+
+def verbs(effects):
+    return [action.verb for action in only(effects, fx.RunAction)]
+
+
+@pytest.mark.parametrize(("verb", "force"), [(Verb.SWITCH, False), (Verb.SWITCH, True), (Verb.STOP, False)])
+def test_only_a_switch_without_force_looks_for_obstacles_first(verb, force):
+    """Other stops must not be refused."""
+    (stop,) = only(command(running(), verb, force=force)[1], fx.RunAction)
+    assert stop.checks_first is (verb is Verb.SWITCH and not force)
+
+
+def test_an_obstacle_refuses_the_switch_and_the_service_runs_on():
+    """No action follows, and the peer can read the reason."""
+    state, effects = end(switching(), REFUSED)
+    (reply,) = answers(effects)
+    assert (reply.code, reply.text) == (ExitCode.REFUSED, f"svc1: {failed_move.RULES['B1']}: a swap file")
+    assert (own(state).state, verbs(effects)) == (State.STARTED, [])
+    assert only(effects, fx.SendNow)[0].beat.table[0].asks.endswith("a swap file")
+
+
+def test_a_failed_stop_is_tried_again_while_the_service_stays_stopping():
+    """The peer gets no permission, and the operator no answer yet."""
+    state, effects = end(switching(), BUSY)
+    (stop,) = only(effects, fx.RunAction)
+    assert (stop.verb, stop.pause_s, stop.checks_first) == (ActionVerb.STOP, failed_move.PAUSE_S, False)
+    assert (own(state).state, answers(effects)) == (State.STOPPING, [])
+    assert announced(end(state, (ActionResult.DONE, Avail.DOWN))[1]) is State.STOPPED
+
+
+def test_the_operator_is_answered_after_the_service_has_started_again():
+    """The switch has failed, although the service runs."""
+    state, effects = last_try(switching())
+    assert (announced(effects), verbs(effects), answers(effects)) == (State.STARTED, [ActionVerb.START], [])
+    (reply,) = answers(end(state, WELL)[1])
+    assert (reply.code, reply.text) == (ExitCode.FAILED, f"svc1: {failed_move.RULES['B3']}: fs#1 is busy")
+
+
+def test_a_stop_that_took_half_its_time_limit_is_not_repeated():
+    """Users have waited long enough."""
+    state = switching()
+    state = with_own(state, replace(own(state), since=NOW - state.config.services["svc1"].stop_limit_s))
+    assert verbs(end(state, BUSY)[1]) == [ActionVerb.START]
+
+
+def silent(state):
+    peer = make_peer(state.config, [make_entry(State.STOPPED)], Liveness.UNKNOWN)
+    return replace(state, peers={"deb2": peer})
+
+
+OFF = next_wish(None, TargetState.OFF, "deb1", "root", "", "")
+DOUBTS = {
+    "silent peer, no lease": silent,
+    "old acknowledgement": lambda state: with_peer(state, trusted_until=NOW),
+    "old table": lambda state: with_peer(state, table_current=False),
+    "peer runs it": lambda state: with_peer(state, table={"svc1": make_entry(State.STARTED)}),
+    "up by hand": lambda state: with_peer(
+        state, table={"svc1": make_entry(State.STOPPED, resources_up=True)}
+    ),
+    "expired lease": lambda state: replace(state, lease=Lease(NOW - 0.1)),
+    "guardian": lambda state: with_own(state, next_start.note_guardian_kill(own(state), NOW)),
+    "target off": lambda state: with_own(state, replace(own(state), wish=OFF)),
+    "halt": lambda state: step(state, DaemonStopping(StopKind.LEAVE), NOW)[0],
+}
+
+
+@pytest.mark.parametrize("doubt", DOUBTS)
+def test_nothing_is_started_if_another_node_may_have_it_or_it_is_to_stop(doubt):
+    """The stop has failed, as any other."""
+    state, effects = last_try(DOUBTS[doubt](switching()))
+    assert (own(state).state, verbs(effects)) == (State.STOP_FAILED, [])
+
+
+def test_a_valid_lease_proves_that_a_silent_peer_has_not_started_it():
+    """The peer would have to acquire the lease first."""
+    assert verbs(last_try(silent(switching(links=("net", "dio"))))[1]) == [ActionVerb.START]
+
+
+def test_a_leave_is_called_off_if_a_service_does_not_stop():
+    """The daemon goes on, and the command fails."""
+    state, _ = last_try(step(running(), DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)[0])
+    state, effects = end(state, WELL)
+    assert [(reply.command_id, reply.code) for reply in answers(effects)] == [(7, ExitCode.FAILED)]
+    assert (state.phase, own(state).state) == (Phase.RUNNING, State.STARTED)
+
+
+@pytest.mark.parametrize("signal", [StopKind.LEAVE, StopKind.RESTART])
+def test_a_signal_during_a_leave_makes_it_final(signal):
+    """systemd waits for the daemon's exit."""
+    state, _ = step(running(), DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)
+    state, _ = last_try(step(state, DaemonStopping(signal), NOW)[0])
+    assert (state.phase, own(state).state) == (Phase.LEFT, State.STOP_FAILED)
+
+
+def test_any_stop_whose_worker_was_killed_is_repeated_once():
+    """After the second kill a probe decides."""
+    state, _ = command(running(), Verb.FREEZE_STOP, now=NOW - 0.01)
+    state, effects = end(state, KILLED)
+    assert verbs(effects) == [ActionVerb.STOP]
+    assert verbs(end(state, KILLED)[1]) == [ActionVerb.VERIFY]
