@@ -57,7 +57,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
     if not is_wanted or is_unable or must_go or is_contested:
         return False
     if turn.going:
-        leave = Waiting(state.shutdown.command_id or 0, Verb.SWITCH)
+        leave = Waiting(state.shutdown.command_id or 0, Verb.SWITCH)  # answered like a switch that failed
         instance = replace(instance, waiting=(*instance.waiting, leave))
         turn.update(phase=Phase.RUNNING, shutdown=replace(state.shutdown, phase_until=None))
     waiting = _stay(turn, instance, "B3", event.detail)

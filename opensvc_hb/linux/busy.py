@@ -24,8 +24,7 @@ THAW_WAIT_S = 20.0  # how long a stop waits for a backup to thaw a file system
 
 def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path("/")) -> Iterator[str]:
     """Yield each obstacle with its remedy; wait up to `wait_s` for a frozen file system."""
-    table = read_mounts(top / "proc")
-    going = _mounts_of(holdings, table)
+    going = _mounts_of(holdings, table := read_mounts(top / "proc"))
     groups = [it.name.replace("-", "--") for it in holdings if it.kind is HoldingKind.VOLUME_GROUP]
     devices = {mount.device for mount in going}
 
