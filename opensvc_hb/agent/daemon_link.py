@@ -25,3 +25,10 @@ def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = ANSWER
     except HbError as error:
         running = error.exit_code is not ExitCode.NOT_RUNNING
         return {"ok": False, "running": running, "error": str(error)}
+
+
+def compare_nodes(root: Root) -> Mapping[str, Any]:
+    """Have the daemons compare the nodes now; a comparison that is missing becomes a warning."""
+    found = ask_daemon(root, {"request": "compare"}, 6 * ANSWER_S)
+    failed = [("the nodes were not compared", "", found["error"])] if found.get("running") else []
+    return {**found, "warnings": [*found.get("warnings", ()), *found.get("unknown", ()), *failed]}

@@ -12,6 +12,7 @@ import traceback
 from pathlib import Path
 from typing import Iterator, List, NamedTuple, Sequence, Tuple
 
+from opensvc_hb.agent.comparison import KINDS, prerequisites, probe
 from opensvc_hb.agent.drivers import FAULTS, fault_text
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import Concern
@@ -23,7 +24,10 @@ from opensvc_hb.agent.service_file.service import Service, ServiceResource
 from opensvc_hb.agent.writable_programs import changeable_programs
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, Configuration, parse
+from opensvc_hb.linux.unit_groups import units_of
 from opensvc_hb.ownership import HoldingKind
+
+UNIT_NEEDS = "is missing, and its unit needs it"
 
 
 class Finding(NamedTuple):
@@ -108,7 +112,7 @@ def _of_member(loader: Loader, svcname: str, member: ServiceResource) -> Tuple[s
 
 
 def _commands(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
-    """Report missing trigger and monitor commands, except those on the service's own file systems."""
+    """Report missing commands and what units need, except those on the service's own file systems."""
     places = [
         Path(holding.name)
         for member in service.members
@@ -120,6 +124,11 @@ def _commands(service: Service, file: Configuration, scopes: Sequence[str]) -> I
     for member in service.members:
         if not member.disable:
             commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
+            for fact in (it for unit in units_of(member.resource.holds()) for it in prerequisites(unit)):
+                if not any(map(Path(fact.name).resolve().is_relative_to, places)) and not probe(fact):
+                    fix = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
+                    text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix}"
+                    yield Finding(_placed(file, scopes, member.rid, "unit", text), not member.optional)
     for section, keyword, argv in commands:
         if not argv or any(place in Path(argv[0]).parents for place in places):
             continue

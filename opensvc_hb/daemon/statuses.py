@@ -55,7 +55,6 @@ class _Document:
     report: ResourcesReported  # what the monitor is told of it
     alarms: Tuple[Alarm, ...] = ()  # what it wants somebody to look at
     holds: Optional[List[str]] = None  # what belongs to the service now; None if that is unknown
-    warnings: Tuple[str, ...] = ()  # lines for the status that are no alarms
 
     def unpacked(self) -> Mapping[str, Any]:
         return read_status(f"{self.says}\n{self.made}")
@@ -124,9 +123,6 @@ class Statuses:
         """Return the problems that the resources of all services report."""
         return [alarm for _svcname, known in sorted(self._snapshot.items()) for alarm in known.alarms]
 
-    def warnings(self) -> List[str]:
-        return sorted(line for known in self._snapshot.values() for line in known.warnings)
-
     def close(self) -> None:
         """Stop the thread; running checks continue until their timeout, and their results are ignored."""
         self._deeds.put(None)
@@ -193,7 +189,6 @@ class Statuses:
                 *(says, made, began - answer.age_s, report_of(name, document)),
                 alarms=tuple(resource_alarms(name, answer.svcname, document)),
                 holds=document.get("holds"),
-                warnings=tuple(document.get("warnings", ())),
             )
         self._documents[answer.svcname] = known
         if known.holds is not None:

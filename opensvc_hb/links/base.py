@@ -20,6 +20,7 @@ from opensvc_hb.links.carrier import NATIVE_SHAPE, Carrier, CarrierFormat, SlotC
 from opensvc_hb.links.datagram_listener import DatagramListener
 from opensvc_hb.links.dio import DioCarrier
 from opensvc_hb.links.disk import DiskCarrier
+from opensvc_hb.links.documents import Documents
 from opensvc_hb.links.etcd_access import NO_ACCESS, Access
 from opensvc_hb.links.etcd_memory import Memories
 from opensvc_hb.links.keyring import Keyring
@@ -96,6 +97,7 @@ class Links:
         # returns why the disk of a link of ours must not be written, "" when it may
         objection: Callable[[Link], str] = lambda _link: "",
         former: Iterable[Link] = (),  # to and from removed nodes: used and counted, but they cause no events
+        documents: Optional[Documents] = None,
     ) -> None:
         self._services = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
@@ -112,6 +114,7 @@ class Links:
             clock=clock,
             encoder=TableEncoder(),
             decoders={link.node: TableDecoder() for link in config.links},
+            documents=documents,
         )
         self._carriers = carriers
         self._own_lines: List[Listener] = []

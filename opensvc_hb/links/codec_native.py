@@ -40,6 +40,7 @@ import os
 import struct
 from collections import OrderedDict
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import TYPE_CHECKING, List, Mapping, Optional, Tuple, Union
 
 from opensvc_hb.core.messages import Beat, link_tag
@@ -47,9 +48,10 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.links import beat_bytes, table_bytes
 from opensvc_hb.links.beat_bytes import MalformedError
 from opensvc_hb.links.cipher import TAG_BYTES, Cipher, derive
+from opensvc_hb.links.documents import Documents
 from opensvc_hb.links.hearing_turns import HearingTurns
 from opensvc_hb.links.table_assembly import TableAssembly
-from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
+from opensvc_hb.links.table_bytes import TABLE_COMPRESSED_MAX_BYTES, TableDecoder, TableEncoder
 
 if TYPE_CHECKING:
     from opensvc_hb.core.config import Link
@@ -143,6 +145,7 @@ class Sealer:
         # `SESSION_BYTES` random bytes that no other sealer ever had; None takes them from the system
         random_session: Optional[bytes] = None,
         tables: Optional[TableEncoder] = None,  # shared by all sealers of this node; None for one of its own
+        documents: Optional[Documents] = None,
     ) -> None:
         session = os.urandom(SESSION_BYTES) if random_session is None else random_session
         assert len(session) == SESSION_BYTES, "a session has 16 bytes"
@@ -158,14 +161,23 @@ class Sealer:
         self._tables = TableEncoder() if tables is None else tables
         self._opens = b"".join(keyring.marks.values())
         self._around_bytes = around_bytes(sender)
+        self._documents, self._table_digest = documents or Documents(), b""
 
-    def seal(self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES) -> List[bytes]:
-        """Return the datagrams of a beat, none longer than `limit_bytes`."""
+    def seal(
+        self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES, most: int = 16
+    ) -> List[bytes]:
+        """Return a beat's datagrams, none longer than `limit_bytes`; `most` of them carry the document."""
         # Raises BeatTooLargeError: no datagram of that size can hold a head, or its table is beyond every
         # limit.
+        is_new, self._table_digest = beat.table_digest != self._table_digest, beat.table_digest
+        head, room_bytes = beat_bytes.encode_head(beat, self._opens), limit_bytes - self._around_bytes
+        pieces = self._documents.pieces(self._link_tag, beat, room_bytes - _PIECE.size - len(head))
+        # A new table never waits for the document. An older release rejects a piece as a replay unless it
+        # seems to begin another table, so the length that is claimed changes with each datagram.
+        claimed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + it for it in pieces)
+        datagrams = [self._seal(head, it) for it in islice(claimed, 0 if is_new or beat.calls else most)]
         if not with_table or beat.table is None:
-            return [self._seal(self._head(beat, limit_bytes - self._around_bytes, limit_bytes), b"")]
-        datagrams = []
+            return datagrams or [self._seal(self._head(beat, room_bytes, limit_bytes), b"")]
         start = 0
         while True:
             datagram, start = self.seal_piece(beat, start, limit_bytes)
@@ -201,7 +213,7 @@ class Sealer:
     def _compressed(self, beat: Beat) -> bytes:
         assert beat.table is not None, "only a beat with a table is asked for it"
         table = self._tables.encode(beat.table)
-        if len(table) > table_bytes.TABLE_COMPRESSED_MAX_BYTES:
+        if len(table) > TABLE_COMPRESSED_MAX_BYTES:
             raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
         return table
 
@@ -241,7 +253,9 @@ class Opener:
         node: str,  # this node, whose own beats may come back on a multicast group
         # shared by all openers for that other node; None for one of its own
         tables: Optional[TableDecoder] = None,
+        documents: Optional[Documents] = None,
     ) -> None:
+        self._documents = documents or Documents()
         self._keyring = keyring
         self._cluster_tag = keyring.cluster_tag
         self._link_tag = link_tag(link.id)
@@ -334,6 +348,10 @@ class Opener:
             self._last, self._last_is_complete = position, True
             return beat
         total, start = _PIECE.unpack_from(behind_head)
+        if start == 0 and behind_head[_PIECE.size :].startswith(b"\0"):
+            self._documents.add_piece(beat, behind_head[_PIECE.size :])
+            self._last, self._last_is_complete = position, False
+            return beat if is_new else PieceKept()
         key = (session, beat.table_digest, total)
         assembly = self._assembly
         if assembly is None or assembly.key != key:

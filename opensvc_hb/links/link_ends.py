@@ -24,6 +24,7 @@ from opensvc_hb.links.codec_openha import (
     StructureWriter,
 )
 from opensvc_hb.links.datagram_listener import DatagramListener
+from opensvc_hb.links.documents import Documents
 from opensvc_hb.links.keyring import Keyring
 from opensvc_hb.links.lease_block import LeaseSeal
 from opensvc_hb.links.link_thread import Clock, PutEvent
@@ -51,6 +52,7 @@ class LinkContext(NamedTuple):
     clock: Clock
     encoder: TableEncoder  # of our tables
     decoders: Mapping[str, TableDecoder]  # of each other node's
+    documents: Optional[Documents] = None
 
 
 def shape_of(link: Link, protocol: Protocol, links: Sequence[Link]) -> CarrierFormat:
@@ -71,7 +73,7 @@ def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], around: LinkCo
     writer = StructureWriter(link, around.host, around.order)
     sealer = None
     if is_native or _carries_native(link, around):
-        sealer = Sealer(around.keyring, around.node, link.id, tables=around.encoder)
+        sealer = Sealer(around.keyring, around.node, link.id, None, around.encoder, around.documents)
     if not isinstance(carrier, SlotCarrier):
         sealing: Sealing = sealer if is_native and sealer is not None else StructureSealer(writer, sealer)
         return DatagramSender(carrier, sealing, put, clock)
@@ -91,7 +93,8 @@ def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], around: Link
     put, clock = around.put, around.clock
     opener: Optional[Opener] = None
     if around.protocol is not Protocol.OPENHA:
-        opener = Opener(around.keyring, link, around.floors, around.node, around.decoders[link.node])
+        tables = around.decoders[link.node]
+        opener = Opener(around.keyring, link, around.floors, around.node, tables, around.documents)
     if around.protocol is Protocol.NATIVE or link.type is LinkType.ETCD:
         assert opener is not None, "no line of etcd goes with the C program's format alone"
         if isinstance(carrier, SlotCarrier):

@@ -193,7 +193,7 @@ class SlotSender(Sender):
         """Return the encrypted heartbeat with the due piece of the table, and the next piece's offset."""
         piece, limit_bytes = self._piece, self._path.limit_bytes
         if piece is None:
-            return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes)[0], 0
+            return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes, most=1)[0], 0
         return self._sealer.seal_piece(replace(beat, table=piece.table), piece.start, limit_bytes)
 
     def _lease(self, beat: Beat, began_at: float, datagram: bytes) -> bytes:

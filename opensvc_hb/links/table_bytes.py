@@ -95,7 +95,7 @@ class TableDecoder:
         # Raises MalformedError: they say none.
         with self._lock:
             if data != self._data:
-                read = _entries(_decompressed(data), self._known, self._notes)
+                read = _entries(decompressed(data), self._known, self._notes)
                 self._data, self._table, self._known = data, tuple(entry for _key, entry in read), dict(read)
             return self._table
 
@@ -133,7 +133,7 @@ def _part(before: str, entry: Entry) -> bytes:
     )
 
 
-def _decompressed(data: bytes) -> bytes:
+def decompressed(data: bytes) -> bytes:
     inflater = zlib.decompressobj()
     try:
         plain = inflater.decompress(data, TABLE_MAX_BYTES)

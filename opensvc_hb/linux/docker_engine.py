@@ -46,6 +46,7 @@ class Container:
     started_at: float = 0.0
     mounts: Mapping[str, str] = field(default_factory=dict)  # {place in it: volume's name or node's path}
     engine: str = "docker"  # or podman, which describes a container in the same format
+    image: str = ""  # the name of the image, as it was given
 
     @property
     def short_id(self) -> str:
@@ -206,6 +207,7 @@ def container_of(told: Mapping[str, Any]) -> Container:
         },
         written={it["Destination"]: it["Source"] for it in told.get("Mounts") or () if it.get("RW")},
         command=tuple(config.get("Cmd") or ()),
+        image=str(config.get("Image") or ""),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         finished_at=_time_of(str(state.get("FinishedAt") or "")),
         started_at=_time_of(str(state.get("StartedAt") or "")),

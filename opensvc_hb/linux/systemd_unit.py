@@ -130,14 +130,18 @@ def names_of(name: str, folders: Sequence[str] = _FOLDERS) -> Tuple[str, ...]:
     return (name, started) if started.endswith(UNIT_KINDS) and _NAME.fullmatch(started) else (name,)
 
 
-def text_of(name: str, folders: Sequence[str] = _FOLDERS) -> str:
-    """Return the text of a unit's file, followed by its drop-ins."""
+def paths_of_unit(name: str, folders: Sequence[str] = _FOLDERS, with_ours: bool = True) -> List[str]:
+    """Return a unit's file, followed by its drop-ins."""
     places = _files_of(name, folders)[:1]
     for folder in reversed(folders):
         for each in _names_of_files(name):
             places += sorted(str(path) for path in Path(folder, f"{each}.d").glob("*.conf"))
+    return [path for path in places if with_ours or "opensvc-hb" not in Path(path).name]
+
+
+def text_of(name: str, folders: Sequence[str] = _FOLDERS) -> str:
     texts = []
-    for place in places:
+    for place in paths_of_unit(name, folders):
         with contextlib.suppress(OSError):
             texts.append(Path(place).read_text(encoding="utf-8", errors="replace"))
     return "\n".join(texts)

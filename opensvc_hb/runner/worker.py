@@ -42,7 +42,7 @@ from opensvc_hb.runner.worker_settings import OOM_ADJUSTMENT, WorkerSettings
 ORDERS_MAX = 600  # of one worker: whatever a driver may leak is given back
 # A daemon that starts waits to hear which services there are; others wait while we just look, and what was
 # started comes up. Actions: 0.
-_NICE = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10}
+_NICE = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10, ActionVerb.COMPARE: 10}
 _IDLE_NAME = "idle worker"
 _READ_BYTES = 65536
 _PR_SET_NAME = 15  # prctl(2)
@@ -133,7 +133,7 @@ def _obey(
     sys.stdout.flush()
     sys.stderr.flush()
     is_out = groups is None or groups.lets_go or groups.leave()
-    can_go_on = is_not_the_last and is_out and order.verb is not ActionVerb.DECLARE
+    can_go_on = is_not_the_last and is_out and order.verb not in (ActionVerb.DECLARE, ActionVerb.COMPARE)
     free = can_go_on and done.in_order and rest.regain(done.is_kept)
     hangs = threading.active_count() > 1
     tell(done.report._replace(complete=True, free=free or None, hangs=hangs or None))

@@ -6,9 +6,10 @@ import re
 import pytest
 
 from opensvc_hb.agent import local_data
+from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.drivers.resource.fs.bind import FsBind
-from opensvc_hb.linux import started_mark, written_places
+from opensvc_hb.linux import written_places
 from opensvc_hb.linux.mounts import parse_mountinfo, read_mounts
 from opensvc_hb.linux.written_places import Place, Places, folder_around
 from opensvc_hb.ownership import Holding, HoldingKind
@@ -67,7 +68,6 @@ def warnings(tmp_path, monkeypatch):
     root = Root(tmp_path / "node")
     root.etc.mkdir(parents=True)
     root.run.mkdir(parents=True)
-    started_mark.set_mark(root, "db")
     # The test's own directory is temporary, and may be in memory.
     monkeypatch.setattr(written_places, "_NO_DATA", re.compile(rf"(?!{tmp_path})|.*\.log$"))
     monkeypatch.setattr(
@@ -82,9 +82,9 @@ def warnings(tmp_path, monkeypatch):
         path.parent.mkdir(parents=True)
         path.touch()
 
-    def look(lines="nodes = n1 n2", holdings=(), at_once=True):
+    def look(lines="nodes = n1 n2", holdings=()):
         (root.etc / "db.env").write_text(f"[DEFAULT]\n{lines}\n")
-        return local_data.warnings_of(root, "n1", "db", lambda: holdings, "DEFAULT", at_once)
+        return local_data.warnings_of(root, Loader(root, "n1").reading("db"), holdings, "DEFAULT")
 
     with paths[0].open("r+"), paths[1].open("a"), paths[2].open():
         yield look
@@ -93,27 +93,15 @@ def warnings(tmp_path, monkeypatch):
 def test_a_file_that_is_open_for_writing_is_named_with_the_line_that_accepts_it(warnings, tmp_path):
     """Its log, and the file that it only reads, are not named."""
     (warning,) = warnings()
-    assert warning.startswith(f"db: data that will not move to another node: {tmp_path}/data (")
+    assert warning.startswith(f"data that will not move to another node: {tmp_path}/data (")
     assert warning.endswith(f"write  node_paths = {tmp_path}/data  into [DEFAULT]")
 
 
 def test_data_that_move_or_are_declared_are_no_warning(warnings, tmp_path):
-    """That holds for a mount, a sync, the keyword in either section, and a single node."""
+    """That holds for a mount, a sync, and the keyword in either section."""
     assert not warnings(holdings=[Holding(HoldingKind.MOUNT_POINT, f"{tmp_path}/data")])
     for lines in ("node_paths = {}/data/", "[env]\nnode_paths = /a {}/data", "[sync#1]\nsrc = {}/dat*"):
         assert not warnings(f"nodes = n1 n2\n{lines.format(tmp_path)}")
-    assert not warnings("nodes = n1")
-
-
-def test_the_daemon_looks_seldom_but_obeys_the_keyword_at_once(warnings, tmp_path, monkeypatch):
-    """A look reads the open files of each process."""
-    assert not warnings(at_once=False), "a start is not slowed down"
-    later = local_data.boottime() + local_data.FIRST_LOOK_S
-    monkeypatch.setattr(local_data, "boottime", lambda: later)
-    assert warnings(at_once=False)
-    monkeypatch.delattr(local_data, "staying")
-    assert warnings(at_once=False)
-    assert not warnings(f"node_paths = {tmp_path}/data", at_once=False)
 
 
 @pytest.mark.parametrize(("home", "is_wrong"), [("/var/lib/docker", False), ("/data/docker", True)])

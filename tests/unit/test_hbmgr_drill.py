@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import socket
 
 import pytest
 
@@ -90,7 +91,8 @@ class Daemon:
         monkeypatch.setattr(drill, "question", self.answer)
         monkeypatch.setattr(drill, "have_written", lambda _place: None)
         monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
-        self.lacks = []
+        self.lacks, self.found = [], {"warnings": []}
+        monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
         monkeypatch.setattr(drill.node_steps, "there", lambda _node: lambda _request: {"errors": self.lacks})
         self.run = Procedure(argparse.Namespace(format="json"))
 
@@ -101,7 +103,9 @@ class Daemon:
             self.switched.append(message["to"])
             self.states = {node: "STARTED" if node == message["to"] else "STOPPED" for node in self.states}
         instances = {node: {"state": state} for node, state in self.states.items()}
-        return {"status": {"node": "n1", "services": {"web": {"service": "web", "instances": instances}}}}
+        web = {"service": "web", "nodes": ["n1", "n2"], "instances": instances}
+        off = {**web, "service": "off", "instances": {"n1": {"state": "FROZEN_STOP"}}}
+        return {"status": {"node": "n1", "services": {"off": off, "web": web}}}
 
 
 def test_this_node_s_daemon_orders_both_moves(place, monkeypatch):
@@ -133,3 +137,53 @@ def test_a_drill_that_cannot_come_back_says_where_the_service_is(place, monkeypa
     daemon = Daemon(monkeypatch, fails="n1")
     with pytest.raises(HbError, match=r"\nweb is STOPPED on n1, STARTED on n2$"):
         drill.carry_out("web", True, place, daemon.run)
+
+
+def test_a_drill_is_refused_if_the_other_node_differs(place, monkeypatch):
+    """The daemons know that without ssh; a third node's difference is no reason."""
+    daemon = Daemon(monkeypatch)
+    daemon.found["errors"] = [["web", "n3", "program a is missing"], ["web", "n2", "uid of web is 2"]]
+    with pytest.raises(HbError, match=r"nothing was moved: uid of web is 2$"):
+        drill.carry_out("web", True, place, daemon.run)
+    assert daemon.switched == []
+
+
+@pytest.mark.parametrize("stays_on_n1", [False, True])
+def test_a_port_that_answered_must_answer_after_the_move(place, monkeypatch, stays_on_n1):
+    """A port that was closed before is not tested, and one that n1 still serves is another program's."""
+    daemon, open_ports = Daemon(monkeypatch), {("80", "192.0.2.5")}
+    daemon.found["ports"] = {"web": [["79", "192.0.2.5"], ["80", "192.0.2.5"]]}
+    on_n2 = {("80", "n1")} if stays_on_n1 else set()
+    monkeypatch.setattr(drill, "PORTS_LIMIT_S", 0.0)
+    monkeypatch.setattr(
+        drill, "_answers", lambda *it: it in (open_ports if daemon.states["n1"] == "STARTED" else on_n2)
+    )
+    text = "port 80 of 192.0.2.5 answered before the move, and does not answer on n2"
+    if stays_on_n1:
+        drill.carry_out("web", True, place, daemon.run)
+        assert f"warning: {text}" in daemon.run.said
+    else:
+        with pytest.raises(HbError, match=text):
+            drill.carry_out("web", True, place, daemon.run)
+    assert daemon.switched == ["n2", "n1"]
+
+
+def test_a_port_is_tested_by_a_connection(place, monkeypatch):
+    """The plan names the ports that answer."""
+    daemon = Daemon(monkeypatch)
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        ports = [str(each.getsockname()[1]) for each in (server, closed)]
+        daemon.found["ports"] = {"web": [[port, "127.0.0.1"] for port in ports]}
+        drill.carry_out("web", True, place, daemon.run)
+    assert f"TCP ports that must answer after each move: {ports[0]}" in daemon.run.said
+
+
+def test_all_drills_each_service_that_runs(place, monkeypatch, capsys):
+    """The others are named."""
+    daemon = Daemon(monkeypatch)
+    drill.drill(argparse.Namespace(format="text", service=None, all=True, yes=True), place)
+    assert daemon.switched == ["n2", "n1"]
+    assert "off is left out" in capsys.readouterr().out
+    with pytest.raises(HbError, match="name one service, or write --all"):
+        drill.drill(argparse.Namespace(format="text", service="web", all=True, yes=True), place)

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Callable, ClassVar, Dict, List, Optional, Sequence, Tuple
 
-from opensvc_hb.agent.resource import ActionError, Concern, Status
+from opensvc_hb.agent.resource import ActionError, Concern, Fact, Status
 from opensvc_hb.linux.busy import THAW_WAIT_S, frozen
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, mount_points_of, mounts_at, real_path
@@ -169,6 +169,21 @@ class DeviceFileSystem(FileSystem):
             return advice
         what = f"device {self.dev} does not exist on this node: connect the disk, or correct 'dev'"
         return (*advice, Concern(what, "dev", prevents=True))
+
+    def facts(self) -> Sequence[Fact]:
+        path = "" if self._is_brought_up() else self.device_path() or ""
+        if not number_of(path):
+            return ()
+        folder = self.sys_path / "dev/block" / str(number_of(path))
+        uuid = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", path], ANSWER_TIMEOUT_S).stdout
+        access = (
+            "read-only" if text_of(folder / "ro") == "1" and "ro" not in self.mount_options else "writable"
+        )
+        return (
+            Fact("UUID of", self.rid, uuid.strip(), "connect the same disk, or correct dev", must_match=True),
+            Fact("sectors of", self.rid, text_of(folder / "size"), "rescan the disk", must_match=True),
+            Fact("disk of", self.rid, access, "allow writes there (storage, blockdev)", must_match=True),
+        )
 
     def dangers(self) -> Tuple[str, ...]:
         """Report system mounts of the disk or on our mount point, and a name that several disks have."""

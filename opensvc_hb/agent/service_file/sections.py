@@ -163,6 +163,14 @@ DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
         default=(),
         kind=Kind.PATHS,
     ),
+    scoped(
+        "config_paths",
+        "Directories and files with the application's settings: a warning says if they differ between nodes.",
+        convert=lambda text: tuple(map(absolute_path, text.split())),
+        default=(),
+        kind=Kind.PATHS,
+    ),
+    scoped("accept_differences", "Paths, names or patterns that may differ between nodes.", kind=Kind.PATHS),
     scoped("start_timeout", "Seconds after which a start is killed.", convert=seconds, default=600.0),
     scoped(
         "stop_timeout",

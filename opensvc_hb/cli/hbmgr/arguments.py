@@ -212,7 +212,8 @@ def _to_run_a_service(add: Add) -> None:
     gone = add("remove", "stop a service on all nodes and remove its file; its data stay")
     gone.add_argument("service", metavar="SVC")
     trial = add("drill", "move a service to another node and back, and tell how long it was away")
-    trial.add_argument("service", metavar="SVC")
+    trial.add_argument("service", nargs="?", metavar="SVC")
+    trial.add_argument("--all", action="store_true", help="each service that runs, one after the other")
     trial.add_argument("--yes", action="store_true", help="begin without a question")
     for name, text in VERBS.items():
         verb = add(name, text)

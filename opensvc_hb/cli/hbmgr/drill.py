@@ -6,11 +6,14 @@ A cluster that was never tried is not known to work. Where a service was last is
 from __future__ import annotations
 
 import argparse
+import contextlib
+import socket
 import sys
 import time
 from datetime import datetime
 from typing import Dict, List, Mapping, Sequence, Tuple
 
+from opensvc_hb.agent.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.add.node import service_in
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question
@@ -28,6 +31,7 @@ from opensvc_hb.status_types import NodeStatus, states_of
 
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up
+PORTS_LIMIT_S, FIRST_RANDOM_PORT = 30.0, 32768  # a program that asks for any port gets one of the high ones
 LAST = 3
 NAMES_MAX = 5
 _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
@@ -36,7 +40,38 @@ _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
 def drill(options: argparse.Namespace, place: Root) -> ExitCode:
     """Check the nodes and ask for confirmation, then move a service to another node and back."""
     run = Procedure(options)
-    return run.run(lambda: carry_out(options.service, options.yes, place, run))
+    if bool(options.service) is options.all:
+        raise WrongInvocation("drill: name one service, or write --all")
+
+    def drill_all() -> ExitCode:
+        for name, service in question(place, {"request": "status"})["status"]["services"].items():
+            if service["nodes"][1:] and "STARTED" in _states(place, name).values():
+                carry_out(name, options.yes, place, run)
+            else:
+                run.say(f"{name} is left out: it has one node, or is not STARTED")
+        return ExitCode.DONE
+
+    return run.run(drill_all if options.all else lambda: carry_out(options.service, options.yes, place, run))
+
+
+def _answers(port: str, address: str) -> bool:
+    with contextlib.suppress(OSError), socket.create_connection((address, int(port)), timeout=1.0):
+        return True
+    return False
+
+
+def _await_ports(ports: Sequence[Sequence[str]], node: str, left: str, run: Procedure) -> None:
+    """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
+    ends_at = time.monotonic() + PORTS_LIMIT_S
+    for port, address in ports:
+        text = f"port {port} of {address} answered before the move, and does not answer on {node}"
+        while not _answers(port, address):
+            if int(port) >= FIRST_RANDOM_PORT or _answers(port, left):
+                run.say(f"warning: {text}")
+                break
+            if time.monotonic() >= ends_at:
+                raise SetupRefused(f"{text}; if the node owns it, add {port} to accept_differences")
+            time.sleep(0.2)
 
 
 def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> ExitCode:
@@ -44,11 +79,12 @@ def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> Exi
     node_steps.must_be_root()
     status: NodeStatus = question(place, {"request": "status"})["status"]
     home, other = _nodes_for(status, name)
-    _check(place, status["node"], other, service_in(status, name)["service"], run)
+    ports = _check(place, status["node"], other, service_in(status, name)["service"], run)
 
     def switch(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
         question(place, message, COMMAND_LIMIT_S)
+        _await_ports(ports, node, other if node == home else home, run)
 
     def come_back() -> None:
         # The daemon finishes a move that this command no longer waits for.
@@ -90,21 +126,23 @@ def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> Exi
     return ExitCode.DONE
 
 
-def _check(place: Root, own: str, other: str, svcname: str, run: Procedure) -> None:
-    """Refuse a drill whose stop or start would fail; without ssh the other node's daemon is believed."""
-    from opensvc_hb.agent.adapter import NodeAdapter
-
+def _check(place: Root, own: str, other: str, svcname: str, run: Procedure) -> List[Sequence[str]]:
+    """Refuse a drill whose stop or start would fail; return the ports that answer, each with its address."""
     check_stop(place, [svcname])
+    found = compare_nodes(place)
+    errors = [text for name, node, text in found.get("errors", ()) if (name, node) == (svcname, other)]
     ask = node_steps.here(place, own) if other == own else node_steps.there(other)
     try:
-        errors = ask({"do": "service obstacles", "service": svcname})["errors"]
+        errors += ask({"do": "service obstacles", "service": svcname})["errors"]
     except SetupRefused:
-        errors = []
         run.say(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
     if errors:
         raise SetupRefused(f"{other} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
-    for warning in NodeAdapter(place, own).local_data(svcname):
-        run.say(f"warning: {warning}")
+    for name, _node, text in (it for it in found["warnings"] if it[0] == svcname or "ports" not in found):
+        run.say(f"warning: {name}: {text}")
+    ports = [each for each in found.get("ports", {}).get(svcname, ()) if _answers(*each)]
+    run.say(f"TCP ports that must answer after each move: {' '.join(it[0] for it in ports) or 'none known'}")
+    return ports
 
 
 def _nodes_for(status: NodeStatus, name: str) -> Tuple[str, str]:

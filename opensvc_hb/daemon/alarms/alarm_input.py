@@ -68,6 +68,7 @@ class Notices:
     services: Sequence[str] = ()  # one line per service whose file cannot be read
     journal: str = ""  # why the journal cannot be written, "" when it can
     warnings: Sequence[str] = ()  # about data that will not move; they are notes, and no alarms
+    differences: Sequence[Sequence[str]] = ()  # svcname, standby node, and why a start there would fail
     realtime: str = ""
     # the marks of the keys in use by their ids, the sealing one first
     keys: Mapping[int, bytes] = field(default_factory=dict)

@@ -163,6 +163,9 @@ def lacking(sight: AlarmInput) -> Iterator[Alarm]:
         missing = instance.health.missing_prerequisite
         if missing and instance.state in _STOPPED and instance.action is None:
             yield Alarm("cannot-start", f"it could not start here: {missing}", service=name)
+    names = {service.svcname: name for name, service in sight.state.config.services.items()}
+    for svcname, node, text in sight.notices.differences:
+        yield Alarm("nodes-differ", text, service=names.get(svcname, svcname), subject=node)
 
 
 def frozen_everywhere(sight: AlarmInput) -> Iterator[Alarm]:

@@ -69,6 +69,7 @@ class Sources:
     # returns until when another node had a service, seconds since 1970; None: never
     ran_elsewhere: Callable[[str], Optional[float]] = lambda _name: None
     look_again: Callable[[str], None] = lambda _svcname: None  # has a service's status evaluated soon
+    compare: Callable[[ReplyTo], None] = lambda reply: reply({"ok": True})  # see `Comparisons.refresh`
     # rewrites the commands in an answer for this node's agent
     worded: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
 
@@ -121,10 +122,12 @@ class Answers:
             _ORDERS[word](self, request, peer, reply)
         elif word in _QUESTIONS:
             reply(_QUESTIONS[word](self, self._state(), request))
+        elif word == "compare":
+            self._sources.compare(reply)
         elif word == JOURNAL:
             self._inbox.put(JournalDue(lambda: reply({"ok": True})))
         else:
-            known = ", ".join(sorted([*_QUESTIONS, *_ORDERS, JOURNAL]))
+            known = ", ".join(sorted([*_QUESTIONS, *_ORDERS, "compare", JOURNAL]))
             raise _Refused(ExitCode.USAGE, f"unknown request '{printable(word)}' (have {known})")
 
     def _state(self) -> NodeState:

@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import Any, Dict, List, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.command import run
+from opensvc_hb.agent.comparison import guess_config_paths
 from opensvc_hb.agent.holdings import all_holds_of, holds_of, looked_up
 from opensvc_hb.agent.installed.commands import ending
 from opensvc_hb.agent.installed.sections import holdings_of, value_of
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.local_data import staying
+from opensvc_hb.agent.local_data import own_pids, staying
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.service_file.names import SUFFIXES
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
@@ -29,6 +30,7 @@ from opensvc_hb.linux.containers import Containers
 from opensvc_hb.linux.external_manager import ReportedState
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.systemd_unit import Unit
+from opensvc_hb.linux.unit_groups import units_of
 from opensvc_hb.linux.written_places import Place
 from opensvc_hb.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.paths import Root
@@ -91,7 +93,8 @@ class NewService:
         holdings = of_agent if self.service is None else all_holds_of(self.service)
         found = staying(self.loader.root, self.reading, holdings, more)
         needs_bytes = sum(content_of(each.path).needs_bytes for each in found if not each.obstacle)
-        return {"places": found, "homes": homes, "needs_bytes": needs_bytes}
+        paths = guess_config_paths(units_of(holdings), own_pids(self.loader.root, self.name, holdings))
+        return {"places": found, "homes": homes, "needs_bytes": needs_bytes, "config_paths": paths}
 
     def address_conflicts(self) -> List[str]:
         """Ask the network whether another machine has one of its addresses."""

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, Container, Dict, List, Mapping, Sequence
 
+from opensvc_hb.agent.daemon_link import compare_nodes
 from opensvc_hb.agent.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Data, amount, total_of
@@ -335,14 +336,14 @@ class Adding:
         ]
 
     def _start(self) -> None:
-        from opensvc_hb.agent.adapter import NodeAdapter
-
         message = {"request": "command", "verb": "on", "services": [self._name], "reason": "hbmgr add"}
         self._run.say(str(question(self._place, message, COMMAND_LIMIT_S).get("text", "")))
         if not self._request.looked[self._own]["dialect"]:  # an installed agent has its schedule
             _send_copies(self._name)
-        for warning in NodeAdapter(self._place, self._own).local_data(self._name):
-            self._run.say(f"warning: {warning}")
+        found = compare_nodes(self._place)
+        for name, _node, text in (*found.get("errors", ()), *found["warnings"]):
+            if name == self._name:
+                self._run.say(f"warning: {name}: {text}")
 
 
 def _send_copies(service: str) -> None:

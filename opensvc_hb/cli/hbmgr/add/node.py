@@ -17,7 +17,7 @@ from opensvc_hb.agent.command import run
 from opensvc_hb.agent.declare import clash_of
 from opensvc_hb.agent.installed.sections import value_of
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import concerns_of_text
+from opensvc_hb.agent.preflight import UNIT_NEEDS, concerns_of_text
 from opensvc_hb.agent.service_file import change
 from opensvc_hb.agent.service_file.change import BadNameError, RefusedTextError, create_file, must_be_new
 from opensvc_hb.agent.service_file.keywords import scoped
@@ -139,6 +139,7 @@ def _findings(new: NewService, request: Request) -> tuple[List[str], List[str]]:
     # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and
     # sends it later.
     found = concerns_of_text(new.loader, new.name, new.path, new.text)
+    found = tuple(it._replace(prevents=it.prevents and UNIT_NEEDS not in it.text) for it in found)
     errors = [finding.text for finding in found if finding.prevents]
     warnings = [each.text for each in found if not (each.prevents or each.text.endswith(_DONE_BY_ADD))]
     points = [str(each.options.get("mnt")) for each in new.resources("fs")]

@@ -120,9 +120,10 @@ class Request:
 
     def settle_places(self) -> None:
         """Move, or leave behind, the data outside the disk; only the operator may decide that."""
-        places = [Place(*each) for each in self._places(self.text())["places"]]
-        places = [each for each in places if not is_below(each.path, self.further)]
-        is_embedded = not self.looked[self._own]["dialect"]
+        found, is_embedded = self._places(self.text()), not self.looked[self._own]["dialect"]
+        places = [Place(*each) for each in found["places"] if not is_below(each[0], self.further)]
+        if is_embedded and found.get("config_paths") and "\nconfig_paths " not in self.text():
+            self._options.kw = [*self._options.kw, f"DEFAULT.config_paths={' '.join(found['config_paths'])}"]
         movable = [each for each in places if self.disk and is_embedded and not each.obstacle]
         self._show(
             "These data are not on a shared disk, so the other nodes would start without them:", places

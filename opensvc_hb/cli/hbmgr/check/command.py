@@ -6,6 +6,7 @@ import contextlib
 from dataclasses import dataclass, field
 from typing import Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
 
+from opensvc_hb.agent.daemon_link import ask_daemon, compare_nodes
 from opensvc_hb.agent.declared import Declaration, Declarations
 from opensvc_hb.agent.service_file.names import strange_files
 from opensvc_hb.agent.unobeyed import unobeyed
@@ -57,7 +58,7 @@ class Findings:
     grade: Optional[Grade] = None
     services: Mapping[str, str] = field(default_factory=dict)  # by their hb names
     hints: Tuple[str, ...] = ()  # those of the notes that name a line to change
-    warnings: Tuple[str, ...] = ()  # those of the notes that tell of data that will not move
+    warnings: Tuple[str, ...] = ()  # the notes about data that will not move, and nodes that differ
     caveats: Tuple[str, ...] = ()  # those of the notes that say why a takeover may not happen now
 
 
@@ -97,7 +98,12 @@ class _Check:
         if self._with_machine:
             self._look_at_node(declared.disabled)
         hints = (*self._caveats, *self._shown, *self._unobeyed(), *self._hints())
-        warnings = tuple(local_data(self._place, self._node, declared.services)) if self._with_machine else ()
+        compared = compare_nodes(self._place) if self._with_machine else {}
+        self._obstacles += [f"{name}: {text}" for name, _node, text in compared.get("errors", ())]
+        warnings = tuple(f"{name}: {text}" for name, _node, text in compared.get("warnings", ()))
+        warnings += (
+            tuple(cannot_stop(self._place, self._node, declared.services)) if self._with_machine else ()
+        )
         self._notes += [*warnings, *self._caveats]
         links, count = len(files.links) if files else 0, len(declared.services)
         return Findings(
@@ -177,8 +183,6 @@ class _Check:
 
     def _look_at_node(self, disabled: Iterable[str]) -> None:
         """Report missing prerequisites, problems known to the daemon, and programs that interfere."""
-        from opensvc_hb.agent.daemon_link import ask_daemon
-
         if self._choice.driver is Driver.EMBEDDED:
             from opensvc_hb.agent.loader import Loader
             from opensvc_hb.agent.preflight import concerns_here
@@ -286,14 +290,13 @@ def undeclared(place: Root, node: str, services: Sequence[Declaration]) -> Itera
             yield from (f"{one.svcname}: {rid}: {text}" for rid, text in found.dangers())
 
 
-def local_data(place: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
-    """Yield a warning for each service that runs here, and has data that will not move, or cannot stop."""
+def cannot_stop(place: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
+    """Yield a warning for each service that runs here, and cannot stop."""
     from opensvc_hb.agent.adapter import NodeAdapter
     from opensvc_hb.agent.script_services import foreign_line
 
     adapter = NodeAdapter(place, node)
     for one in (one for one in services if foreign_line(place, one.svcname) is None):
-        yield from adapter.local_data(one.svcname)
         yield from (f"{one.svcname}: it cannot move: {it}" for it in adapter.stop_obstacles(one.svcname, 2.0))
 
 

@@ -1,0 +1,128 @@
+"""When are the nodes compared, and what was found? A worker does each round (`agent/comparison`).
+
+This node's document (`links/documents`) has the descriptions of the services that run here, the results of
+comparing this node with the peers' descriptions, and a request that makes all nodes describe again.
+The core learns nothing of this, so a difference never prevents a takeover. Runs in: its own thread.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import logging
+import os
+import threading
+from typing import Any, Callable, Dict, List, Mapping, Tuple
+
+from opensvc_hb.core.node_state import Liveness, NodeState
+from opensvc_hb.core.states import UP
+from opensvc_hb.daemon.snapshots import Board
+from opensvc_hb.links.documents import Documents
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.wakeup import Bell, TimedQueue
+
+INTERVAL_MIN_S, CPU_SHARE = 55.0, 0.0008  # the interval grows until the rounds take this share of a processor
+SETTLE_S = 3.0  # a round waits this long after a service has changed its state, unless it is requested
+Reply = Callable[[Any], None]
+
+
+class Comparisons:
+    """The comparison thread; `run_round` calls back with the worker's document."""
+
+    def __init__(self, board: Board, tasks_path: str, run_round: Callable[[Reply], None]) -> None:
+        self._board, self._tasks_path, self._run_round, self._bell = board, tasks_path, run_round, Bell()
+        self.documents = Documents(self._bell.ring)
+        self._local: List[Any] = []  # the services' warnings about data that will not move
+        self._own: Dict[str, Any] = {}
+        self._peers: Mapping[str, Tuple[int, Any]] = {}
+        self._request, self._due_at, self._settled_at = os.urandom(8).hex(), 0.0, 0.0
+        self._waiting: List[Reply] = []
+        self._followed: object = None
+        self._inputs: Tuple[object, object] = (None, None)  # of the last description, and of the last results
+        self.documents.publish({"request": self._request})
+        self.start = threading.Thread(target=self._run, name="comparison", daemon=True).start
+
+    def follow(self, state: NodeState) -> None:
+        """Put the next round off until the services have settled. Runs in: the event loop."""
+        if state.instances is not self._followed:
+            self._followed, self._settled_at = state.instances, boottime() + SETTLE_S
+            self._bell.ring()
+
+    def refresh(self, reply: Reply) -> None:
+        """Have all nodes compare now, and then reply with the findings. Runs in: any thread."""
+        self._request = os.urandom(8).hex()
+        self._waiting.append(reply)
+        self._bell.ring()
+
+    def findings(self, state: NodeState) -> Dict[str, List[Tuple[str, str, str]]]:
+        """Return lists of a service's name, a standby node and a text. Runs in: any thread."""
+        found: Dict[str, List[Any]] = {"warnings": [(name, "", text) for name, text in self._local]}
+        live = self._live_documents(state)
+        for name, service in (it for it in state.config.services.items() if it[0] in state.instances):
+            states = {node: state.peers[node].state_of(name) for node in live if node in state.peers}
+            states[state.config.node] = state.instances[name].state
+            standbys = [node for node in service.nodes if states.get(node) not in (None, *UP)]
+            for node in standbys if UP.intersection(states.values()) else ():
+                why = "see hbmgr status" if all(live.values()) else "upgrade opensvc-hb on all nodes"
+                unknown = {"unknown": f"{node} was not compared with the running node: {why}"}
+                for kind, text in live[node].get("results", {}).get(service.svcname, unknown).items():
+                    found.setdefault(kind, []).append((service.svcname, node, text))
+        return found
+
+    def _live_documents(self, state: NodeState) -> Dict[str, Any]:
+        """Return the documents of this node and of the live peers; {} for a peer that has sent none."""
+        live = {node: it.incarnation for node, it in state.peers.items() if it.liveness is Liveness.ALIVE}
+        current = {node: it for node, (number, it) in self._peers.items() if live.get(node) == number}
+        return {**{node: current.get(node, {}) for node in live}, state.config.node: self._own}
+
+    def _run(self) -> None:
+        while True:
+            wakes_at = min(self._settled_at or self._due_at, self._due_at)
+            self._bell.wait(wakes_at - boottime() if self._board.state else None)
+            try:
+                if self._board.state and (self._waiting or boottime() >= min(self._settled_at, self._due_at)):
+                    self._settled_at = 0.0
+                    self._turn(self._board.state)
+            except Exception:  # the top of the thread
+                self._own, self._due_at = {}, boottime() + INTERVAL_MIN_S
+                logging.getLogger("daemon").exception("the nodes were not compared")
+
+    def _turn(self, state: NodeState) -> None:
+        waiting, request, self._peers = self._waiting[:], self._request, self.documents.received()
+        loaded, key = self._board.loaded, self._board.loaded.files.keyring.sealing
+        served = {node: it["request"] for node, (_, it) in self._peers.items()}
+        services = state.config.services.values()
+        shared = {it.svcname: state.instances.get(it.name) for it in services if len(it.nodes) > 1}
+        running = [name for name, instance in shared.items() if instance and instance.state in UP]
+        described = {  # a service that lacks something here has an alarm already
+            name: (owner, [] if instance.health.missing_prerequisite else rows)
+            for owner, it in self._live_documents(state).items()
+            for name, rows in (it.get("descriptions", {}) if it.get("key") == key.id else {}).items()
+            if (instance := shared.get(name)) and owner != state.config.node
+        }
+        inputs = ((request, served, running, loaded), described)
+        is_due = inputs[0] != self._inputs[0] or boottime() >= self._due_at
+        if is_due or inputs != self._inputs:
+            tasks = {"running": running if is_due else [], "described": described}
+            answers: TimedQueue[Any] = TimedQueue()
+            if has_tasks := any(tasks.values()):  # they are too large for an order, so a file has them
+                held = {name: [(it.kind.value, it.name) for it in each] for name, each in loaded.held.items()}
+                secret = hmac.digest(key.secret, b"file digests", "sha256").hex()
+                run_file.put(self._tasks_path, json.dumps([tasks, held, secret]).encode(), 0o600)
+                self._run_round(answers.put)
+            done, self._inputs = (has_tasks and answers.get()) or {}, inputs
+            own = {**self._own, "request": request, "served": served, "key": key.id}
+            if is_due:
+                self._due_at = boottime() + max(INTERVAL_MIN_S, done.get("cpu_s", 0.0) / CPU_SHARE)
+                self._local, own["descriptions"] = done.get("local", []), done.get("running", {})
+            self._own = {**own, "results": done.get("described", {})}
+            if not self.documents.publish(self._own):
+                self.documents.publish({**self._own, "descriptions": {}})
+        peers = [it for node, it in self._live_documents(state).items() if it and node in state.peers]
+        is_served = all(it.get("served", {}).get(state.config.node) == request for it in peers)
+        for reply in waiting if is_served else ():
+            self._waiting.remove(reply)
+            rows = (it for each in (self._own, *peers) for it in each.get("descriptions", {}).items())
+            ports = {name: [it[1:3] for it in each if it[0] == "drill"] for name, each in rows}
+            reply({"ok": True, "ports": ports, **self.findings(state)})

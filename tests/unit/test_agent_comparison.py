@@ -1,0 +1,255 @@
+"""The running node describes a service; a change of this machine then stands for another node."""
+
+import grp
+import json
+import os
+import pwd
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent import comparison
+from opensvc_hb.agent.loader import Loader
+from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.resource import CommandResult, ResourceContext
+from opensvc_hb.drivers.resource.fs import _device
+from opensvc_hb.drivers.resource.fs.ext4 import FsExt
+from opensvc_hb.linux import systemd_unit
+from opensvc_hb.linux.docker_engine import Container
+from opensvc_hb.paths import Root
+
+DRIVER = """
+from pathlib import Path
+from opensvc_hb.agent.resource import Fact, Resource, scoped
+
+class Licence(Resource):
+    group, type_name, types, sections = "disk", "disk.licence", ("licence",), ("disk",)
+    keywords, label = (scoped("type", "Its type."), scoped("path", "Its file.")), "licence"
+
+    def facts(self):
+        return [Fact("licence", "shop", Path(self.options["path"]).read_bytes(), "buy one", must_match=True)]
+"""
+
+
+class Nodes:
+    """The service `db` on n1 and n2, which share this machine's files."""
+
+    def __init__(self, top, monkeypatch):
+        self.top, self.root, self.held, self.rows = top, Root(top / "node"), [], []
+        self.root.run.mkdir(parents=True)
+        self.configure("")
+        real = systemd_unit.paths_of_unit
+        monkeypatch.setattr(
+            comparison, "paths_of_unit", lambda it, **more: real(it, [f"{top}/units"], **more)
+        )
+
+    def write(self, name, text=""):
+        path = self.top / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        path.chmod(0o755)
+        return path
+
+    def configure(self, lines):
+        self.write(
+            "node/etc/opensvc/db.env",
+            f"[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n{lines}\n[hb#0]\ntype = OpenHA\n",
+        )
+
+    def _round(self, node, tasks, key):
+        comparison._package.cache_clear()
+        (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
+        return json.loads(json.dumps(comparison.compare_round(Loader(self.root, node), is_embedded=True)))
+
+    def describe(self, key="01"):
+        self.rows = self._round("n1", {"running": ["db"]}, key)["running"]["db"]
+        assert self.compare(key) == {}, "equal nodes do not differ"
+        return self.rows
+
+    def compare(self, key="01"):
+        return self._round("n2", {"described": {"db": ["n1", self.rows]}}, key)["described"]["db"]
+
+
+@pytest.fixture
+def nodes(tmp_path, monkeypatch):
+    """Two equal nodes."""
+    return Nodes(tmp_path, monkeypatch)
+
+
+def test_settings_that_differ_are_a_warning_with_the_line_that_accepts_them(nodes):
+    """A changed, a missing and a further file count; backup copies and generated keys do not."""
+    changed, gone, key = (nodes.write(f"conf/{it}", "1") for it in ("a.conf", "d/b.conf", "ssl-snakeoil.key"))
+    nodes.configure(f"config_paths = {nodes.top}/conf/")
+    nodes.describe()
+    changed.write_text("2"), gone.unlink(), key.write_text("2"), nodes.write("conf/a.conf~")
+    further = nodes.write("conf/c.conf")
+    ((kind, text),) = nodes.compare().items()
+    assert kind == "warnings"
+    assert f"file {changed} differs: copy it from n1; file {gone} is missing (n1: present)" in text
+    assert f"file {further} is present (n1: missing): remove it" in text
+    line = f"accept_differences = {changed} {gone} {further}"
+    assert text.endswith(f"write  {line}  into [DEFAULT]")
+    for accepted in (line, f"accept_differences = {nodes.top}/conf", "accept_differences = *.conf"):
+        nodes.configure(accepted)
+        assert nodes.compare() == {}
+
+
+def test_a_description_reveals_nothing_of_a_password_file(nodes):
+    """Without the key, a guess cannot be tested against the digest."""
+    nodes.configure(f"config_paths = {nodes.write('password', 'sesame')}")
+    assert "sesame" not in str(nodes.describe())
+    assert nodes.describe("01") != nodes.describe("02")
+
+
+def test_a_tree_that_is_too_large_is_not_called_equal(nodes, monkeypatch):
+    """The description stays small."""
+    monkeypatch.setattr(comparison, "FILES_MAX", 2)
+    nodes.write("conf/a"), nodes.write("conf/b"), nodes.write("conf/c")
+    nodes.configure(f"config_paths = {nodes.top}/conf")
+    nodes.rows = nodes._round("n1", {"running": ["db"]}, "01")["running"]["db"]
+    assert "too many files in" in nodes.compare()["warnings"]
+
+
+@pytest.mark.parametrize(("mode", "kind"), [(0o700, "errors"), (0o755, "warnings")])
+def test_an_owner_of_the_data_must_have_the_same_number(nodes, monkeypatch, mode, kind):
+    """It is an error if only that user can enter the data; no keyword accepts an error."""
+    data, numbers = nodes.write("disk/data/rows").parent, {"shop": os.getuid() or 801}
+    os.chown(data, numbers["shop"], -1), data.chmod(mode), data.parent.chmod(0o755)
+    monkeypatch.setattr(pwd, "getpwuid", lambda _uid: SimpleNamespace(pw_name="shop"))
+    monkeypatch.setattr(pwd, "getpwnam", lambda name: SimpleNamespace(pw_uid=numbers[name]))
+    monkeypatch.setattr(grp, "getgrgid", lambda _gid: SimpleNamespace(gr_name="root"))
+    nodes.held = [("mount point", str(data.parent))]
+    nodes.describe()
+    before, numbers["shop"] = numbers["shop"], 7
+    assert f"uid of shop is 7 (n1: {before}): usermod (or useradd) -u {before} shop" in nodes.compare()[kind]
+    nodes.configure("accept_differences = shop")
+    numbers.clear()
+    assert ("uid of shop is missing" in nodes.compare().get("errors", "")) is (kind == "errors")
+
+
+def test_a_unit_needs_its_program_and_user_and_equal_files(nodes, monkeypatch):
+    """Optional commands, files on the service's disk and our own drop-ins are left out."""
+    program, shared, optional = map(nodes.write, ("bin/shop", "disk/prepare", "bin/optional"))
+    lines = f"User=root\nExecStartPre={shared}\nExecStartPre=-{optional}\nExecStart={program} --password=x"
+    nodes.write("units/shop.service", f"[Service]\n{lines}\n")
+    nodes.held = [("unit", "shop.service"), ("mount point", str(shared.parent))]
+    nodes.describe()
+    shared.unlink(), optional.unlink(), nodes.write("units/shop.service.d/zz-opensvc-hb.conf", "[Unit]\n")
+    assert nodes.compare() == {}
+    program.unlink(), nodes.write("units/shop.service.d/limits.conf", "[Service]\nNice=1\n")
+    monkeypatch.setattr(pwd, "getpwnam", {}.__getitem__)
+    found = nodes.compare()
+    assert f"program {program} is missing (n1: present): install it; user root is missing" in found["errors"]
+    assert "unit shop.service differs" in found["warnings"]
+    nodes.held = [("unit", "other.service")]
+    assert nodes.compare() == {}, "n2 has its own unit, by unit@n2"
+
+
+def test_check_reports_what_a_unit_lacks_although_it_has_never_run(nodes, monkeypatch):
+    """No description is needed for that."""
+    nodes.write("units/shop.service", f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
+    nodes.configure("[app#1]\nunit = shop")
+    run = lambda argv, *_: CommandResult(argv, 0, "ActiveState=inactive\n", "")  # noqa: E731 - a fake systemctl
+    errors = [each.text for each in concerns_here(Loader(nodes.root, "n1", run)) if each.prevents]
+    assert any(f"program {nodes.top}/shop is missing" in text for text in errors)
+    assert any(text.endswith("useradd --system no-such-user") for text in errors)
+
+
+@pytest.mark.skipif(not Path("/var/lib/dpkg/status").exists(), reason="needs dpkg")
+def test_the_version_and_the_settings_of_a_unit_s_package_are_compared(nodes, monkeypatch):
+    """The package manager names the configuration files."""
+    settings, version = nodes.write("shop.conf", "1"), ["1.0"]
+
+    def dpkg(argv):
+        text = (
+            f"shop: {argv[2]}\n"
+            if "-S" in argv
+            else f"shop {version[0]}\n {settings} 0af\n /old 0af obsolete"
+        )
+        return CommandResult(argv, 0, text, "")
+
+    monkeypatch.setattr(comparison, "run", dpkg)
+    monkeypatch.setattr(
+        comparison, "paths_of_unit", lambda *_, **__: ["/usr/lib/systemd/system/shop.service"]
+    )
+    nodes.held = [("unit", "shop.service")]
+    assert "/old" not in str(nodes.describe())
+    version[0] = "1.1"
+    settings.write_text("2")
+    assert f"file {settings} differs" in nodes.compare()["warnings"]
+    assert "shop.service is shop 1.1 (n1: shop 1.0)" in nodes.compare()["warnings"]
+
+
+@pytest.mark.parametrize(
+    ("status", "image", "kind", "text"),
+    [
+        (0, "", "errors", "docker image shop:3 is missing (n1: abc): docker pull shop:3"),
+        (0, "def", "warnings", "docker image shop:3 is def (n1: abc)"),
+        (1, "", "warnings", "the nodes were not compared: n2: docker does not answer"),
+    ],
+)
+def test_the_images_of_a_project_are_known_without_its_file(nodes, monkeypatch, status, image, kind, text):
+    """The containers on the running node name them. An engine that does not answer is no equal node."""
+    running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
+    monkeypatch.setattr(comparison.Containers, "found", lambda _self: [running])
+    monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
+    nodes.describe()
+    monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, status, image, ""))
+    assert text in nodes.compare()[kind]
+
+
+def test_a_site_s_driver_adds_a_fact(nodes):
+    """If the driver fails on the running node, the other node reports that."""
+    nodes.write("node/etc/opensvc/drivers/resource/disk/licence.py", DRIVER)
+    licence = nodes.write("licence", "sesame")
+    nodes.configure(f"[disk#1]\ntype = licence\npath = {licence}")
+    assert "sesame" not in str(nodes.describe())
+    licence.write_text("other")
+    assert nodes.compare() == {"errors": "a start on n2 would fail: licence shop differs: buy one"}
+    licence.unlink()
+    nodes.rows = nodes._round("n1", {"running": ["db"]}, "01")["running"]["db"]
+    licence.touch()
+    assert "were not compared: n1: FileNotFoundError" in nodes.compare()["warnings"]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "kind", "text"),
+    [
+        ("ro", "1", "errors", "disk of fs#1 is read-only (n1: writable)"),
+        ("size", "99", "errors", "sectors of fs#1 is 99 (n1: 100)"),
+        ("size", "101", "warnings", "sectors of fs#1 is 101 (n1: 100)"),
+        ("uuid", "b", "errors", "UUID of fs#1 is b (n1: a)"),
+    ],
+)
+def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value, kind, text):
+    """Each node looks at its own `dev`."""
+    files = {
+        it: nodes.write(f"sys/dev/block/8:0/{it}", first)
+        for it, first in (("ro", "0"), ("size", "100"), ("uuid", "a"))
+    }
+
+    def blkid(argv, _limit_s):
+        return CommandResult(argv, 0, files["uuid"].read_text(), "")
+
+    context = ResourceContext("n1", "db", ("n1",), (), "/e", "/v", "/l", "/t", blkid, print, print, print)
+    member = SimpleNamespace(
+        resource=FsExt("fs#1", {"dev": "/dev/x"}, context), disable=False, optional=False
+    )
+    monkeypatch.setattr(FsExt, "sys_path", nodes.top / "sys")
+    monkeypatch.setattr(_device, "number_of", lambda _path: "8:0")
+    monkeypatch.setattr(Loader, "service", lambda *_: SimpleNamespace(members=[member]))
+    nodes.describe()
+    files[name].write_text(value)
+    assert list(nodes.compare()) == [kind]
+    assert text in nodes.compare()[kind]
+
+
+def test_settings_are_found_by_a_unit_s_name_and_by_command_lines(monkeypatch):
+    """`hbmgr add` proposes these paths."""
+    argv = ["postgres", "-c", "config_file=/etc/postgresql/17/main/postgresql.conf", "-f", "/etc/shop.conf"]
+    monkeypatch.setattr(comparison, "command_line", lambda _pid: argv)
+    monkeypatch.setattr(Path, "is_file", lambda _path: True)
+    monkeypatch.setattr(os.path, "isdir", "/etc/nginx".__eq__)
+    found = comparison.guess_config_paths(["nginx.service", "other.service"], [1])
+    assert found == ["/etc/nginx", "/etc/postgresql/17/main", "/etc/shop.conf"]

@@ -1,0 +1,114 @@
+"""The comparison threads of two daemons, joined by a fake link, with fake workers."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace as Record
+
+import pytest
+from links_builders import KEYRING, make_beat
+
+from opensvc_hb.core.config import Service
+from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.states import State
+from opensvc_hb.daemon import comparison
+from opensvc_hb.daemon.comparison import Comparisons
+
+STATES = {"n1": State.STARTED, "n2": State.STOPPED}
+
+
+class Node:
+    """A daemon whose worker describes and compares one number."""
+
+    def __init__(self, name, other, folder, nodes=("n1", "n2")):
+        self.name, self.uid, self.rounds, self.cpu_s, self.path = name, "801", 0, 0.0, Path(folder, name)
+        self.peer = Record(incarnation=7, liveness=Liveness.ALIVE, state_of=lambda _name: STATES[other])
+        config = Record(node=name, services={"db": Service("db", "db", nodes)})
+        instances = {"db": Record(state=STATES[name], health=Record(missing_prerequisite=""))}
+        self.state = Record(config=config, instances=instances, peers={other: self.peer})
+        board = Record(state=self.state, loaded=Record(files=Record(keyring=KEYRING), held={}))
+        self.comparisons = Comparisons(board, str(self.path), self.work)
+
+    def work(self, reply):
+        self.rounds += 1
+        tasks = json.loads(self.path.read_text())[0]
+        rows = [["", "uid of", "db", self.uid], ["drill", "80", "192.0.2.5"]]
+        found = {
+            it: {} if theirs == rows else {"errors": "uid"} for it, (_, theirs) in tasks["described"].items()
+        }
+        reply({"running": dict.fromkeys(tasks["running"], rows), "described": found, "cpu_s": self.cpu_s})
+
+    def turn(self, other):
+        self.comparisons._turn(self.state)
+        for piece in self.comparisons.documents.pieces(1, make_beat(sender=self.name), 1000):
+            other.comparisons.documents.add_piece(make_beat(sender=self.name), piece)
+
+    @property
+    def findings(self):
+        return {kind: found for kind, found in self.comparisons.findings(self.state).items() if found}
+
+
+def exchange(n1, n2):
+    """Let the nodes take turns until nothing is left to say."""
+    for _ in range(4):
+        n1.turn(n2), n2.turn(n1)
+
+
+@pytest.fixture
+def pair(tmp_path):
+    """The service runs on n1, and the nodes have been compared."""
+    nodes = Node("n1", "n2", tmp_path), Node("n2", "n1", tmp_path)
+    exchange(*nodes)
+    return nodes
+
+
+@pytest.mark.parametrize("asking", [0, 1])
+def test_a_request_on_either_node_is_answered_by_a_new_comparison(pair, asking):
+    """Both nodes then know the difference; without a request no round is due."""
+    n1, n2 = pair
+    rounds, replies, n1.uid = (n1.rounds, n2.rounds), [], "802"
+    exchange(n1, n2)
+    assert (n1.rounds, n2.rounds) == rounds
+    assert n1.findings == n2.findings == {}
+    pair[asking].comparisons.refresh(replies.append)
+    exchange(n1, n2)
+    assert n1.findings == n2.findings == {"errors": [("db", "n2", "uid")]}
+    assert [(it["errors"], it["ports"]) for it in replies] == [
+        (n1.findings["errors"], {"db": [["80", "192.0.2.5"]]})
+    ]
+    assert n1.path.stat().st_mode & 0o077 == 0
+
+
+def test_the_interval_grows_with_the_cost_of_a_round(pair, monkeypatch):
+    """So the share of a processor is bounded, however many services there are."""
+    n1, n2 = pair
+    n1.cpu_s, now, rounds = 1.0, comparison.boottime(), n1.rounds
+    for after_s, more in ((60, 1), (1000, 1), (1400, 2)):
+        monkeypatch.setattr(comparison, "boottime", lambda at=now + after_s: at)
+        exchange(n1, n2)
+        assert n1.rounds == rounds + more
+
+
+def test_a_peer_without_a_document_is_not_called_equal(pair):
+    """After a downgrade, the document of the former daemon does not count. Nobody waits for that peer."""
+    n1, n2 = pair
+    n1.peer.incarnation, replies = 8, []
+    n1.comparisons.refresh(replies.append)
+    n1.turn(n2)
+    text = "n2 was not compared with the running node: upgrade opensvc-hb on all nodes"
+    assert replies[0]["unknown"] == [("db", "n2", text)]
+
+
+def test_a_round_that_fails_leaves_the_result_unknown(pair):
+    """The former result is not kept."""
+    n1, n2 = pair
+    n2.comparisons._run_round = lambda reply: reply(None)
+    n1.comparisons.refresh(lambda _reply: None)
+    exchange(n1, n2)
+    assert list(n1.findings) == list(n2.findings) == ["unknown"]
+
+
+def test_a_service_with_one_node_is_not_described(tmp_path):
+    """It has no other node, and no data that should move."""
+    node = Node("n1", "n2", tmp_path, nodes=("n1",))
+    node.turn(node)
+    assert (node.rounds, node.findings) == (0, {})

@@ -1,0 +1,92 @@
+"""A node's document travels with its heartbeats, and an older release ignores it."""
+
+import pickle
+import random
+import subprocess
+import sys
+
+import pytest
+from links_builders import KEYRING, NODES, make_beat, make_link
+
+from opensvc_hb.core.messages import Beat
+from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES, Opener, Rejected, Sealer
+from opensvc_hb.links.documents import COMPRESSED_MAX_BYTES, REPEAT_BEATS, Documents
+
+LINK = make_link()
+DOCUMENT = {"text": random.Random(1).randbytes(30_000).hex()}
+
+
+@pytest.fixture
+def sent():
+    """The documents of the sending node."""
+    documents = Documents()
+    assert documents.publish(DOCUMENT)
+    return documents
+
+
+def beats(documents, count, with_table=False, most=16):
+    """The datagrams of each of some heartbeats."""
+    sealer = Sealer(KEYRING, NODES[0], LINK.id, documents=documents)
+    return (sealer.seal(make_beat(at, services=3), with_table, most=most) for at in range(1, count + 1))
+
+
+@pytest.mark.parametrize(("with_table", "most"), [(False, 16), (True, 16), (False, 1)])
+def test_a_document_arrives_although_pieces_are_lost(sent, with_table, most):
+    """That holds on a network, while a silent third node makes each beat carry the table, and on a disk."""
+    received = Documents()
+    opener = Opener(KEYRING, LINK, {}, NODES[1], documents=received)
+    for at, datagrams in enumerate(beats(sent, 80, with_table, most)):
+        assert max(map(len, datagrams)) <= DATAGRAM_MAX_BYTES
+        results = [opener.open(each) for each in datagrams if at != 1]
+        assert not any(isinstance(each, Rejected) for each in results)
+        assert at == 1 or isinstance(results[0], Beat)
+        assert at == 1 or not with_table or results[-1].table is not None
+    assert received.received() == {NODES[0]: (7, DOCUMENT)}
+
+
+def test_a_new_table_does_not_wait_and_an_idle_link_carries_no_document(sent):
+    """The document follows twice, and then seldom."""
+    counts = [len(each) for each in beats(sent, REPEAT_BEATS + 8, with_table=True)]
+    assert counts[0] == 1
+    assert min(counts[1:5]) > 1
+    assert set(counts[8:REPEAT_BEATS]) == {1}
+    assert max(counts[REPEAT_BEATS:]) > 1
+
+
+def test_a_slow_link_does_not_bring_back_an_older_document(sent):
+    """All links fill one store."""
+    received, old = Documents(), list(beats(sent, 8))
+    sent.publish("new")
+    for datagrams in (list(beats(sent, 3)), old):
+        opener = Opener(KEYRING, LINK, {}, NODES[1], documents=received)
+        assert all(opener.open(each) for some in datagrams for each in some)
+    assert received.received() == {NODES[0]: (7, "new")}
+
+
+def test_a_document_has_a_size_limit(sent):
+    """The former document stays."""
+    before = sent.own
+    assert not sent.publish(random.Random(2).randbytes(COMPRESSED_MAX_BYTES).hex())
+    assert sent.own == before
+
+
+OLDER = """
+import pickle, sys
+from opensvc_hb.links.codec_native import Opener
+keyring, link, datagrams = pickle.load(sys.stdin.buffer)
+opener = Opener(keyring, link, {}, "other")
+for result in map(opener.open, datagrams):
+    print(type(result).__name__, bool(getattr(result, "table", None)))
+"""
+
+
+@pytest.mark.patient
+def test_an_older_release_rejects_nothing_and_gets_each_table(sent, released_source):
+    """Its own code opens the datagrams."""
+    datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
+    given = pickle.dumps((KEYRING, LINK, datagrams))
+    argv = [sys.executable, "-B", "-c", OLDER]
+    done = subprocess.run(argv, input=given, cwd=released_source, capture_output=True, check=True, timeout=60)
+    lines = done.stdout.decode().splitlines()
+    assert set(lines) == {"Beat True", "Beat False", "PieceKept False"}
+    assert lines.count("Beat True") == 8
