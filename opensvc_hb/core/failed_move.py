@@ -34,7 +34,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
     """Apply the first rule that fits a stop which left something active; return False if none fits."""
     state, name, service = turn.seen(), instance.service, turn.config.services[instance.service]
     may_stay = state.shutdown.may_stay and action.then is State.STOPPED
-    is_switch = action.purpose is Purpose.HAND_OVER and not instance.watching.is_moving
+    is_switch = action.purpose is Purpose.HAND_OVER and instance.since not in instance.watching.moves
     is_planned = is_switch or (action.purpose is Purpose.LEAVE and may_stay)
     if not is_planned or (instance.next_start.guardian_killed_at or -1.0) >= instance.since:
         return False

@@ -162,3 +162,10 @@ def test_any_stop_whose_worker_was_killed_is_repeated_once():
     state, effects = end(state, KILLED)
     assert verbs(effects) == [ActionVerb.STOP]
     assert verbs(end(state, KILLED)[1]) == [ActionVerb.VERIFY]
+
+
+def test_a_move_of_the_resource_monitor_is_not_planned():
+    """The service has failed here, so it does not come back."""
+    state = switching()
+    state = with_own(state, replace(own(state), watching=replace(own(state).watching, moves=(NOW,))))
+    assert own(end(state, BUSY)[0]).state is State.STOP_FAILED
