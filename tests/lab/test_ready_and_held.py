@@ -70,7 +70,7 @@ def test_what_is_still_held_keeps_the_other_node_off(lab):
     lab.hand_over("web")
     n1, n2 = lab.nodes
     n1.run(["sh", "-c", f"rm {place} && mkdir {place}"]).check()
-    answer = n1.hbmgr("switch", "web")
+    answer = n1.hbmgr("stop", "web")
     assert answer.status != 0
     assert f"fs#1 holds {place}" in answer.err
     lab.wait(lambda: n2.states("web") == {"n1": "STOP_FAILED", "n2": "STOPPED"}, "n2 hears it")

@@ -44,6 +44,16 @@ def test_a_service_that_moved_was_away_from_its_stop_to_the_end_of_its_start():
     assert told(first, second) == told(first) == expected
 
 
+def test_a_switch_that_was_refused_is_no_outage():
+    """The service was STOPPING, but nothing was stopped."""
+    records = [
+        change("n1", 10, "STARTING", "STARTED"),
+        change("n1", 20, "STARTED", "STOPPING", reason="switch by root"),
+        change("n1", 40, "STOPPING", "STARTED", rule="B1"),
+    ]
+    assert told(records) == ([("n1", 10, None)], [])
+
+
 def test_a_power_cut_ended_what_ran_between_the_last_word_and_the_boot():
     """The node writes every minute that it lives."""
     records = [
