@@ -1,6 +1,6 @@
 """What breaks, and what becomes of the services then: the words of `hbmgr check` and of docs/safety.md.
 
-`daemon/failure_forecast.py` tells it of a pair as it is configured, `sim/failures.py` sees it happen to a
+`daemon/failure_forecast.py` tells it of a pair as it is configured, and `make docs` measures it in a
 simulated one. The tests compare the two.
 
 Each node runs a service of its own. The worse of the two outcomes is the `Fate`.

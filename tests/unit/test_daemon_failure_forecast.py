@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Dict
 
 import pytest
+from safety_table import SET_UPS, fate
 
 from opensvc_hb.core.failure_outcomes import Failure, FailureOutcome, Fate
 from opensvc_hb.daemon.advice import guard_notes
 from opensvc_hb.daemon.failure_forecast import Guarded, grade
 from opensvc_hb.fencing.device import Device, can_be_asked
-from opensvc_hb.sim.failures import SET_UPS, fate
 from opensvc_hb.sim.scenes import NODES
 
 SHORT = replace(SET_UPS["networks"], links="net:5,net:5", wait_for_peer_s=20.0, restart_within_s=30.0)
