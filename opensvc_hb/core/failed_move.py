@@ -6,7 +6,7 @@ such a stop up again (`startup`). The restart is that of `partial_restart`.
 
 from __future__ import annotations
 
-from opensvc_hb.core import lease, next_start, pending_stop, reservations_lost
+from opensvc_hb.core import lease, next_start, pending_stop, reservations_lost, shutdown
 from opensvc_hb.core.events import ActionFinished, ActionResult
 from opensvc_hb.core.handover import is_up_there
 from opensvc_hb.core.instance import Instance, Purpose, RunningAction, Waiting, obstacle
@@ -59,7 +59,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
     if turn.going:
         leave = Waiting(state.shutdown.command_id or 0, Verb.SWITCH)  # answered like a switch that failed
         instance = replace(instance, waiting=(*instance.waiting, leave))
-        turn.update(phase=Phase.RUNNING, shutdown=replace(state.shutdown, phase_until=None))
+        shutdown.enter_phase(turn, Phase.RUNNING, None)
     waiting = _stay(turn, instance, "B3", event.detail)
     instance = next_start.request_retry(turn.instances[name])
     instance, by = replace(instance, waiting=(*instance.waiting, *waiting)), begin_by(turn, instance)

@@ -46,7 +46,7 @@ def stopping(turn: Turn, event: DaemonStopping) -> None:
         return
     turn.all_dirty()
     if event.kind is not StopKind.RESTART:
-        _enter(turn, Phase.LEAVING, turn.now + turn.config.policies.leave_within_s)
+        enter_phase(turn, Phase.LEAVING, turn.now + turn.config.policies.leave_within_s)
         turn.journal("", "node", "this node leaves", "its instances end here first")
         _tell_what_goes_down(turn)
         return
@@ -66,13 +66,13 @@ def _tell_what_goes_down(turn: Turn) -> None:
             turn.journal(name, kind, "it will be down: this node leaves, and no other takes it", nobody)
 
 
-def _enter(turn: Turn, phase: Phase, until: Optional[float]) -> None:
+def enter_phase(turn: Turn, phase: Phase, until: Optional[float]) -> None:
     turn.update(phase=phase, shutdown=replace(turn.state.shutdown, phase_until=until))
 
 
 def _say_farewell(turn: Turn, phase: Phase) -> None:
     wait_s = min(FAREWELL_MAX_S, turn.config.longest_timeout_s)
-    _enter(turn, phase, turn.now + wait_s)
+    enter_phase(turn, phase, turn.now + wait_s)
     turn.update(farewell=turn.next_sequence)
     turn.send()
 
@@ -124,7 +124,7 @@ def progress(turn: Turn) -> None:
     command_id = turn.state.shutdown.command_id
     answer = None if command_id is None else fx.Reply(command_id, code, f"{word}: {text}")
     turn.effects.append(fx.Exit(f"{word}: {text}", answer))
-    _enter(turn, Phase.GONE, None)
+    enter_phase(turn, Phase.GONE, None)
 
 
 def _down(turn: Turn) -> List[str]:
