@@ -15,6 +15,7 @@ import json
 import os
 import pwd
 import re
+import shutil
 import sys
 from fnmatch import fnmatch
 from functools import cache, lru_cache, partial
@@ -59,13 +60,9 @@ def _package(path: str) -> Tuple[str, List[str]]:
     """Return the name and version of the package that has installed a file, and its configuration files."""
     real, text = os.path.realpath(path), ""
     if re.match("/(opt|usr/(?!local/))", real) and Path("/var/lib/dpkg/status").exists():
-        names = re.findall(r"(?m)^([^\s,]+): /", run(("dpkg-query", "-S", real, real[4:])).stdout)[:1]
-        text = (
-            run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", *names)).stdout if names else ""
-        )
-    elif (
-        Path("/usr/bin/rpm").exists() and (done := run(("rpm", "-qf", "--qf", "%{NVR}\n", real))).status == 0
-    ):
+        for name in re.findall(r"(?m)^([^\s,]+): /", run(("dpkg-query", "-S", real, real[4:])).stdout)[:1]:
+            text = run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", name)).stdout
+    elif shutil.which("rpm") and (done := run(("rpm", "-qf", "--qf", "%{NVR}\n", real))).status == 0:
         text = done.stdout + run(("rpm", "-qcf", real)).stdout
     return text.partition("\n")[0], re.findall(r"(?m)^ ?(/\S+)(?: \w+)?$", text)
 

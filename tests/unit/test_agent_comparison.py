@@ -222,8 +222,9 @@ def test_a_site_s_driver_adds_a_fact(nodes):
         ("uuid", "b", "errors", "UUID of fs#1 is b (n1: a)"),
     ],
 )
-def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value, kind, text):
-    """Each node looks at its own `dev`."""
+@pytest.mark.parametrize("below", ["", "disk.scsireserv", "disk.vg"])
+def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value, kind, text, below):
+    """Each node looks at its own `dev`; a logical volume is not there before the start, but its disks are."""
     files = {
         it: nodes.write(f"sys/dev/block/8:0/{it}", first)
         for it, first in (("ro", "0"), ("size", "100"), ("uuid", "a"))
@@ -233,6 +234,10 @@ def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value,
         return CommandResult(argv, 0, files["uuid"].read_text(), "")
 
     context = ResourceContext("n1", "db", ("n1",), (), "/e", "/v", "/l", "/t", blkid, print, print, print)
+    rid = "disk#1" if below == "disk.vg" else "fs#1pr"
+    disk = SimpleNamespace(group="disk", type_name=below, rid=rid, reservable_disks=lambda: ("/dev/pv",))
+    context = context._replace(service_resources=lambda: [disk] * bool(below))
+    monkeypatch.setattr(FsExt, "reservable_disks", lambda _self: () if below == "disk.vg" else ("/dev/x",))
     member = SimpleNamespace(
         resource=FsExt("fs#1", {"dev": "/dev/x"}, context), disable=False, optional=False
     )

@@ -171,19 +171,21 @@ class DeviceFileSystem(FileSystem):
         return (*advice, Concern(what, "dev", prevents=True))
 
     def facts(self) -> Sequence[Fact]:
-        path = "" if self._is_brought_up() else self.device_path() or ""
-        if not number_of(path):
+        """Describe the device, or the disks of its volume group or pool; others appear only at a start."""
+        below = [it for it in self.context.service_resources() if it.group == "disk" and it.rid[-2:] != "pr"]
+        is_seen = all(it.type_name in ("disk.vg", "disk.zpool") for it in below)
+        paths = [path for it in below or [self] if is_seen for path in it.reservable_disks()]
+        folders = [self.sys_path / "dev/block" / str(number_of(path)) for path in paths]
+        if not paths:
             return ()
-        folder = self.sys_path / "dev/block" / str(number_of(path))
-        uuid = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", path], ANSWER_TIMEOUT_S).stdout
-        access = (
-            "read-only" if text_of(folder / "ro") == "1" and "ro" not in self.mount_options else "writable"
+        ids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], ANSWER_TIMEOUT_S).stdout
+        is_blocked = "ro" not in self.mount_options and "1" in (text_of(it / "ro") for it in folders)
+        facts = (
+            ("UUID of", " ".join(sorted(ids.split())), "connect the same disk, or correct dev"),
+            ("sectors of", sum(int(text_of(it / "size") or 0) for it in folders), "rescan the disk"),
+            ("disk of", "read-only" if is_blocked else "writable", "allow writes there (storage, blockdev)"),
         )
-        return (
-            Fact("UUID of", self.rid, uuid.strip(), "connect the same disk, or correct dev", must_match=True),
-            Fact("sectors of", self.rid, text_of(folder / "size"), "rescan the disk", must_match=True),
-            Fact("disk of", self.rid, access, "allow writes there (storage, blockdev)", must_match=True),
-        )
+        return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in facts]
 
     def dangers(self) -> Tuple[str, ...]:
         """Report system mounts of the disk or on our mount point, and a name that several disks have."""
