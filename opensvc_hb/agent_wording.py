@@ -13,7 +13,7 @@ from typing import Any, Mapping, Optional
 from opensvc_hb.installed_agent import Family, InstalledAgent, path_of
 from opensvc_hb.paths import Root
 
-TO_REMOVE = "to remove it, first:"  # of a running service whose file is gone or wrong
+TO_REMOVE = "to remove it, first:"  # in the alarm for a running service whose file is gone or invalid
 _COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop)\b)?")
 
 
@@ -24,7 +24,7 @@ def worded(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, A
 
     def typed(found: re.Match[str]) -> str:
         path, verb = path_of(found[1]), found[2]
-        if agent.family is Family.TWO:  # it has no --cluster: the variable takes a command past our hook
+        if agent.family is Family.TWO:  # 2.1 has no --cluster: the variable bypasses our hook
             return f"OPENSVC_HB_CALLER=1 om {path} {verb} --local" if verb else f"om {path} "
         is_in_path = agent.tree.parent.name != "opt"
         return found.group() if is_in_path else f"{agent.command.parent}/{found.group()}"

@@ -110,7 +110,7 @@ def is_locked(lock_path: str) -> bool:
     except OSError:
         return False
     try:
-        # Shared: a daemon that starts at this very moment can tell us from another daemon.
+        # A shared lock, so that a daemon that is just starting can tell us from another daemon.
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError:
         return True
@@ -149,7 +149,7 @@ def request(
         deadline = time.monotonic() + timeout_s
         try:
             connection.settimeout(timeout_s)
-            # A daemon with too many callers may have said so, and closed, before we ask.
+            # A daemon with too many clients may have sent its refusal and closed before we send.
             with contextlib.suppress(ConnectionError):
                 connection.sendall(line)
             answer = _read_line(connection, deadline)
@@ -187,7 +187,7 @@ def _connect(connection: socket.socket, path: str, timeout_s: float, lock_path: 
                 raise DaemonDown(path) from error
         else:
             return
-        # Nothing tells when a daemon begins to listen: ask again.
+        # No event tells when a daemon begins to listen, so retry.
         time.sleep(RETRY_S)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from typing import Dict, List, Sequence
 
-# The exit status by which an agent's start tells the daemon that no other try helps (EX_DATAERR).
+# The exit status by which an agent's start tells the daemon that a retry is useless (EX_DATAERR).
 NEEDS_A_PERSON = 65
 
 
@@ -25,7 +25,7 @@ class ExitCode(enum.IntEnum):
     REFUSED = 5  # refused as unsafe: needs --force, or a condition
     CONFIGURATION = 6
     TIMED_OUT = 8
-    PARTLY = 9  # done for some of the services named, not for all
+    PARTLY = 9  # done for only some of the named services
 
 
 class HbError(Exception):
@@ -50,9 +50,9 @@ class ConfigurationError(HbError):
 
     exit_code = ExitCode.CONFIGURATION
 
-    # `path`: the file, as the user knows it. `line`: 1-based line number, 0 when the whole file is meant.
-    # `where`: the column, section.keyword or field, "" when the line says it all. `what`: what is wrong,
-    # and what is allowed.
+    # `path`: the file, as the user knows it. `line`: 1-based line number, 0 for the whole file. `where`: the
+    # column, section.keyword or field; "" if the line number is enough. `what`: the problem, and the allowed
+    # values.
     def __init__(self, path: str, line: int, where: str, what: str) -> None:
         self.path = path
         self.line = line
@@ -80,7 +80,7 @@ class ConfigurationErrors(HbError):
         return [str(error) for error in self.errors]
 
 
-SHOWN_MAX = 20  # of one file more errors than these are counted, not shown
+SHOWN_MAX = 20  # further errors of one file are only counted
 
 
 def _shown(errors: Sequence[ConfigurationError]) -> List[str]:

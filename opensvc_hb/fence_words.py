@@ -1,4 +1,4 @@
-"""The fencing method of a service's `[stonith#N]` section, as the list of words that the daemon receives.
+"""The fencing method of a service's `[stonith#N]` section, as the list of arguments that the daemon receives.
 
 They are a command with its arguments, or a fence agent with its options: `agent:fence_ipmilan`, `ip=n2-card`.
 Passwords are among these, so nobody prints them. Pure.
@@ -25,7 +25,7 @@ def agent_words(agent: str, options: Mapping[str, str]) -> Tuple[str, ...]:
 
 
 def read_agent(words: Sequence[str]) -> Optional[AgentWords]:
-    """Return the fence agent and options in `words`; None if the words are a plain command."""
+    """Return the fence agent and options in `args`; None if they are a plain command."""
     if not words[0].startswith(_MARK):
         return None
     options = (word.partition("=") for word in words[1:])

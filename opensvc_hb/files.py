@@ -18,7 +18,7 @@ from opensvc_hb.errors import HbError
 class WriteError(HbError):
     """A file could not be replaced; its old content stays."""
 
-    # `path`: the file that was to be replaced. `error`: what the system said.
+    # `path`: the file that was to be replaced. `error`: the system's error.
     def __init__(self, path: Path, error: OSError) -> None:
         self.error = error
         super().__init__(f"{path}: cannot be written: {error.strerror or error}")
@@ -42,7 +42,7 @@ def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[Tup
     # None for ours. Raises WriteError: the old file is still there, and nothing else is. One case is
     # different: if only the last step (the directory) failed, the new file is in place, but a power cut may
     # bring the old one back.
-    import tempfile  # a command that only looks must start at once
+    import tempfile  # imported late, so that read-only commands start fast
 
     try:
         descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)

@@ -31,22 +31,22 @@ from opensvc_hb.printable import printable
 DEFAULT = "DEFAULT"  # the section whose keys every other section inherits
 
 _SIGN = re.compile("[=:]")  # between a key and its value
-# A section's header that no value can be: `["monday"]` is one.
+# A section header that cannot be a value, unlike `["monday"]`.
 _HEADER = re.compile(r"\[\s*[A-Za-z_]+(#[^\]\s\"',]+)?\s*\]\s*([#;].*)?\Z")
 _ASSIGNMENT = re.compile(
     r"(?P<name>[A-Za-z_][A-Za-z0-9_]*)(@[^\s=:]+)?(?P<before>\s*)(?P<sign>[=:])(?P<after>\s*)"
 )
 _GOES_ON = (",", "\\")
-# A value that ends so goes on in the next line, whatever that looks like.
-LINES_MAX = 20_000  # more takes a minute to read, and nobody writes that
+# A value with one of these endings continues on the next line, whatever that line looks like.
+LINES_MAX = 20_000  # a longer file takes a minute to read, and is no configuration
 _COMMENT = re.compile(r"\s[#;]")
 
 
 class Words(NamedTuple):
     """The known keywords, needed to distinguish an indented keyword from a continuation line."""
 
-    keywords: Container[str] = frozenset()  # those that may stand in such a file, lower case
-    # those whose value is for people: it may hold any letter, and lines that look like keywords
+    keywords: Container[str] = frozenset()  # the keywords allowed in such a file, lower case
+    # the keywords with free text, which may have any character, and lines that look like keywords
     prose: Container[str] = frozenset()
 
 
@@ -89,11 +89,11 @@ class Repeated(NamedTuple):
 
     section: str
     key: str
-    # line, first_line: of the one that holds, and of the one before
+    # the line of the occurrence that counts, and of the previous one
     line: int
     first_line: int
-    differs: bool  # the two say different things
-    is_apart: bool  # another header of the section stands between them
+    differs: bool  # the two values differ
+    is_apart: bool  # a repeated header of the section is between the two
 
 
 class Role(enum.Enum):
@@ -102,7 +102,7 @@ class Role(enum.Enum):
     NOTHING = "nothing"  # blank, or a comment
     HEAD = "head"
     KEY = "key"
-    MORE = "more"  # more of the value above
+    MORE = "more"  # a continuation of the value above
     WRONG = "wrong"
 
 
@@ -111,10 +111,10 @@ class Line(NamedTuple):
 
     number: int
     role: Role
-    section: str  # the one that it belongs to, "" before the first
-    key: str = ""  # of KEY and MORE: the key, with its scope
-    text: str = ""  # of KEY and MORE: its part of the value; of WRONG: why it is
-    is_odd: bool = False  # a key that is indented below an unindented one
+    section: str  # the line's section; "" before the first header
+    key: str = ""  # for KEY and CONTINUATION: the key, with its scope
+    text: str = ""  # for KEY and CONTINUATION: this part of the value; for INVALID: the reason
+    is_odd: bool = False  # the key is indented more than the key above
 
 
 class Configuration:
@@ -125,8 +125,8 @@ class Configuration:
         path: str,  # the file, as the user knows it
         sections: Mapping[str, Mapping[str, Entry]],  # entries by section and key
         section_lines: Mapping[str, int],  # 1-based line of each section's first header
-        notices: Tuple[Notice, ...] = (),  # keys and sections that stand twice
-        repeated: Tuple[Repeated, ...] = (),  # the keys among them
+        notices: Tuple[Notice, ...] = (),  # warnings about repeated keys and sections
+        repeated: Tuple[Repeated, ...] = (),  # the repeated keys
     ) -> None:
         self.path = path
         self.sections = sections
@@ -166,10 +166,9 @@ class Configuration:
 
     def lookup(self, section: str, keyword: str, scopes: Sequence[str] = ()) -> Optional[Entry]:
         """Return the entry that applies for a keyword, considering scopes and [DEFAULT]; else None."""
-        # As with the agents, an inherited key with a better scope beats the section's own with a lesser
-        # one.
-        # `scopes`: what `key@...` may be, in the order tried (see `service_file.scopes`); () for a keyword
-        # that cannot be scoped.
+        # As with the agents, an inherited key with a more specific scope beats the section's own key with a
+        # less specific one. `scopes`: the possible `key@...`, in the order tried (see `service_file.scopes`);
+        # () for a keyword that cannot be scoped.
         if keyword not in self.keywords:
             return None
         keys = [f"{keyword}@{scope}" for scope in scopes] if keyword in self.scoped else []
@@ -191,8 +190,8 @@ class Configuration:
 
 
 def parse(text: str, path: str, words: Words = NO_WORDS) -> Configuration:
-    # Raises ConfigurationErrors: every line that is neither section, key, continuation nor comment, or
-    # holds what cannot be read.
+    # Raises ConfigurationErrors with every line that is neither section, key, continuation nor comment, or
+    # that has invalid characters.
     if text.count("\n") > LINES_MAX:
         what = f"has more than {LINES_MAX} lines: this is another file"
         raise ConfigurationErrors([ConfigurationError(path, LINES_MAX, "", what)])
@@ -215,7 +214,7 @@ def read_some(path: Path) -> Tuple[Configuration, Tuple[ConfigurationError, ...]
 
 def read(path: Path, shown: str = "", words: Words = NO_WORDS) -> Configuration:
     """Read and parse a file; messages name it as `shown`, if that is given."""
-    # Raises ConfigurationErrors: the file cannot be read, or says something that cannot be.
+    # Raises ConfigurationErrors if the file cannot be read, or is invalid.
     name = shown or str(path)
     try:
         text = text_file.read(path, name).text
@@ -279,7 +278,7 @@ def _is_new(content: str, indent: int, key_indent: int, key: str, last: str, wor
     if found is None or last.endswith(_GOES_ON):
         return False
     if indent <= key_indent:
-        return True  # as far to the right as the key above: a file whose keys are all indented
+        return True  # not indented beyond the key above: all keys of this file are indented
     if found["sign"] != "=":
         return False
     is_spaced = bool(found["before"] and found["after"])
@@ -307,11 +306,11 @@ class _Gatherer:
         self.section_lines: Dict[str, int] = {}
         self.notices: List[Notice] = []
         self.repeated: List[Repeated] = []
-        self.head_line = 0  # of the header above the line that is read
+        self.head_line = 0  # the line of the current section's last header
         self.errors: List[ConfigurationError] = []
-        # The lines of the values that have more than one, by section and key.
+        # The lines of multi-line values, by section and key.
         self.parts: Dict[Tuple[str, str], List[str]] = {}
-        self.above = ""  # the key before the one that is read
+        self.above = ""  # the previous key
 
     def gather(self, text: str) -> Tuple[Configuration, Tuple[ConfigurationError, ...]]:
         for line in lines_of(text, self.words):
@@ -335,7 +334,7 @@ class _Gatherer:
             entry = self.sections[line.section][line.key]
             parts = self.parts.setdefault((line.section, line.key), [entry.value] if entry.value else [])
             if parts and parts[-1].endswith("\\"):
-                parts[-1] = parts[-1][:-1].rstrip()  # as a shell has it: the value goes on
+                parts[-1] = parts[-1][:-1].rstrip()  # a continuation backslash, as in a shell
             parts.append(self._readable(line))
 
     def _open(self, line: Line) -> None:

@@ -21,13 +21,14 @@ from opensvc_hb.ini import read
 from opensvc_hb.paths import Root
 from opensvc_hb.values import Kind, meant
 
-# Where an agent is installed; the first is that of the distributions' packages.
+# The directories where an agent may be installed; the first is that of the distributions' packages.
 TREES = ("usr/share/opensvc", "opt/opensvc")
-# Behind the name of a node's flag, where our hook in agent 2.1 saw that no person froze it.
+# The suffix of a file next to the node's flag. Our hook creates it if agent 2.1, not a person, froze the
+# node.
 BY_ITSELF = ".by-itself"
-# What is said of an agent that did not answer in time: it may still start services.
+# The wording for an agent that did not answer in time, and may still start services.
 SLOW = "needs more than"
-AT_ONCE_S = 5.0  # agent 2.1 makes its flag this soon after the mark; a later flag is an operator's
+AT_ONCE_S = 5.0  # agent 2.1 sets its flag this soon after our hook's; a later flag is an operator's
 # In `var/lib`: the installed agent that drove the services last. Its removal does not permit another
 # agent to act on services that it may have left running.
 LAST = "hb.agent"
@@ -39,7 +40,7 @@ class Family(enum.Enum):
 
     ONE = "1.5 to 1.8"
     TWO = "2.1"
-    OTHER = "other"  # one that is not known here: it is left alone, and so are its services
+    OTHER = "other"  # an unknown agent: it and its services are left alone
 
 
 class Driver(enum.Enum):
@@ -47,10 +48,10 @@ class Driver(enum.Enum):
 
     INSTALLED = "installed"
     EMBEDDED = "embedded"
-    NONE = "none"  # nobody: there are services of scripts alone
+    NONE = "none"  # no agent: only script-driven services exist
 
 
-AUTO = "auto"  # the word of hb.conf for: the installed agent where there is one, else the embedded one
+AUTO = "auto"  # in hb.conf: the installed agent if there is one, else the embedded one
 
 
 class InstalledAgent(NamedTuple):
@@ -58,11 +59,11 @@ class InstalledAgent(NamedTuple):
 
     family: Family
     name: str  # for people: `OpenSVC agent 1.8`
-    tree: Path  # its directory
-    # etc, var: where its services' files and its own state are
+    tree: Path  # its installation directory
+    # the directories of its services' files, and of its own state
     etc: Path
     var: Path
-    library: Path  # the directory of its modules, in which it looks for drivers
+    library: Path  # the directory of its modules, where it looks for drivers
     command: Path  # its command for services
 
     @property
@@ -115,10 +116,10 @@ class Choice(NamedTuple):
     """Who drives the services of this node."""
 
     driver: Driver
-    # the installed one, also where it is not the driver; None where there is none
+    # the installed agent, even if it does not drive the services; None if there is none
     agent: Optional[InstalledAgent]
-    why: str  # one sentence for people
-    is_gone: bool = False  # an agent drove them, and is not there any more
+    why: str  # the reason for the choice, one sentence for people
+    is_gone: bool = False  # the agent that drove the services was removed
 
     @property
     def driving(self) -> Optional[InstalledAgent]:

@@ -21,8 +21,8 @@ from opensvc_hb.paths import Root
 
 MODE = 0o640
 _OTHERS = 0o007
-ROOM_BYTES = 65536  # with less free space the output of a program is thrown away
-_ATTEMPTS = 10  # so often may somebody be quicker than us
+ROOM_BYTES = 65536  # with less free space, a program's output is discarded
+_ATTEMPTS = 10  # how often another user may win the race to create a folder
 
 
 class NotOursError(OSError):
@@ -31,8 +31,8 @@ class NotOursError(OSError):
 
 def open_output(path: Union[str, Path], flags: int) -> int:
     """Open a file that other users must not read, and return its descriptor; raises OSError."""
-    # `flags`: as of `os.open`; O_CREAT is added. With O_TRUNC another user's file is removed first: a
-    # pipe would block us, and that user could keep reading.
+    # `flags`: as for `os.open`; O_CREAT is added. With O_TRUNC another user's file is removed first: a pipe
+    # would block us, and that user could keep reading.
     if flags & os.O_TRUNC:
         with contextlib.suppress(FileNotFoundError):
             if os.lstat(path).st_uid not in (0, os.geteuid()):
@@ -40,7 +40,7 @@ def open_output(path: Union[str, Path], flags: int) -> int:
     descriptor = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, MODE)
     mode = os.fstat(descriptor).st_mode
     if stat.S_ISREG(mode) and mode & _OTHERS:
-        with contextlib.suppress(OSError):  # its owner's business
+        with contextlib.suppress(OSError):  # only the file's owner may change its mode
             os.fchmod(descriptor, stat.S_IMODE(mode) & MODE)
         close_to_others(Path(path).parent.glob(f"{Path(path).name}.*"))
     return descriptor
@@ -74,7 +74,7 @@ def close_to_others(paths: Iterable[Path]) -> None:
             if stat.S_ISREG(facts.st_mode) and facts.st_mode & _OTHERS and facts.st_uid == os.geteuid():
                 path.chmod(stat.S_IMODE(facts.st_mode) & MODE)
         except OSError:
-            continue  # gone meanwhile, or on a disk that cannot be written
+            continue  # the file is gone, or the disk is read-only
 
 
 def close_old_outputs(root: Root) -> None:
@@ -95,7 +95,7 @@ def _is_ours_alone(path: Path) -> bool:
 
 def own_folder(path: Path) -> str:
     """Create a directory, moving an unsafe one aside; return a message about the move, or ""."""
-    # Raises OSError: it cannot be made.
+    # Raises OSError if the directory cannot be created.
     told = ""
     if _is_ours_alone(path):
         return told
@@ -116,7 +116,7 @@ def own_folder(path: Path) -> str:
                 return told
         import tempfile
 
-        # Nobody else can enter what mkdtemp makes; what is moved there is kept for who wants to look.
+        # Nobody else can enter a mkdtemp folder; the moved directory is kept there for inspection.
         aside = Path(tempfile.mkdtemp(prefix=f"{path.name}.moved-", dir=path.parent), path.name)
         path.replace(aside)
         told = f"{path} was not root's alone (uid {owner} made it): moved to {aside}"

@@ -1,11 +1,11 @@
-"""What belongs to an instance on its node: the marks of its processes, and the objects that it may hold.
+"""What belongs to an instance on its node: the tags of its processes, and the objects that it may hold.
 
-Whatever an action starts inherits three variables of the environment, and keeps them however it
-daemonises: which service, of which root, started by which verb. Two roots on one machine never
-meet. Beside processes an instance holds what its resources say (`Holding`).
+Whatever an action starts inherits three variables of the environment, and keeps them however it daemonises:
+which service, of which root, started by which verb. Two roots on one machine never meet. Besides processes,
+an instance holds the objects that its resources declare (`Holding`).
 
-Names and records only. The agent sets the marks and asks the resources, the guardian looks for
-both when an instance must be gone.
+Names and records only. The agent sets the tags and queries the resources; the guardian looks for both when an
+instance must be gone.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ from typing import Dict, Iterable, List, Mapping, NamedTuple
 
 SERVICE_MARK = "OPENSVC_HB_SERVICE"  # its value is the service's name
 ROOT_MARK = "OPENSVC_HB_ROOT"  # its value is the root directory of the node
-# `start` or `stop`. What only a stop action runs is no part of the instance.
+# `start` or `stop`. The processes of a stop action are no part of the instance.
 ACTION_MARK = "OPENSVC_HB_ACTION"
 STOP_ACTION = "stop"
-RESOURCE_MARK = "OPENSVC_HB_RESOURCE"  # the resource that the action was at, for people
+RESOURCE_MARK = "OPENSVC_HB_RESOURCE"  # the resource that the action was working on, for people
 
-# Drawn for each start, and known to what that has begun, and to root (`linux/lasting_mark`).
+# A random token for each start, known only to its processes and to root (`linux/lasting_mark`).
 START_MARK = "OPENSVC_HB_START"
 
-LAUNCHER_MARK = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr is called, if an agent has resolved that link
+LAUNCHER_MARK = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr was called, if an agent has resolved it
 
-# How the names of systemd's units end that a service can have.
+# The suffixes of the systemd units that a service can have.
 UNIT_KINDS = (".service", ".socket", ".timer", ".path")
 
-# Set for a stop action of the guardian's: what runs has moments to end, and not its `stop_timeout`.
+# Set for the guardian's stop action: programs get a few seconds to exit, instead of their `stop_timeout`.
 AT_ONCE_MARK = "OPENSVC_HB_AT_ONCE"
 
 MARKS = (SERVICE_MARK, ROOT_MARK, ACTION_MARK, RESOURCE_MARK, START_MARK)
@@ -41,14 +41,14 @@ class HoldingKind(enum.Enum):
     MOUNT_POINT = "mount point"
     ADDRESS = "address"
     VOLUME_GROUP = "volume group"
-    POOL = "pool"  # of ZFS
+    POOL = "pool"  # a ZFS pool
     REPLICATED_DISK = "replicated disk"
-    # Of DRBD, by the name of its resource, while this node may write to it.
-    ARRAY = "array"  # of md, by its UUID: who has it assembled writes to its disks
+    # REPLICATED_DISK: a DRBD resource, by its name, while this node may write to it.
+    ARRAY = "array"  # an md array, by its UUID: a node that has assembled it writes to its disks
     LOOP_FILE = "loop device of"
-    GROUP = "control group"  # of processes that have the service's tag, such as those of its docker daemon
-    UNIT = "unit"  # of systemd's, which this service alone has: held while a process of it lives
-    PULLED_UNIT = "required unit"  # one that such a unit pulls in; several services may have it
+    GROUP = "control group"  # processes with the service's tag, such as those of its docker daemon
+    UNIT = "unit"  # a systemd unit of this service alone: held while one of its processes lives
+    PULLED_UNIT = "required unit"  # a unit that a UNIT pulls in; services may share it
     CONTAINER = "container"  # NAME, docker:NAME or podman:NAME
     PROJECT = "compose project"  # NAME, or `NAME from PLACE` for only the containers of one file or folder
     MACHINE = "virtual machine"  # by its name in libvirt
@@ -58,7 +58,8 @@ class HoldingKind(enum.Enum):
     @property
     def endangers(self) -> bool:
         """Tell whether the kernel lists such an object, and it forbids a start on another node."""
-        # A loop device alone writes nothing: its file system does. The others are known by their processes.
+        # A loop device alone writes nothing: its file system does. The other kinds are found by their
+        # processes.
         others = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
         return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *others)
 
@@ -77,7 +78,7 @@ class Holding(NamedTuple):
         return f"{self.kind.value} {self.name.removeprefix('? ')}"  # a project's name may be unknown
 
 
-WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # of a service that no driver of ours starts
+WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # for a service that no driver of ours starts
 NOT_LOOKED_UP = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
 
 
@@ -96,15 +97,15 @@ def compared(things: Iterable[Holding]) -> List[str]:
 
 
 def marks_of(top: Path, svcname: str, verb: str) -> Dict[str, str]:
-    """Return the environment variables that mark the processes of an action."""
+    """Return the environment variables that tag the processes of an action."""
     return {SERVICE_MARK: svcname, ROOT_MARK: str(top), ACTION_MARK: verb}
 
 
 def container_notes(runtime: str, svcname: str) -> Path:
     """Return the directory in which each container of a service has an empty file, named by its id."""
-    # What runs in a container has an environment of its own and, once the process that watches over it was
-    # killed, no parent of ours. Its control group still has the container's id in its path.
-    # `runtime`: the directory for what does not outlive the node's life (`Root.run`), as text.
+    # A container's processes have their own environment and, once their shim was killed, no parent of ours.
+    # Their control group still has the container's id in its path. `runtime`: the directory for files that do
+    # not survive a reboot (`Root.run`), as text.
     return Path(f"{runtime}/{svcname}.containers")
 
 
@@ -114,5 +115,5 @@ def scope_part(svcname: str) -> str:
 
 
 def unmarked(environment: Mapping[str, str]) -> Dict[str, str]:
-    """Return the environment for a process of ours, without the marks of a service."""
+    """Return the environment for a process of ours, without the tags of a service."""
     return {name: value for name, value in environment.items() if name not in MARKS}

@@ -13,8 +13,8 @@ import socket
 from pathlib import Path
 from typing import List
 
-OWN = "opensvc-hb"  # name of the directories that are ours alone
-# Name of those that an OpenSVC agent has, too: its removal takes them away, with all that is in them.
+OWN = "opensvc-hb"  # the name of the directories that only this package uses
+# The name of the directories that an OpenSVC agent also uses: its removal deletes them with their content.
 SHARED = "opensvc"
 
 
@@ -32,7 +32,8 @@ class Root:
     them, also below a command that has it started: so it is looked for each time.
     """
 
-    # `name`: of our directories, for what runs for long: a folder that is made meanwhile moves nothing.
+    # `name`: fixes the name of our directories for a long-running process, so that a new folder changes no
+    # path.
     def __init__(self, top: Path, name: str = "") -> None:
         self.top = top
         self._decided = name

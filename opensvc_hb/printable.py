@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from typing import Any, Dict, List, Sequence
 
-SHORT = 300  # letters of a value that was quoted, or given as a reason
+SHORT = 300  # the default length limit of a quoted value or a reason
 _WORD_OF_A_FILE = re.compile(r"(?P<file>/\S+?):\d+: ")
 _HARMFUL = re.compile(
     "[\\x00-\\x08\\x0b-\\x1f\\x7f-\\x9f\\u061c\\u200b\\u200e\\u200f\\u2028\\u2029\\u202a-\\u202e\\u2060-\\u2069\\ufeff"

@@ -1,8 +1,8 @@
 """Guards that are refused because they cannot prevent a double start, such as a ping.
 
-A vote that both nodes can have at once is none: where only the way between them is cut, a gateway answers
-both, and each would take that for leave to start the other's services. Nor is a node off that does not answer
-one, and some fence agents have no other proof, or a message that nobody may have read.
+A vote that both nodes can win at once is useless: if only the path between them is cut, a gateway answers
+both, and each would take that as permission to start the other's services. A node that does not answer a ping
+may still run, yet some fence agents have no other proof, or only a message that nobody may have read.
 
 Source: the programs of fence-agents 4.12. Pure.
 """

@@ -35,8 +35,8 @@ NODE_NAME_MAX_BYTES = 127
 CLUSTER_SUFFIX, STONITH_SUFFIX = ".cluster", ".stonith"
 SVCMGR = "svcmgr"
 _LINKS_MAX = 40
-_SETTLED_NS = 2_000_000_000  # the longest step of a file system's times
-CHECKS_NOTHING = ("/bin/true", "/usr/bin/true")  # check scripts whose answer is known
+_SETTLED_NS = 2_000_000_000  # the coarsest resolution of a file system's timestamps
+CHECKS_NOTHING = ("/bin/true", "/usr/bin/true")  # check scripts that always succeed
 
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 
@@ -47,7 +47,7 @@ class ServiceLine:
 
     name: str  # the service's name in the heartbeat
     script: str  # absolute path, called with `start` or `stop`
-    # primary, secondary: the two nodes that may run it, lower case
+    # the two nodes that may run the service, lower case
     primary: str
     secondary: str
     check_script: str  # absolute path, called with `start` before each start
@@ -67,9 +67,9 @@ def services_path(root: Root) -> Path:
 class Services(NamedTuple):
     """The file, as far as it can be read."""
 
-    lines: Tuple[ServiceLine, ...] = ()  # those that are right, in file order; none when there is no file
-    errors: Tuple[ConfigurationError, ...] = ()  # what is wrong with the others, or with the file
-    # the first columns of the others; None: the whole file cannot be read
+    lines: Tuple[ServiceLine, ...] = ()  # the valid lines, in file order; empty if there is no file
+    errors: Tuple[ConfigurationError, ...] = ()  # the errors of the other lines, or of the whole file
+    # the first columns of the invalid lines; None if the whole file cannot be read
     wrong: Optional[FrozenSet[str]] = frozenset()
 
     def may_name(self, name: str) -> bool:
@@ -82,7 +82,7 @@ NO_SERVICES = Services()
 
 def read_services(path: Path) -> Tuple[ServiceLine, ...]:
     """Return the services of the file, in file order; none when there is no file."""
-    # Raises ConfigurationErrors: it cannot be read, or has wrong lines.
+    # Raises ConfigurationErrors if the file cannot be read, or has invalid lines.
     services = read_right_services(path)
     if services.errors:
         raise ConfigurationErrors(services.errors)
@@ -117,8 +117,8 @@ class _Right(NamedTuple):
     """The valid lines, indexed; of duplicates the first counts."""
 
     by_name: Dict[str, ServiceLine]  # by the service's name
-    by_link: Dict[str, ServiceLine]  # by the agent's service whose link a script would be, by its name
-    checks: bool  # whether any of them has a check script to ask
+    by_link: Dict[str, ServiceLine]  # by SVC, for scripts named SVC.cluster
+    checks: bool  # whether any line has a real check script
 
 
 def find_service(path: Path, name: str) -> Optional[ServiceLine]:
@@ -128,7 +128,7 @@ def find_service(path: Path, name: str) -> Optional[ServiceLine]:
 
 def find_agent_service(path: Path, svcname: str, in_heartbeat: Callable[[], str]) -> Optional[ServiceLine]:
     """Return the line for a service of the agent; None if there is none, or no line has a check script."""
-    # `in_heartbeat`: tells its name in the heartbeat; asked only where a line may have it.
+    # `get_hb_name`: returns the service's name in the heartbeat; called only if a line may use that name.
     lines = _right_lines(path)
     if not lines.checks:
         return None
@@ -150,7 +150,7 @@ def _right_lines(path: Path) -> _Right:
     except OSError:
         return _Right({}, {}, checks=False)
     mark = facts.st_dev, facts.st_ino, facts.st_size, facts.st_mtime_ns, facts.st_ctime_ns
-    # One that changed a moment ago may change once more, and have the same times.
+    # A file that changed a moment ago may change again and keep the same timestamps.
     is_settled = time.time_ns() - facts.st_ctime_ns >= _SETTLED_NS
     return _kept(path, mark) if is_settled else _read_right(path)
 
@@ -180,7 +180,7 @@ def _read_right(path: Path) -> _Right:
 
 def name_problem(name: str) -> str:
     """Return why a service name is invalid; "" if it is valid."""
-    # The name becomes part of the names of files (log, lock, state), so that it must be one.
+    # The name becomes part of file names (log, lock, state), so it must be valid as one.
     if not name or not name.isprintable() or any(c.isspace() for c in name):
         return f"{name!r} is not a service name: printable characters without blanks are allowed"
     if set("/,") & set(name) or name.startswith((".", "#", "-")):
@@ -218,7 +218,7 @@ def _linked(script: str, suffix: str) -> Optional[str]:
         try:
             target = path.readlink()
         except OSError:
-            return None  # at the end of the links, and it was not svcmgr
+            return None  # the end of the links, and it is not svcmgr
         if target.name in (SVCMGR, f"{SVCMGR}.py"):
             return svcname
         path = path.parent / target

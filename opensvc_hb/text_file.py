@@ -25,15 +25,15 @@ _PART_BYTES = 1 << 16
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark it begins with
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose BOM is a prefix of this one
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
 _MARK = "\ufeff"
-_DOS_END = "\x1a"  # what old editors of DOS put behind the last line
+_DOS_END = "\x1a"  # the end-of-file character of old DOS editors
 _UNSEEN_CATEGORIES = frozenset({"Cc", "Cf", "Zl", "Zp", "Zs"})
-# Letters, to Unicode, that are shown as nothing.
+# Characters that Unicode classes as letters or symbols, but that are displayed as blanks.
 _BLANK_LETTERS = frozenset("\u115f\u1160\u2800\u3164\uffa0")
 _ASCII_NAMES = {0: "NUL", 8: "backspace", 27: "escape", 127: "delete"}
 _PLAIN = re.compile(r"[\t\n -~]*\Z")
@@ -44,12 +44,12 @@ _NOT_UTF_8 = re.compile("[\udc80-\udcff]+")
 class TextFile(NamedTuple):
     """A file's text, with the encoding and line ends needed to save it in the same format."""
 
-    # lines end with a line feed, a carriage return may stand before it; bytes that are no text stay in it
-    # as lone surrogates
+    # lines end with a line feed, perhaps after a carriage return; undecodable bytes are kept as lone
+    # surrogates
     text: str
-    encoding: str = "utf-8"  # of the file
-    mark: bytes = b""  # what it begins with, as bytes
-    has_returns: bool = False  # its lines end with a carriage return alone
+    encoding: str = "utf-8"  # the file's encoding
+    mark: bytes = b""  # the file's byte-order mark
+    has_returns: bool = False  # the file's lines end with a carriage return alone
 
     def to_bytes(self, text: str) -> bytes:
         """Encode `text` with this file's encoding, byte-order mark and line ends."""
@@ -60,7 +60,7 @@ class TextFile(NamedTuple):
 
 
 def decode(content: bytes, path: str) -> TextFile:
-    # Raises ConfigurationError: they are no text at all.
+    # Raises ConfigurationError if the content is not text.
     encoding, mark = _encoding_of(content)
     body = content[len(mark) :]
     try:
@@ -68,7 +68,7 @@ def decode(content: bytes, path: str) -> TextFile:
     except UnicodeDecodeError:
         what = f"looks like {encoding[:6].upper()} and is damaged: save it as UTF-8"
         raise ConfigurationError(path, 0, "", what) from None
-    while text.startswith(_MARK):  # files that were joined, or saved twice
+    while text.startswith(_MARK):  # repeated in files that were joined, or saved twice
         text, mark = text[1:], mark + _MARK.encode(encoding)
     if "\0" in text:
         what = "holds zero bytes: it is no text, or was damaged when the node lost power; copy it again"
@@ -81,7 +81,7 @@ def _encoding_of(content: bytes) -> Tuple[str, bytes]:
     for mark, encoding in _MARKS:
         if content.startswith(mark):
             return encoding, mark
-    # UTF-16 without a mark: every other byte of its ASCII letters is zero
+    # UTF-16 without a BOM: every other byte of its ASCII letters is zero
     head = content[:200]
     if len(head) >= 4 and not any(head[1::2]) and all(head[0::2]):
         return "utf-16-le", b""
@@ -92,8 +92,8 @@ def _encoding_of(content: bytes) -> Tuple[str, bytes]:
 
 def read_bytes(path: Union[str, Path], shown: str = "") -> bytes:
     """Return the content of a regular file; a pipe or a device is refused without blocking."""
-    # `shown`: stands in messages instead of its path. Raises FileNotFoundError: there is none. Raises
-    # ConfigurationError: it cannot be read, is no file, or is longer than any of ours.
+    # `display_name`: replaces the path in messages. Raises FileNotFoundError if the file is missing, and
+    # ConfigurationError if it is unreadable, not a regular file, or too long.
     name = shown or str(path)
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -119,7 +119,7 @@ def _content(descriptor: int) -> bytes:
 
 
 def within_limit(content: bytes, path: str) -> bytes:
-    # Raises ConfigurationError: it is longer than any file of ours.
+    # Raises ConfigurationError if the content is longer than any file of ours.
     if len(content) > MAX_BYTES:
         raise ConfigurationError(path, 0, "", f"is longer than {MAX_BYTES >> 20} MiB: this is another file")
     return content
@@ -132,7 +132,7 @@ def read(path: Path, shown: str = "") -> TextFile:
 
 def cannot_be(text: str, spared: Tuple[str, ...] = ()) -> str:
     """Return an error message if a text has invisible characters or is not UTF-8; otherwise ""."""
-    # `spared`: the Unicode categories to allow: `Zs` for blanks other than the space, `Cf` for joiners.
+    # `allowed`: the Unicode categories to accept: `Zs` for blanks other than the space, `Cf` for joiners.
     if _PLAIN.match(text):
         return ""
     import unicodedata
@@ -193,8 +193,8 @@ def stranger(text: str) -> str:
 
 def columns_of(text: str) -> List[Tuple[int, Tuple[str, ...]]]:
     """Return the line number and the columns of each line that is not blank or a comment."""
-    # Columns are separated by blanks; quotes around one, and a comma behind it, are no part of it. One that
-    # begins with `#` or `;` opens a comment.
+    # Columns are separated by blanks; quotes around a column, and a comma after it, are dropped. A column
+    # that begins with `#` or `;` opens a comment.
     lines: List[Tuple[int, Tuple[str, ...]]] = []
     for number, line in enumerate(text.split("\n"), start=1):
         columns = line.split()

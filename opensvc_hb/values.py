@@ -36,34 +36,35 @@ class Kind(enum.Enum):
     TEXT = "free text"
 
 
-# Kinds in which `#` and `;` may stand: nothing behind them is taken for a comment.
+# Kinds in which `#` and `;` are ordinary characters, and begin no comment.
 _WHOLE = (Kind.COMMAND, Kind.TEXT)
 _LISTS = (Kind.NODES, Kind.WORDS, Kind.PATHS)
-# Opening quotes and what closes them; editors for letters put the curved ones.
+# Opening quotes, each with its closing quote; word processors insert the curved ones.
 _QUOTES: Dict[str, str] = {'"': '"', "'": "'", "\u201c": "\u201d", "\u201e": "\u201c", "\u2018": "\u2019"}
 _ANY_QUOTE = "\"'\u201c\u201d\u201e\u2018\u2019"
 _COMMENT = re.compile(r"(?:\A|\s)[#;]")
 _CUT_BY_THE_AGENTS = re.compile(r"\s;")
-SIMPLE = re.compile(r"[\w./:=@%+-]*\Z", re.ASCII)  # one word without any sign of ours, as most values are
+SIMPLE = re.compile(r"[\w./:=@%+-]*\Z", re.ASCII)  # one word without special characters, as most values are
 _COMMA = {
     Kind.NODES: re.compile(r"[,;\s]+"),
     Kind.WORDS: re.compile(r"[,;\s]+"),
     # a comma may be in the name of a file
     Kind.PATHS: re.compile(r"[,;](?=\s|/|\Z)\s*|\s+"),
 }
-_BRACKETS = {"[": "]", "(": ")"}  # what other languages have around a list
-# A device by what is written on it, as blkid and fstab have it.
+_BRACKETS = {"[": "]", "(": ")"}  # the brackets that other languages put around a list
+# A device given by its label or UUID, as in blkid and fstab.
 _TAGGED = re.compile(r"(LABEL|UUID|PARTLABEL|PARTUUID)\s*=\s*(.*)", re.IGNORECASE)
-# What stands for something in a shell, a template or a manual, and in these files for nothing.
+# Placeholders of a shell, a template or a manual, which mean nothing in these files.
 _NO_REFERENCE = re.compile(r"\$[A-Za-z_{(]\w*|%\(\w*\)?|<[A-Za-z_]\w*>|[{}]")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}(\.000)+")
 _REFERENCES = "write {svcname}, {nodename}, or {env.WORD} for a word of your own from [env]"
-# So many answers are kept: many services of a node say the same, and each says its nodes several times.
+# The size of the caches: many services of a node have the same values, and each reads its nodes several
+# times.
 _KEPT = 512
 NAME_BYTES = 255
-PATH_BYTES = 4096  # what the kernel takes: path_resolution(7)
+PATH_BYTES = 4096  # the kernel's limit: path_resolution(7)
 _OCTAL = re.compile(r"\\0(?:40|11)")
-# Eleven days. The kernel waits for 24 at the most, and who writes more means: without a limit.
+# Eleven days. The kernel waits for 24 at the most, and a larger value is meant as "no limit".
 LONGEST_S = 1e6
 _UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _WITH_UNIT = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([smhd])(?:ec|ecs|econds?|in|ins|inutes?|ours?|ays?)?")
@@ -71,11 +72,11 @@ _SECOND_PATH = re.compile(r"[\s,;]/")
 
 
 class Meant(NamedTuple):
-    """A value as it was meant."""
+    """A value after its quotes, comment and list separators were interpreted."""
 
-    text: str  # of a list the words, separated by one space
-    notice: str = ""  # what its writer may not expect, "" mostly
-    is_quoted: bool = False  # quotes stood around it: whatever is in it belongs to it
+    text: str  # for a list, its words separated by one space
+    notice: str = ""  # a warning if the reading may surprise the author; usually ""
+    is_quoted: bool = False  # the value was in quotes, so all of it is literal
 
 
 @functools.lru_cache(_KEPT)
@@ -115,7 +116,7 @@ def meant(written: str, kind: Optional[Kind]) -> Meant:
         text = re.sub(f"[{_ANY_QUOTE}]", '"', text)
         return Meant(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
     if kind in _PLACES and not is_quoted:
-        text = text.replace("\\ ", " ")  # as a shell has it
+        text = text.replace("\\ ", " ")  # an escaped blank, as in a shell
         tagged = _TAGGED.fullmatch(text)
         if tagged is not None:
             text = f"{tagged[1]}={_unquoted(tagged[2])}"
@@ -144,7 +145,7 @@ def _may_be_meant(behind: str, kind: Optional[Kind]) -> bool:
 @functools.lru_cache(_KEPT)
 def is_impossible(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str:
     """Return why a value from `meant` is invalid for its kind; "" if it is valid."""
-    # `is_quoted`: as `Meant` has it.
+    # `is_quoted`: the field of `ParsedValue`.
     kind = _of_a_call(text) if kind is Kind.CALL else kind
     if kind in (None, Kind.TEXT):
         return ""
@@ -216,7 +217,7 @@ def number_of(text: str, unit: str) -> float:
         few, many = text.strip().partition(".")[0], text.strip().replace(".", "")
         raise ValueError(f"'{text}' is {few} to some and {many} to others: write one of these")
     try:
-        if "_" not in text:  # Python's own way to write a long one
+        if "_" not in text:  # float() would accept 1_000
             return float(text)
     except ValueError:
         pass

@@ -4,12 +4,12 @@ One table serves all agents. An action that is not in it is refused. `opensvc_hb
 Python 2.6, 2.7 or 3, carries the meaning out. docs/agents.md shows the table.
 """
 
-AGENT = "agent"  # the agent does it, by its own rules: the action neither starts nor stops the service
-PART = "part"  # the same, but the action changes resources, so the daemon looks at the service afterwards
-ORDER = "order"  # the daemon does it
-WHEN_OFF = "when off"  # the agent does it, if the service is kept stopped
-WHEN_IDLE = "when idle"  # the agent does it, unless the service runs on this node
-MONITOR = "monitor"  # nobody does it: the daemon's resource monitor decides
+AGENT = "agent"  # the agent does the action by its own rules: it neither starts nor stops the service
+PART = "part"  # like AGENT, but the action changes resources, so the daemon probes the service afterwards
+ORDER = "order"  # the daemon does the action
+WHEN_OFF = "when off"  # the agent does the action, if the service is kept stopped
+WHEN_IDLE = "when idle"  # the agent does the action, unless the service runs on this node
+MONITOR = "monitor"  # the action is skipped: the daemon's resource monitor decides
 REFUSED = "refused"
 
 MEANINGS = {

@@ -67,7 +67,7 @@ class Daemon(object):
         except socket.timeout:
             raise DaemonSlow("the heartbeat daemon did not answer within %g s" % wait_s)
         except socket.error as error:
-            if error.errno == errno.EAGAIN:  # too many ask at once
+            if error.errno == errno.EAGAIN:  # the daemon's listen queue is full
                 raise DaemonSlow("the heartbeat daemon is busy")
             raise DaemonError(NOT_RUNNING)
         except ValueError:
@@ -134,5 +134,5 @@ def forget_old_status(picture, rid, name):
         lines = log if isinstance(log, list) else log.splitlines()
         if (shown.get("status"), lines) != (word, ["%s: %s" % each for each in texts]):
             os.unlink(picture)
-    except (IOError, OSError, ValueError, KeyError, TypeError):  # there is none, or the agent is writing it
+    except (IOError, OSError, ValueError, KeyError, TypeError):  # no cache, or the agent is writing it
         pass

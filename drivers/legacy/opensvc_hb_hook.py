@@ -58,7 +58,7 @@ def with_resources(module):
 
 def with_orders(module):
     """Patch `core.objects.svc`: show the group hb, and ask the daemon before a service-wide action."""
-    module.DEFAULT_STATUS_GROUPS.append("hb")  # in place: others have imported it
+    module.DEFAULT_STATUS_GROUPS.append("hb")  # in place: other modules have imported the list
     act = module.BaseSvc.action
 
     def action(self, verb, options=None):
@@ -85,7 +85,7 @@ def with_reasons(module):
                 os.unlink(mark)
             elif not os.path.exists(self.node_flag):
                 open(mark, "w").close()
-        except OSError:  # there is none, or there can be none: then it counts as a person's
+        except OSError:  # no such flag, or it cannot be written: the freeze then counts as a person's
             pass
         return freeze(self)
 
@@ -136,7 +136,7 @@ def passed_on(service, verb, options, by_agent):
     from opensvc_hb_orders import act, actions, options_of
 
     chosen = options_of(service, (options,), {})
-    if verb == "stop" and chosen.get("node") == "*":  # one node after the other would chase the service
+    if verb == "stop" and chosen.get("node") == "*":  # stopping node after node would chase the service
         del chosen["node"]
     if actions.meaning_of(verb, chosen)[0] == actions.AGENT:  # these also work on a file with errors
         return by_agent()
@@ -158,8 +158,8 @@ def passed_on(service, verb, options, by_agent):
         flag = service.freezer.node_flag
         chosen["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
     status = act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent)
-    # After one "shutdown failed" the agent's daemon would wait for ever at each later shutdown.
-    # It reports no failure to the person anyway: `with_checks` does.
+    # After one "shutdown failed" the agent's daemon would wait for ever at each later shutdown. That daemon
+    # reports no failure to the operator anyway: `with_checks` does.
     return 0 if verb == "shutdown" and is_its_daemon else status
 
 

@@ -86,7 +86,7 @@ def give_order(name, action, options, log, by_agent):
         log.info(restart(name, reason, by_agent))
     else:
         log.info(carry_out("stop" if action == "shutdown" else action, name, is_local))
-    return action in ("freeze", "thaw", "shutdown")  # its own flag; standby resources
+    return action in ("freeze", "thaw", "shutdown")  # for the agent's own flag, and standby resources
 
 
 def restart(name, reason, by_agent):
@@ -98,7 +98,7 @@ def restart(name, reason, by_agent):
             if by_agent("stop"):
                 raise DaemonError("the stop of %s has failed" % name)
         finally:
-            text = DAEMON.order("on", name, reason)  # starts here what is down
+            text = DAEMON.order("on", name, reason)  # starts the stopped resources here
         return text
     steps_back = node and state == "STOPPED"
     if steps_back:
@@ -109,7 +109,7 @@ def restart(name, reason, by_agent):
     finally:
         if steps_back:
             DAEMON.order("unfreeze", name, reason)
-    if node and runs_elsewhere(name) != node:  # a third node was first
+    if node and runs_elsewhere(name) != node:  # a third node has started the service first
         return DAEMON.order("switch", name, reason, to=node)
     return text
 
@@ -128,7 +128,7 @@ def leave_node(is_drain):
     for mark in [] if is_halting() else sorted(glob.glob(STARTED % "*")):
         name = os.path.splitext(os.path.basename(mark))[0]
         if runs_here(name):
-            DAEMON.instance_now(name)  # without the daemon nothing is handed over
+            DAEMON.instance_now(name)  # raises if the daemon is down: nothing can be handed over
             if not is_drain:
                 shut_down(name, "om daemon shutdown", False)
 
@@ -183,7 +183,7 @@ def runs_here(svcname):
     if state != "UNKNOWN" or not os.path.exists(STARTED % svcname):
         return state in RUNS_HERE
     with open(STARTED % svcname) as mark:
-        return not mark.read().startswith(("ended", "stopped"))  # by the guardian
+        return not mark.read().startswith(("ended", "stopped"))  # flags that the guardian writes
 
 
 def must_not_run_twice(name, action, options):
@@ -204,12 +204,12 @@ def stays_up(resource):
 
 def must_be_off(name):
     """Raise DaemonError unless the daemon knows that every node keeps a service stopped."""
-    for _ in range(PROBED_WITHIN_S):  # `deploy` asks while the daemon is probing the new service
+    for _ in range(PROBED_WITHIN_S):  # `deploy` checks while the daemon is probing the new service
         instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
         if instance.get("state") != "UNKNOWN":
             break
         time.sleep(1)
-    if instance.get("code") == NO_SUCH_SERVICE:  # it was just created, or is not the heartbeat's
+    if instance.get("code") == NO_SUCH_SERVICE:  # a new service, or one without a heartbeat
         return
     if not instance.get("ok"):
         raise DaemonError("%s (%s): type the command again later" % (UNDETERMINED, instance.get("error")))
@@ -223,7 +223,7 @@ def report_change(name):
     """Ask the daemon to look at a service that the agent has changed."""
     try:
         DAEMON.ask({"request": "changed", "service": name}, ANSWER_S)
-    except DaemonError:  # a daemon looks at its start, and every minute
+    except DaemonError:  # the daemon also probes at its start, and every minute
         pass
 
 
@@ -237,19 +237,19 @@ def carry_out(wish, name, is_local=False):
         if wish == "thaw" and state in FROZEN:
             try:
                 DAEMON.order("unfreeze", name, reason)
-            except DaemonError:  # only that target has frozen it here
+            except DaemonError:  # the instance is frozen here only by its target
                 pass
         return "%s is to be %s in the heartbeat until somebody starts it" % (name, kept)
     if wish == "stop" and kept != "held":
         nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
         frozen = sorted(node for node in nodes if nodes[node] == "FROZEN_START")
-        if frozen:  # the daemon would keep the order, and stop it at the thaw
+        if frozen:  # the daemon would defer the order, and stop the service at the thaw
             raise DaemonError("%s is frozen on %s, and was not stopped: thaw it first" % (name, frozen[0]))
     if wish in BOTH_NODES and not is_local:
         try:
             return DAEMON.order(BOTH_NODES[wish], name, reason)
         except UnknownVerb:
-            pass  # what follows speaks of this node alone
+            pass  # an older daemon: the verbs below apply to this node only
     verbs = {"stop": ["freeze-stop"], "thaw": ["unfreeze"]}.get(wish, [wish])
     if wish == "freeze":
         verbs = ["freeze-start" if state in RUNS_HERE else "freeze-stop"]

@@ -82,7 +82,7 @@ class Hb(resHb.Hb):
         """Return the service's name in the heartbeat."""
         return self.name or self.svc.svcname
 
-    # -- what it shows --------------------------------------------------------------------
+    # -- status ---------------------------------------------------------------------------
 
     def status(self, *args, **kwargs):
         """Return the current status: the agent's caches are as old as its last evaluation."""
@@ -92,11 +92,11 @@ class Hb(resHb.Hb):
     def _status(self, verbose=False):
         try:
             self.cluster_files()
-        except Exception:  # two looks at once make the same links
+        except Exception:  # two concurrent status checks create the same links
             pass
         try:
             word, texts = daemon.seen(self.cluster_name())
-        except Exception as error:  # whatever it is: the service must be shown
+        except Exception as error:  # the service must be shown despite any error
             word, texts = "warn", [("warn", "%s (%s)" % (daemon.UNDETERMINED, error))]
         if self.problem:
             word, texts = "warn", texts + [("warn", self.problem)]
@@ -117,7 +117,7 @@ class Hb(resHb.Hb):
         peers = [state for node, state in (answer.get("nodes") or {}).items() if node != here]
         return bool(peers) and all(state == "UNKNOWN" for state in peers)
 
-    # -- what a person asks of it ---------------------------------------------------------
+    # -- operators' actions ---------------------------------------------------------------
 
     def on_add(self):
         """Patch the service, and drop an outdated cached status; called when the service is built."""
@@ -125,7 +125,7 @@ class Hb(resHb.Hb):
             if not self.disabled:
                 self.listen_to_people()
                 self.take_over_restarts()
-            if hasattr(rcEnv, "paths"):  # 1.8 has a picture of the whole service
+            if hasattr(rcEnv, "paths"):  # agent 1.8 caches the status of the whole service
                 picture = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 daemon.forget_old_status(picture, self.rid, self.cluster_name())
         except Exception as error:  # the service must still be shown
@@ -146,13 +146,13 @@ class Hb(resHb.Hb):
                 return by_agent(verb, *args, **kwargs)
 
             def do(instead=None):
-                if instead or meaning == actions.WHEN_OFF:  # the agent wants --cluster, each in its own place
+                if instead or meaning == actions.WHEN_OFF:  # each agent reads --cluster elsewhere
                     service.cluster = service.options.cluster = True
                     if args and isinstance(args[0], dict):
                         args[0]["cluster"] = True
                 return by_agent(instead or verb, *args, **kwargs)
 
-            options["local"] = verb == "shutdown"  # each node does that at its halt
+            options["local"] = verb == "shutdown"  # each node runs shutdown at its own halt
             options["svcname"] = service.svcname
             return orders.act(self.cluster_name(), verb, options, service.log, do)
 

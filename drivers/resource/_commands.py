@@ -9,7 +9,7 @@ from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededEr
 from opensvc_hb.linux.processes import boottime
 
 REASON_CHARS_MAX = 2000
-RELEASE_S = 1.0  # how long udev, or a mount namespace that just ended, may take to let a device go
+RELEASE_S = 1.0  # how long udev, or a mount namespace that just ended, may take to release a device
 RELEASE_STEP_S = 0.02
 
 Held = TypeVar("Held")
@@ -84,7 +84,7 @@ def still_held(look: Callable[[], Held]) -> Held:
     """Return the devices that `look` still finds after a short wait for their release."""
     deadline = boottime() + RELEASE_S
     while (held := look()) and boottime() < deadline:
-        time.sleep(RELEASE_STEP_S)  # the kernel has no event for it
+        time.sleep(RELEASE_STEP_S)  # the kernel has no event for the release
     return held
 
 

@@ -51,7 +51,7 @@ class ExternallyManagedResource(Resource):
 
     tells_activation = True
     keeps_process = True
-    questions_s: ClassVar[float]  # how long the other daemon may take to tell how it is
+    questions_s: ClassVar[float]  # the longest time that a query of the managing daemon takes
 
     @property
     def status_limit_s(self) -> float:
@@ -119,7 +119,7 @@ class ExternallyManagedResource(Resource):
         name = self.thing.name
         with _told():
             found = self.before_start or self.ask_before_start()
-            may_hang = self.programs() or self.belongings is not None  # by its check, or a crashed container
+            may_hang = self.programs() or self.belongings is not None  # failed check or crashed container
             if found is Status.UP and self.idle_since is not None:
                 self.context.warning(f"somebody has started {name} before its data were here: started again")
                 external_manager.stop(

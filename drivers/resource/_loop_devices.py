@@ -8,12 +8,12 @@ from typing import Tuple
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
-DELETED = " (deleted)"  # what the kernel appends to the name of a backing file that was unlinked
+DELETED = " (deleted)"  # the kernel's suffix for a backing file that was unlinked
 
 
 def is_backed_by(block_device: Path, image: str) -> bool:
     """Tell whether a device, given by its sysfs folder, is a loop device bound to `image`."""
-    bound = text_of(block_device / "loop/backing_file")  # "" for no loop device, or one bound to nothing
+    bound = text_of(block_device / "loop/backing_file")  # "" if it is not a loop device, or is unbound
     return _is_file(bound, image, os.path.realpath(image))
 
 

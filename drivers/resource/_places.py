@@ -17,12 +17,12 @@ from opensvc_hb.linux.mounts import Mount, mounts_at, read_mounts, real_path
 
 
 class Place(NamedTuple):
-    """Where a path leads."""
+    """A resolved path, and the service's file systems that it lies on."""
 
     path: str  # absolute, symbolic links followed as far as they can be
     # the mount points of the service's file systems that the path lies on, the innermost last
     around: Tuple[str, ...]
-    missing: Tuple[str, ...]  # those of them on which nothing is mounted
+    missing: Tuple[str, ...]  # those of the mount points on which nothing is mounted
 
 
 def place_of(context: ResourceContext, path: str, proc_path: Path = Path("/proc")) -> Place:
@@ -81,7 +81,7 @@ class _RealPaths:
             self._folders[folder] = real_path(folder, self._mount_points).rstrip("/")
         real = f"{self._folders[folder]}/{name}"
         if real in self._mount_points:
-            return real  # never asked: its storage may hang
+            return real  # never access a mount point: its storage may hang
         links = self._links_in(self._folders[folder])
         return real if links is not None and name not in links else real_path(path, self._mount_points)
 

@@ -37,8 +37,8 @@ from opensvc_hb.linux import lasting_mark, started_mark
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.services_table import may_list, services_path
 
-# Of the time limit of an action: so long what it stops may take to end by itself. In the rest it is killed,
-# and what it ran on is stopped.
+# The share of an action's time limit in which programs may exit by themselves. The remainder is for killing
+# them, and for stopping the resources below them.
 STOP_SHARE = 0.9
 
 APP_STOP_ERRORS = (
@@ -62,9 +62,9 @@ class Acting:
         }
         self._hand = Hand(log, options.dry_run, options.force, set(), set(), limits)
         self._strays: Sequence[ServiceResource] = ()
-        # What a start is about to bring up, of a service that does not run here.
+        # The resources that a start is about to bring up, if the service does not run here.
         self._idle: Sequence[ServiceResource] = ()
-        # What `_steps` has returned.
+        # The cached results of `_steps`.
         self._known_steps: Dict[Tuple[str, str, str], List[Sequence[ServiceResource]]] = {}
         self._kinds = {kind for m in service.members for kind in (m.group, m.resource.type_name)}
 
@@ -99,12 +99,12 @@ class Acting:
     def complete(self, action: str) -> int:
         try:
             return self.do(action)
-        except OSError as error:  # not a resource's: these are caught around each of them
+        except OSError as error:  # not from a resource: each resource's errors are caught separately
             self.log.error(f"'{action}' not completed: {reason_of(error)}")
             return 1
         finally:
             for member in self.service.members:
-                with contextlib.suppress(*FAULTS):  # the driver boundary: the action has done all else
+                with contextlib.suppress(*FAULTS):  # a driver's error: the action is otherwise done
                     member.resource.clear_up()
 
     def do(self, action: str) -> int:
@@ -138,7 +138,7 @@ class Acting:
         run: List[ServiceResource] = []
         whole = not self.options.dry_run and self.options.is_whole and groups in (START_ORDER, STOP_ORDER)
         begins = whole and verb == START and action != "startstandby"
-        if verb == START and self._is_left():  # never at a takeover: nothing of the service is here then
+        if verb == START and self._is_left():  # false at a takeover: no resource is here yet
             members = [one for group in self._present(groups) for one in self._selected(action, verb, group)]
             refusal = would_hide(members, self.loader.started_otherwise(self.service.name))
             if refusal:
@@ -148,7 +148,7 @@ class Acting:
             rids = [member.rid for member in self.service.members]
             lasting_mark.forget(str(self.loader.root.run), self.service.name, rids, unless=self._is_left)
         now_by(verb)
-        if whole and self.options.at_once:  # also of an adopted service: only this stop's success ends it
+        if whole and self.options.at_once:  # an adopted service too: only a good stop clears the flag
             started_mark.set_mark(self.loader.root, self.service.name)
         if begins:
             # These come first, because a start that is killed half way may have left something running.
@@ -183,7 +183,7 @@ class Acting:
         end_users_of_hidden_data(self._idle)
         if strays:
             now_by(STOP)
-            self._hand = self._hand._replace(stop_by=None)  # its data are worth nothing
+            self._hand = self._hand._replace(stop_by=None)  # a stray's data need no saving
             for member in strays:
                 member.resource.context.warning(
                     "it runs already, and the data of the service are not here: it is started again"

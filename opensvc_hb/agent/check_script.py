@@ -27,10 +27,10 @@ from opensvc_hb.services_table import (
     services_path,
 )
 
-# So much more time has a start with a check script: a device that switches a node off takes a minute.
+# Extra time for a start with a check script: a fencing device may take a minute to power a node off.
 LIMIT_S = 120.0
 
-RunScript = Callable[[str, str, Path, Callable[[str], None]], ScriptEnd]  # as `run_script`
+RunScript = Callable[[str, str, Path, Callable[[str], None]], ScriptEnd]  # the signature of `run_script`
 
 
 def check_of_agent_service(root: Root, node: str, svcname: str, fences: bool) -> str:
@@ -50,7 +50,7 @@ def refusal(script: str, svcname: str, root: Root, log: ServiceLog, run: RunScri
     end = _run(script, "start", svcname, root, log, run)
     if end.status == 0:
         log.info("check script OK")
-    else:  # in one line, which an alarm shows
+    else:  # a single line, because an alarm shows it
         log.error(f"check script failed: {'; '.join(end.words)}")
     return end.status
 

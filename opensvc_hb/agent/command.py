@@ -1,7 +1,7 @@
 """How does a driver run one of the system's tools? With a time limit, never by a shell.
 
-The tool stays in our process group, so that the time limit of a whole action reaches it. What people are
-told of a failure names the program, never its arguments: passwords may be among them.
+The tool stays in our process group, so that the time limit of a whole action reaches it. An error message
+names the program, never its arguments: passwords may be among them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from opensvc_hb.linux.limited import hear_out
 from opensvc_hb.linux.processes import SYSTEM_PATH
 
 if TYPE_CHECKING:
-    import subprocess  # a status runs no tool
+    import subprocess  # imported late, because a status runs no tool
 
 
 class TimedOutError(ActionError):

@@ -10,7 +10,7 @@ from opensvc_hb.paths import Root
 VERSION = 1
 ANSWER_S = 5.0  # how long a status waits for the daemon
 
-# Asks the daemon one thing, and answers as `ask_daemon` does.
+# A function that sends one request to the daemon, and returns the reply as `ask_daemon` does.
 Ask = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 

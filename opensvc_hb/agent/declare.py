@@ -62,7 +62,7 @@ def declare(loader: Loader, look_up_s: float = LOOK_UP_S) -> Declarations:
         except HbError as error:
             errors.extend(error.each_line())
             continue
-        except FAULTS as error:  # one file must hide no other service
+        except FAULTS as error:  # a bad file must not hide the other services
             errors.append(f"{service_file(loader.root, svcname)}: cannot be read: {fault_text(error)}")
             continue
         if declaration is None:
@@ -77,7 +77,7 @@ def declare(loader: Loader, look_up_s: float = LOOK_UP_S) -> Declarations:
             claims = claimant(reading.file, svcname, service, declaration.name, standing)
             found[svcname] = _with_resources(declaration, service, wrong)
             built.update({svcname: (reading, service)} if service is not None else {})
-        except FAULTS as error:  # the driver boundary: any driver may break in any way
+        except FAULTS as error:  # a driver may raise anything
             wrong.insert(0, f"{reading.file.path}: its drivers fail: {fault_text(error)}")
             claims = claimant(reading.file, svcname, None, declaration.name, standing)
             found[svcname] = _with_resources(declaration, None, wrong)
@@ -94,7 +94,7 @@ def declare(loader: Loader, look_up_s: float = LOOK_UP_S) -> Declarations:
         for svcname in clash.refused:
             if svcname in found and not found[svcname].obstacle:
                 found[svcname] = replace(found[svcname], obstacle=clash.text)
-    # what is wrong with node.conf is wrong for every service, and said once
+    # an error in node.conf comes up for every service: report it once
     declarations = _one_for_each_name(loader, found, ran)
     return Declarations(declarations, tuple(dict.fromkeys(errors)), tuple(disabled))
 
@@ -131,7 +131,7 @@ def _with_belongings(
         one, (reading, service) = found[svcname], built[svcname]
         if belongings_of(service):
             graph.fetch(units)  # one call for all services
-        started = loader.started_otherwise(svcname)  # what its file has lost is still running
+        started = loader.started_otherwise(svcname)  # resources removed from the file are still running
         running = service if started is None else with_former(service, started)
         in_file = one.holds if started is None else holds_of(running)
         holds = looked_up(in_file, belongings_of(running).values())
@@ -187,7 +187,7 @@ def _claimant(
     else:
         standing = _standing(ran, part)
     found = claimant(reading.file, reading.svcname, service, part.name if part else None, standing)
-    with contextlib.suppress(HbError):  # the daemon finds that conflict when systemd answers
+    with contextlib.suppress(HbError):  # the daemon finds a container conflict once systemd answers
         return found._replace(claims=(*found.claims, *container_claims(reading.file, service)))
     return found
 
@@ -217,7 +217,7 @@ def _clash_of(loader: Loader, service: Service, file: Optional[Configuration] = 
             reading = loader.reading(svcname)
             part = declared(reading)
         except HbError:
-            continue  # nobody can start it
+            continue  # a service with an unreadable file cannot be started
         claimants.extend(_claimant_of(loader, reading, wanted, part, ran))
     return next((clash for clash in clashes(claimants) if service.name in clash.refused), None)
 

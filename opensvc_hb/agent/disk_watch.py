@@ -36,11 +36,11 @@ from opensvc_hb.linux.processes import boottime
 
 KERNEL_LOG = "/dev/kmsg"
 REFUSED = b"reservation conflict"
-SILENT_S = 10.0  # a look that takes longer is told: the disk hangs
-PAUSE_S = 0.1  # between two looks at least: a disk may refuse thousands of writes in a second
+SILENT_S = 10.0  # a check that takes longer is reported as a hung disk
+PAUSE_S = 0.1  # minimum pause between checks: a disk may refuse thousands of writes per second
 
-Look = Callable[[], Tuple[bool, str]]  # tells whether disks have changed hands, and what is wrong
-Key = Tuple[str, int, str]  # service, epoch, and how it is
+Look = Callable[[], Tuple[bool, str]]  # returns whether the disks' owner changed, and any problem
+Key = Tuple[str, int, str]  # service name, epoch, mode
 AWAY = "away"
 COPY, OLD = "copy", "old"
 
@@ -124,7 +124,7 @@ class Watched:
                 found = [look() for look in looks]
             except HbError as error:
                 found = [(False, str(error).splitlines()[0])]
-            except FAULTS as error:  # the driver boundary: any driver may break in any way
+            except FAULTS as error:  # a driver may raise anything
                 found = [(False, f"{type(error).__name__}: {error}")]
             self._began_at = None
             if not self._is_over:
@@ -179,12 +179,12 @@ class Watch:
 
 
 def follow_kernel(refused: Callable[[], None], place: str = KERNEL_LOG) -> None:
-    """Call `refused` whenever the kernel logs that a disk refused a write."""
+    """Call `on_conflict` whenever the kernel logs that a disk refused a write."""
     try:
         log = os.open(place, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return
-    with contextlib.suppress(OSError):  # a pipe has no past
+    with contextlib.suppress(OSError):  # a pipe cannot seek
         os.lseek(log, 0, os.SEEK_END)
     while True:
         try:
@@ -216,7 +216,7 @@ def main() -> None:
     threading.Thread(target=_complain, args=(watch,), daemon=True).start()
     for line in sys.stdin:
         watch.use(json.loads(line))
-    os._exit(0)  # a thread that hangs in the kernel is waited for by nobody
+    os._exit(0)  # do not wait for threads: one may hang in the kernel
 
 
 def _complain(watch: Watch) -> None:

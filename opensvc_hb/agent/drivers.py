@@ -24,7 +24,7 @@ from opensvc_hb.agent.resource import Keyword, Resource
 T = TypeVar("T")
 PACKAGE = "opensvc_hb.drivers"
 OUR_FOLDER = Path(opensvc_hb.__file__).parent / "drivers"
-# Begin of the name under which a site's folder is imported; its path's checksum follows.
+# The prefix of the package name under which a site's folder is imported; a checksum of the path follows.
 SITE_PACKAGE = "opensvc_hb_site_drivers"
 AUTO = "auto"  # the type of a section that names none, in a group that has a driver for it
 
@@ -36,11 +36,11 @@ def group_of(family: str) -> str:
     return "disk" if family in _DISK_FAMILIES else family
 
 
-SITE_LIMIT_S = 10.0  # so long may a site's driver take to be imported, or to make a resource
+SITE_LIMIT_S = 10.0  # time limit for a site's driver to be imported, or to create a resource
 
-_REHEARSED = 113  # the exit status of a child that a site's driver has not ended
+_REHEARSED = 113  # the trial child's exit status if the site's driver did not make it exit
 
-# What a driver may raise anywhere: its own service suffers for it, and no other.
+# The exceptions that a driver may raise anywhere. They fail the driver's own service, and no other.
 FAULTS = (Exception, SystemExit, GeneratorExit)
 
 
@@ -53,9 +53,9 @@ def fault_text(error: BaseException) -> str:
     what = " ".join(f"{type(error).__name__}: {error}".split())
     name, line = (of_drivers or frames or [("", 0)])[-1]
     if name == __file__:
-        return str(error)  # `call_site_code` says so
+        return str(error)  # raised by `call_site_code`: the text is complete
     if isinstance(error, SyntaxError) or not name:
-        return what  # it names its place itself
+        return what  # a SyntaxError's text includes its location
     return f"{what} ({name}:{line})"
 
 
@@ -77,7 +77,7 @@ def _rehearse(call: Callable[[], object], file: str) -> None:
     if not child:
         status = 1
         try:
-            with contextlib.suppress(*FAULTS):  # raised again where somebody hears it
+            with contextlib.suppress(*FAULTS):  # the parent repeats the call, and reports the error
                 call()
             status = _REHEARSED
         finally:
@@ -148,7 +148,7 @@ class DriverFinder:
         broken: List[Missing] = []
         meant: Optional[Missing] = None
         allowed: List[str] = []
-        ours = self._stems_of(self._groups[group][-1])  # a site's own may hang at its import
+        ours = self._stems_of(self._groups[group][-1])  # a site's driver may hang when imported
         for stem in sorted(stems, key=lambda name: (name != type_name, name not in ours, name)):
             for package, _ in self._folders:
                 driver = self._load(package, group, stem)
@@ -159,7 +159,8 @@ class DriverFinder:
                     continue
                 elif driver is not None and family in driver.sections:
                     if _serves(driver, family, type_name):
-                        # One that names no types serves them all, but none whose own driver is broken.
+                        # A driver without `types` serves every type, except a type whose own driver is
+                        # broken.
                         return meant if meant is not None and not driver.types else driver
                     allowed.extend(driver.types)
         if broken:
@@ -229,7 +230,7 @@ def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
     """Import a file, and return its driver; None if it defines no resource."""
     try:
         module = call_site_code(name, lambda: importlib.import_module(name))
-    except FAULTS as error:  # the driver boundary: any driver may break in any way
+    except FAULTS as error:  # a driver may raise anything
         return Missing(f"driver {path} cannot be loaded: {fault_text(error)}", is_broken=True)
     classes = [
         thing

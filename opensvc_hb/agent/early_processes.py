@@ -27,8 +27,9 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.ownership import HoldingKind
 from opensvc_hb.paths import Root
 
-GROUND, ABOVE = ("disk", "fs"), ("container", "app")  # groups of resources: data, and what runs on them
-# So often launchers are asked on a node that does not run their service; who is up there each time.
+GROUND, ABOVE = ("disk", "fs"), ("container", "app")  # resource groups: data, and its users
+# The interval between probes of start scripts on a node that does not run their service. A script that
+# reported "up" is probed every time.
 ASKED_AGAIN_S = 300.0
 _UP = "up"
 
@@ -47,7 +48,7 @@ def find_strays(members: Sequence[ServiceResource], was_killed: bool = False) ->
         return tuple(filter(_runs, above)) if was_killed else ()
     running = tuple(member for member in above if _runs(member))
     if running and all(_is_up(member) for member in members if _is_ground(member)):
-        return ()  # somebody has brought up one after the other by hand
+        return ()  # an operator has started the resources one by one
     note_idle(above)
     return running
 
@@ -117,7 +118,7 @@ def is_due(root: Root, svcname: str) -> bool:
 
 
 def note_asked(root: Root, svcname: str, is_up: bool) -> None:
-    with contextlib.suppress(OSError):  # then they are asked again soon
+    with contextlib.suppress(OSError):  # without the record, the next probe comes sooner
         run_file.put(_path(root, svcname), f"{_UP if is_up else 'down'} {int(boottime())}\n".encode())
 
 
@@ -134,7 +135,7 @@ def _runs(member: ServiceResource) -> bool:
     member.resource.is_unstopped = member.resource.is_elsewhere = True
     try:
         return bool(member.resource.held())
-    except FAULTS:  # the driver boundary: who cannot tell is asked again by the start
+    except FAULTS:  # a driver's error: the start probes this resource again
         return False
     finally:
         member.resource.is_elsewhere = False
@@ -143,7 +144,7 @@ def _runs(member: ServiceResource) -> bool:
 def _is_up(member: ServiceResource) -> bool:
     try:
         return member.resource.status() is Status.UP
-    except FAULTS:  # the driver boundary, as above
+    except FAULTS:  # a driver may raise anything
         return False
     finally:
         member.resource.messages.clear()

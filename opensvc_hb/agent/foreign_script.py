@@ -20,9 +20,9 @@ from opensvc_hb.linux.launching import exit_code, launch, own_environment
 from opensvc_hb.outputs import open_program_output
 
 NOT_EXECUTED = 255  # exit status that stands for a script that could not be executed
-LOOK_S = 0.2  # so often is looked for new lines of a script that runs
+LOOK_S = 0.2  # interval between reads of a running script's output
 LINE_MAX_BYTES = 4096
-# So much of the last line that a failed script wrote goes into the error, which an alarm shows.
+# How many characters of a failed script's last line go into the error, which an alarm shows.
 LAST_CHARS = 200
 _READ_BYTES = 65536
 
@@ -32,7 +32,7 @@ class ScriptEnd:
     """How a script ended."""
 
     status: int  # 0 for success, 1 to 255 for its exit status, 128 + number for a signal
-    words: Tuple[str, ...] = ()  # what is to be logged as errors, in OpenHA's words; empty after success
+    words: Tuple[str, ...] = ()  # error lines for the log, worded as in OpenHA; empty on success
 
 
 def run_script(
@@ -83,14 +83,14 @@ class _Lines:
         self._say = say
         self._at = 0
         self._rest = b""
-        self.last = ""  # the last line that was passed on
+        self.last = ""  # the last line that was logged
 
     def pass_on(self) -> None:
         while True:
             try:
                 data = os.pread(self._descriptor, _READ_BYTES, self._at)
             except OSError:
-                return  # a device without positions, or a disk that fails: the lines are lost
+                return  # an unseekable device or a failing disk: the lines are lost
             if not data:
                 return
             self._at += len(data)

@@ -1,6 +1,6 @@
-"""What does the daemon say of many instances? One request covers all, and is cached briefly.
+"""What does the daemon report of many instances? One request covers all, and is cached briefly.
 
-Else each hb resource would cost a question, a connection and a wake-up of the daemon.
+Otherwise each hb resource would cost a request, a connection and a wake-up of the daemon.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any, Callable, Dict, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.daemon_link import Ask
 
-# How old the daemon's word may be: where a slow resource holds up the others it is asked again.
+# The maximum age of the cached reply. If a slow resource delays the others, the daemon is queried again.
 BELIEVED_S = 1.0
 
 

@@ -17,8 +17,8 @@ from opensvc_hb.linux.belongings import Belongings
 from opensvc_hb.ownership import NOT_LOOKED_UP, Holding, HoldingKind
 
 T = TypeVar("T")
-# Seconds for the look-ups of all services. A daemon that starts must renew its lease soon; it asks again
-# when a status shows that something is missing.
+# Time limits for the lookups of all services. The short one is for a starting daemon, which must renew its
+# lease soon; the daemon repeats the lookup when a status shows that something is missing.
 LOOK_UP_S, LOOK_UP_AT_ONCE_S = 30.0, 1.5
 
 
@@ -28,7 +28,7 @@ def _own_members(service: Optional[Service]) -> List[ServiceResource]:
 
 
 def holds_of(service: Optional[Service], wrong: Optional[List[str]] = None) -> Tuple[Holding, ...]:
-    """Return what a service's sections say, without asking anybody; errors are added to `wrong`."""
+    """Return the holdings that a service's sections declare, without any query; append to `errors`."""
     held: Dict[Holding, None] = {}
     for member in _own_members(service):
         held.update(dict.fromkeys(_undeclared(member)))
@@ -37,7 +37,7 @@ def holds_of(service: Optional[Service], wrong: Optional[List[str]] = None) -> T
             if not all(isinstance(thing, Holding) for thing in things):
                 raise TypeError(f"holds() returns {things!r}, and not Holdings")
             held.update(dict.fromkeys(things))
-        except FAULTS as error:  # the driver boundary: any driver may break in any way
+        except FAULTS as error:  # a driver may raise anything
             held[Holding(HoldingKind.UNSEEN, member.rid)] = None
             text = f"what is still active here is unknown: {fault_text(error)}"
             member.resource.context.error(text)
@@ -82,7 +82,7 @@ def within_limit(tasks: Mapping[str, Callable[[], T]], limit_s: float) -> Dict[s
 
     def work() -> None:
         for name, task in tasks.items():
-            with contextlib.suppress(*FAULTS):  # the driver boundary: the result is missing
+            with contextlib.suppress(*FAULTS):  # a driver's error: this task has no result
                 results[name] = task()
 
     thread = threading.Thread(target=work, daemon=True)
@@ -98,5 +98,5 @@ def all_holds_of(service: Service) -> Tuple[Holding, ...]:
 def protect(service: Service) -> None:
     """Keep other managers from starting or blocking the parts of a service that runs here."""
     for member in _own_members(service):
-        with contextlib.suppress(*FAULTS):  # the driver boundary: the status reports what remains
+        with contextlib.suppress(*FAULTS):  # a driver's error: the status reports the problem
             member.resource.protect()

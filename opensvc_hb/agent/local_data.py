@@ -84,7 +84,7 @@ def listed_paths(reading: ResolvedConfig) -> Iterator[str]:
 
 
 def paths_in(reading: ResolvedConfig, section: str, keyword: str) -> Tuple[str, ...]:
-    with contextlib.suppress(ValueError):  # the check of the file reports it
+    with contextlib.suppress(ValueError):  # validation of the file reports a bad value
         return tuple((reading.value(section, scoped(keyword, "", kind=Kind.PATHS)) or "").split())
     return ()
 

@@ -29,11 +29,11 @@ WAIT_S = 60.0  # how long an action waits by default (`--waitlock`)
 # Actions that end, by SIGTERM, when another one needs the service.
 YIELDING = frozenset(["syncnodes", "syncdrp", "syncall"])
 
-YIELD_S = 3.0  # how long such an action takes to end at most, when asked to: it kills what it runs
+YIELD_S = 3.0  # the longest time that such an action needs after SIGTERM: it kills its programs
 
-_PID_WIDTH = 10  # digits of the longest number of a process, and of any that an earlier release wrote
+_PID_WIDTH = 10  # digits of the longest pid, including any that an earlier release wrote
 
-_ACTION_WIDTH = 24  # as many characters of the action's name are kept
+_ACTION_WIDTH = 24  # the action's name is cut to this length
 
 _LINE_BYTES_MAX = 256
 
@@ -89,7 +89,7 @@ def service_lock(root: Root, svcname: str, wait_s: float = WAIT_S, action: str =
             os.close(earlier)
 
 
-# What is another after each action on a service: it writes into the lock. None: there was none yet.
+# A snapshot of the lock file, which every action on the service rewrites. None before the first action.
 LastUse = Optional[Tuple[int, int, int, bytes]]
 
 
@@ -103,7 +103,7 @@ def last_use(root: Root, svcname: str) -> LastUse:
 
 
 def _last_use(descriptor: int) -> LastUse:
-    # What is written counts beside the time of that, which has steps.
+    # The content is compared too, because timestamps are coarse.
     facts = os.fstat(descriptor)
     if not facts.st_size:
         return None
@@ -159,7 +159,7 @@ def _write_holder(descriptor: int, action: str) -> None:
     try:
         os.pwrite(descriptor, line.encode("ascii", "replace"), 0)
     except OSError:
-        return  # a full disk costs people the pid, not the service its action
+        return  # on a full disk only the holder's pid is lost; the action continues
 
 
 def _holder(descriptor: int) -> Holder:
@@ -193,14 +193,14 @@ def _ask_to_yield(path: str, holder: Holder) -> bool:
     try:
         process = os.pidfd_open(holder.pid)
     except OSError:
-        return False  # it has ended
+        return False  # the holder has exited
     try:
         if not has_open(holder.pid, Path(path)):
             return False
         signal.pidfd_send_signal(process, signal.SIGTERM)
         return True
     except OSError:
-        return False  # it has ended meanwhile, or is not ours to end
+        return False  # the holder has just exited, or we may not signal it
     finally:
         os.close(process)
 

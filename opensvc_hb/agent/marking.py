@@ -1,8 +1,8 @@
-"""Which service owns a process? Every program that an action starts inherits marking variables.
+"""Which service owns a process? Every program that an action starts inherits tags in its environment.
 
-They are set for the time of the action, also of one by hand, so that a status evaluation belongs to no
-service. The guardian finds the processes of an instance by them (`ownership`), and by a mark that outlives a
-new environment (`linux/lasting_mark`). Runs in: the main thread of a process that does one action at a time.
+The tags are set only during an action, also a manual one, so that a status evaluation belongs to no service.
+The guardian finds the processes of an instance by them (`ownership`), and by a tag that survives a new
+environment (`linux/lasting_mark`). Runs in: the main thread of a process that does one action at a time.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from opensvc_hb.linux import lasting_mark
 from opensvc_hb.ownership import ACTION_MARK, MARKS, RESOURCE_MARK, SERVICE_MARK, START_MARK, marks_of
 from opensvc_hb.paths import Root
 
-_runtime = ""  # of the root whose service is acted on, "" while nothing is started
-_rid = ""  # the resource that this action has marked last
+_runtime = ""  # the run directory of the current action's root; "" before any action
+_rid = ""  # the resource that this action tagged last
 
 
 class marked:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
-    """Mark the programs started in this context with the service and the verb.
+    """Tag the programs started in this context with the service and the verb.
 
-    With `at_each`, the caller must name the current resource (`now_at`) before it starts a program.
+    With `per_resource`, the caller must call `set_resource` before it starts a program.
     """
 
     def __init__(self, root: Root, svcname: str, verb: str, at_each: bool = False) -> None:
@@ -31,7 +31,7 @@ class marked:  # noqa: N801  # stands behind `with`, and is part of every start:
         self._outer: Dict[str, str] = {}
 
     def __enter__(self) -> None:
-        global _runtime, _rid  # as the environment is: of the whole process
+        global _runtime, _rid  # process-wide, like the environment
         if os.getenv(SERVICE_MARK) is not None:
             self._outer = {name: os.environ[name] for name in MARKS if name in os.environ}
         os.environ.update(self._marks)
@@ -47,13 +47,13 @@ class marked:  # noqa: N801  # stands behind `with`, and is part of every start:
 
 
 def now_by(verb: str) -> None:
-    """Mark programs with this verb from now on."""
+    """Tag programs with this verb from now on."""
     os.environ[ACTION_MARK] = verb
     _mark_lastingly()
 
 
 def now_at(rid: str) -> None:
-    """Mark programs with this resource from now on."""
+    """Tag programs with this resource from now on."""
     global _rid  # noqa: PLW0603  # as the environment is: of the whole process
     if rid != _rid:
         os.environ[RESOURCE_MARK] = _rid = rid

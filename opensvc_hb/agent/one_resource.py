@@ -24,8 +24,8 @@ class Hand(NamedTuple):
     log: ServiceLog
     dry_run: bool
     forced: bool  # stop standby resources, too
-    unreserved: Set[str]  # names of optional resources whose disks could not be reserved; it grows
-    unstopped: Set[str]  # names of resources whose stop did not end well, optional ones too; it grows
+    unreserved: Set[str]  # rids of optional resources whose disks could not be reserved so far
+    unstopped: Set[str]  # rids of resources whose stop has failed so far, optional ones included
     limits_s: Mapping[str, float]
     stop_by: Optional[float] = None
 
@@ -35,7 +35,7 @@ class Hand(NamedTuple):
             return member.resource.may_start()
         except ActionError as error:
             return str(error)
-        except FAULTS as error:  # the driver boundary: any driver may break in any way
+        except FAULTS as error:  # a driver may raise anything
             self.log.trace(traceback.format_exc())
             return f"unexpected error: {type(error).__name__}: {error}"
 
@@ -44,7 +44,7 @@ class Hand(NamedTuple):
         _mark(member)
         try:
             self._ask(member)
-        except FAULTS:  # the driver boundary, as above
+        except FAULTS:  # a driver may raise anything
             member.resource.before_start = None
 
     def begin(self, member: ServiceResource) -> None:
@@ -105,7 +105,7 @@ class Hand(NamedTuple):
             was_up = resource.before_start is Status.UP
             was_down = resource.before_start is Status.DOWN
             resource.start()
-        except FAULTS as error:  # the driver boundary, as above
+        except FAULTS as error:  # a driver may raise anything
             if not isinstance(error, ActionError):
                 self.log.trace(traceback.format_exc())
                 resource.context.error(f"unexpected error: {type(error).__name__}: {error}")
@@ -129,7 +129,7 @@ class Hand(NamedTuple):
 
 
 def _mark(member: ServiceResource) -> None:
-    if member.group != "hb" or member.triggers:  # else it starts nothing
+    if member.group != "hb" or member.triggers:  # an hb resource without triggers starts no process
         now_at(member.rid)
 
 
@@ -138,5 +138,5 @@ def _is_left(member: ServiceResource) -> bool:
     member.resource.is_unstopped = True
     try:
         return bool(member.resource.held())
-    except FAULTS:  # the driver boundary, as above
+    except FAULTS:  # a driver may raise anything
         return True

@@ -50,7 +50,7 @@ def concerns_here(loader: Loader) -> Tuple[Finding, ...]:
         can_move = any(not member.disable for member in service.of_group("hb"))
         try:
             of_service = tuple(_of_service(loader, service, file))
-        except FAULTS as error:  # the driver boundary: the other services are judged all the same
+        except FAULTS as error:  # a driver's error: the other services are still checked
             of_service = (Finding(f"{file.path}: its drivers fail: {fault_text(error)}", prevents=True),)
         found.extend(finding._replace(prevents=finding.prevents and can_move) for finding in of_service)
     return tuple(found)
@@ -96,7 +96,7 @@ def _of_service(loader: Loader, service: Service, file: Configuration) -> Iterat
 
 def _placed(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
     """Prefix a text with its file, line and keyword."""
-    section = rid if rid in file.section_lines else rid[: -len("pr")]  # a reservation is its disks' section's
+    section = rid if rid in file.section_lines else rid[: -len("pr")]  # RIDpr uses the section of RID
     entry = file.lookup(section, keyword, tuple(scopes)) if keyword else None
     line = file.section_lines.get(section, 0) if entry is None else entry.line
     return str(ConfigurationError(file.path, line, f"{section}.{keyword}" if keyword else rid, text))
@@ -106,7 +106,7 @@ def _of_member(loader: Loader, svcname: str, member: ServiceResource) -> Tuple[s
     try:
         dangers = () if member.standby else member.resource.dangers()
         return (*member.resource.concerns(), *(Concern(danger, prevents=True) for danger in dangers))
-    except FAULTS as error:  # the driver boundary: any driver may break in any way
+    except FAULTS as error:  # a driver may raise anything
         loader.log(svcname).trace(traceback.format_exc())
         return (f"{type(error).__name__}: {error}",)
 
@@ -134,7 +134,7 @@ def _commands(service: Service, file: Configuration, scopes: Sequence[str]) -> I
             continue
         problem = problem_with(argv[0])
         if problem:
-            # Only the failure of a blocking trigger is the action's.
+            # Only a blocking trigger's failure fails the action.
             prevents = keyword.startswith("blocking_") and keyword.endswith("_start")
             yield Finding(_placed(file, scopes, section, keyword, f"{argv[0]} {problem}"), prevents)
 

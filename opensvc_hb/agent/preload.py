@@ -26,8 +26,8 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.started_mark import this_life
 from opensvc_hb.paths import Root
 
-# What the agent and its drivers import only where they use it: a worker that has to import it then takes no
-# other action (`runner/baseline`).
+# Modules that the agent and its drivers import lazily. A worker that has to import one is not reused
+# (`runner/baseline`).
 _IMPORTED_LATE = (
     "ctypes",
     "difflib",
@@ -39,14 +39,14 @@ _IMPORTED_LATE = (
     "traceback",
     "unicodedata",
 )
-_CODECS = ("ascii", "utf-8-sig")  # a codec, too, is a module that is imported when it is first used
+_CODECS = ("ascii", "utf-8-sig")  # codecs are modules too, imported at first use
 _SECTION = re.compile(r"^\s*\[\s*(\w+)#", re.MULTILINE)
 
 
 def warm_agent(root: Root, node: str) -> NodeAdapter:
     loader = Loader(root, node)
     for name in _IMPORTED_LATE:
-        with contextlib.suppress(Exception):  # the driver boundary: any library may break in any way
+        with contextlib.suppress(Exception):  # a library may raise anything at its import
             importlib.import_module(name)
     for name in _CODECS:
         codecs.lookup(name)
@@ -55,16 +55,16 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
             keywords_of(driver)
     with contextlib.suppress(OSError):
         this_life()
-    foreign_line(root, "")  # what the services file says is kept
-    # A file is cached only after it was seen unchanged for a while; this first look counts for all workers.
+    foreign_line(root, "")  # fills the cache of the services file
+    # A file is cached only after it was seen unchanged for a while; this first read counts for all workers.
     _ = loader.node_configuration, loader.cluster_nodes
     return NodeAdapter(root, node, loader.renewed())
 
 
 def _groups_in_use(root: Root) -> Set[str]:
-    groups = {"sync"}  # a service has one without a section, too
+    groups = {"sync"}  # every service has an implicit sync resource
     for svcname in list_services(root):
-        with contextlib.suppress(HbError, OSError):  # told when the service is read
+        with contextlib.suppress(HbError, OSError):  # reported when the service is read
             text = text_file.read(service_file(root, svcname)).text
             groups.update(group_of(family) for family in _SECTION.findall(text))
             groups.update({"disk"} if "scsireserv" in text else ())

@@ -17,9 +17,9 @@ from typing import Callable, ContextManager, Iterator, Mapping, TextIO
 
 from opensvc_hb.linux.processes import boottime
 
-FIRST_S = 1.0  # work that is shorter shows nothing
+FIRST_S = 1.0  # no progress is shown for shorter work
 STEP_S = 1.0
-LINE_S = 10.0  # between two lines where there is no terminal
+LINE_S = 10.0  # interval between progress lines if there is no terminal
 ERASE = "\r\x1b[K"
 
 _NOTHING = contextlib.nullcontext()
@@ -123,7 +123,7 @@ def write_at_once(descriptor: int) -> Callable[[str], None]:
 
     def write(text: str) -> None:
         data = text.encode("utf-8", "backslashreplace")
-        with contextlib.suppress(OSError):  # a terminal that went away stops no action
+        with contextlib.suppress(OSError):  # a closed terminal must not stop the action
             while data:
                 data = data[os.write(descriptor, data) :]
 

@@ -36,7 +36,7 @@ class ReadAhead:
 
     def take(self, loader: Loader, svcname: str) -> Optional[Service]:
         """Return a kept service and forget it; None if there is none, or it would be built otherwise now."""
-        with contextlib.suppress(KeyError, HbError, OSError):  # the start reads the file, and says why
+        with contextlib.suppress(KeyError, HbError, OSError):  # the start reads the file, and reports errors
             service, files, drivers = self._kept.pop(svcname)
             if files == _files(loader, svcname) and drivers == _site_drivers(loader, service):
                 return service
@@ -44,7 +44,7 @@ class ReadAhead:
 
 
 def _files(loader: Loader, svcname: str) -> object:
-    # The text counts beside the times of a file, which are coarse.
+    # The content is compared too, because timestamps are coarse.
     paths = (f"{loader.root.etc}/{svcname}{suffix}" for suffix in SUFFIXES)
     own = [(path, mark, read_bytes(path)) for path in paths if (mark := mark_of(path))]
     return own, loader.node_configuration, loader.cluster_nodes

@@ -32,9 +32,9 @@ from opensvc_hb.paths import Root
 
 RESTART_PAUSE_S = 1.0
 CONTAINER_RESTARTS = 5  # within `restart_window`, in place of a restart policy
-RESTART_STOP_S = 30.0  # how long a failed program may take to end before it is killed and started again
-READY_LOOK_S = 1.0  # between two looks at a resource that was restarted and is not up yet
-COMMAND_LIMIT_S = 60.0  # how long `pre_monitor_action` may take; the daemon ends it then, too
+RESTART_STOP_S = 30.0  # how long a failed program may take to exit before it is killed and restarted
+READY_LOOK_S = 1.0  # interval between probes of a restarted resource that is not up yet
+COMMAND_LIMIT_S = 60.0  # time limit of `pre_monitor_action`; the daemon enforces it too
 
 _ANSWERS = {
     Status.UP: ProbeStatus.UP,
@@ -99,7 +99,7 @@ def restart_resource(
     if member is None:
         log.error(f"no resource {rid} in this service")
         return 1
-    if member.group == "ip":  # no start brings a link back, and a switch may be restarting
+    if member.group == "ip":  # a start cannot bring a link back: wait, the switch may be rebooting
         _comes_true(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
 
     def act(verb: str) -> int:

@@ -16,7 +16,7 @@ REFUSAL = (
     "this service is managed by a clusterware, thus direct service manipulation is disabled. "
     "the --cluster option circumvent this safety net."
 )
-# What the heartbeat is told to do it: --cluster acts behind its back.
+# The hbmgr command to suggest for each action, because --cluster bypasses the heartbeat.
 _INSTEAD = {"start": "on", "stop": "off", "shutdown": "off"}
 MAINTENANCE = (
     "this service has heartbeat resources, but all disabled. this state is interpreted as a "

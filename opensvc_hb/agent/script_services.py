@@ -31,10 +31,10 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import CHECKS_NOTHING, ServiceLine, agent_service, find_service, services_path
 
-# What a script has told to end may take so long, then as long again, if that has to be at once.
+# After a stop script, its processes get EXIT_WAIT_S to exit; in an urgent stop, GRACE_S more after SIGTERM.
 LEAVE_S = GRACE_S = 5.0
 START_LIMIT_S = 600.0
-STOP_LIMIT_S = 600.0  # OpenHA waits for ever, and nothing else happens on the node meanwhile
+STOP_LIMIT_S = 600.0  # OpenHA has no limit, and blocks the whole node while it waits
 
 
 def foreign_line(root: Root, svcname: str) -> Optional[ServiceLine]:
@@ -54,7 +54,7 @@ def has_file(root: Root, svcname: str) -> bool:
     except NoSuchServiceError:
         return False
     except ConfigurationError:
-        return True  # it has two: the agent says so
+        return True  # the service has two files: the agent reports that
     return True
 
 
@@ -83,12 +83,12 @@ class ForeignService:
     def act(
         self,
         action: str,
-        cluster: bool = True,  # the heartbeat asks for it; by hand it is refused
+        cluster: bool = True,  # True for the heartbeat's actions; manual ones are refused
         wait_lock_s: float = WAIT_S,
         dry_run: bool = False,
-        # asked before each script of a start, under the service's lock
+        # called before each script of a start, under the service's lock
         may_begin: Callable[[], bool] = lambda: True,
-        at_once: bool = False,  # what its start has begun has moments to end
+        at_once: bool = False,  # the service's processes get only a few seconds to exit
     ) -> int:
         """Start or stop the service; return 0, or the exit status of the script that failed."""
         if action not in ("start", "stop"):
@@ -124,10 +124,10 @@ class ForeignService:
                 return status
         if not may_begin():
             return 1
-        # An earlier whole start says nothing once a later one has failed half-way.
+        # An earlier successful start proves nothing once a later start has failed halfway.
         started_mark.remove_mark(self._root, self._line.name)
         status = self._call("start")
-        with contextlib.suppress(ActionError):  # its status reports that
+        with contextlib.suppress(ActionError):  # the service's status reports the error
             self.belongings.protect(self._line.name)
         if status == 0:
             started_mark.set_mark(self._root, self._line.name)

@@ -14,16 +14,16 @@ from opensvc_hb.agent.service_file.service import RESERVATIONS
 
 START, STOP = "start", "stop"
 
-# Every disk is this node's alone before anything is activated, and until nothing is.
+# Reservations come first and go last: no resource is active unless this node has every disk reserved.
 START_ORDER = (RESERVATIONS, "ip", "disk", "fs", "share", "container", "app", "hb")
 STOP_ORDER = ("hb", "app", "container", "share", "fs", "disk", "ip", RESERVATIONS)
 
-# with a share: see `order_for`
+# The orders for a service with a share: see `order_for`.
 _START_SHARING = (RESERVATIONS, "disk", "fs", "share", "ip", "container", "app", "hb")
 _STOP_SHARING = ("hb", "app", "container", "ip", "share", "fs", "disk", RESERVATIONS)
 _SHARING: Mapping[Sequence[str], Sequence[str]] = {START_ORDER: _START_SHARING, STOP_ORDER: _STOP_SHARING}
 
-# Each action: the verbs it does, each on these groups, or types of resources, in this order.
+# For each action: its verbs, each with the resource groups or types that it applies to, in order.
 SEQUENCES: Mapping[str, Tuple[Tuple[str, Tuple[str, ...]], ...]] = {
     "start": ((START, START_ORDER),),
     "stop": ((STOP, STOP_ORDER),),
@@ -50,7 +50,7 @@ SEQUENCES: Mapping[str, Tuple[Tuple[str, Tuple[str, ...]], ...]] = {
     "stopapp": ((STOP, ("app",)),),
 }
 
-VETOED_ACTIONS = ("start", "restart")  # actions before which every resource may object (`may_start`)
+VETOED_ACTIONS = ("start", "restart")  # actions that any resource may veto (`may_start`)
 
 
 @dataclass(frozen=True)
@@ -62,12 +62,12 @@ class Options:
     dry_run: bool = False
     disable_rollback: bool = False
     rids: Tuple[str, ...] = ()  # resource names or families; () for all
-    tags: Tuple[str, ...] = ()  # only resources that have one of these; () for all
+    tags: Tuple[str, ...] = ()  # only resources with one of these tags; () for all
     wait_lock_s: float = WAIT_S
-    at_once: bool = False  # what is stopped has moments to end, and not its `stop_timeout`
+    at_once: bool = False  # programs get a few seconds to exit, instead of their `stop_timeout`
     stop_within_s: float = math.inf  # a limit for programs to end, if it is shorter than `stop_timeout`
-    thawed: bool = False  # also where the service is frozen: what must end here must end
-    by_hand: bool = False  # no daemon ends the action when `start_timeout` or `stop_timeout` is over
+    thawed: bool = False  # act even if the service is frozen, for a stop that safety requires
+    by_hand: bool = False  # a manual action: no daemon enforces `start_timeout` or `stop_timeout`
 
     @property
     def is_whole(self) -> bool:

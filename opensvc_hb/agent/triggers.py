@@ -36,7 +36,7 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
         context.error(str(error))
         return False
     if result.status != 0:
-        if name.startswith("blocking_"):  # it ends the action: in one line, which the alarm shows
+        if name.startswith("blocking_"):  # fatal: log a single line, because the alarm shows it
             said = (result.stderr or result.stdout).strip().splitlines()[-1:]
             context.error(": ".join([f"{name} exited with {result.status}", *said]))
         if result.stdout or not result.stderr:

@@ -19,7 +19,7 @@ from opensvc_hb.paths import Root
 from opensvc_hb.values import Kind, meant
 
 _NO = ("", "false", "no", "off", "0", "n", "f")
-# The values that ask for what is done anyway; for other keywords these are `_NO`.
+# The values that request the default behaviour; for other keywords these are `_NO`.
 _USUAL = {
     "topology": ("", "failover"),
     "cluster_type": ("", "failover"),
@@ -29,7 +29,7 @@ _USUAL = {
 _PLACEMENT = "the heartbeat starts, stops and moves the service without regard to it"
 _AT_START = "the agent refuses a start that breaks it, but the heartbeat chooses a node without regard to it"
 _LIMITS = "no limit is set: write it into the application's systemd unit"
-# What happens instead, by keyword. An installed agent obeys the first table itself.
+# What happens instead, by keyword. An installed agent obeys the keywords of the first table itself.
 _OF_AGENTS = {
     "rollback": "a failed start is always rolled back",
     "prkey": "disks are reserved with the node's key: write prkey into node.conf",
@@ -85,6 +85,6 @@ def without_failover(root: Root, why: str) -> Iterator[Notice]:
 def _files(root: Root) -> Iterator[Tuple[str, Configuration, str]]:
     """Yield each service's name, its file, and its hb section or ""."""
     for svcname in list_services(root):
-        with contextlib.suppress(HbError):  # the agent's adapter reports it
+        with contextlib.suppress(HbError):  # the agent's adapter reports an unreadable file
             file = read(service_file(root, svcname), words=WORDS)
             yield svcname, file, next((it for it in file.sections if it.partition("#")[0] == "hb"), "")

@@ -19,7 +19,8 @@ from opensvc_hb.ini import DEFAULT, Configuration, Entry, Notice
 
 _LINKS_MAX = 40
 _WORD = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
-# `POSTGRES_PASSWORD=...`, `--password ...`; not `PASSWORD_FILE=...`, nor what refers to another keyword.
+# Matches `POSTGRES_PASSWORD=...` and `--password ...`, but not `PASSWORD_FILE=...` or a reference to a
+# keyword.
 _PASSWORD = re.compile(rf"{_WORD}=[^\s,;{{$]|--[\w-]*{_WORD}\s+[^\s{{$-]", re.IGNORECASE)
 
 
@@ -105,7 +106,7 @@ def who_can_read(file: str) -> str:
 
 def _writer(facts: os.stat_result) -> str:
     if stat.S_ISDIR(facts.st_mode) and facts.st_mode & stat.S_ISVTX:
-        return _who_may(facts, 0, 0)  # as in /tmp: what root has put there, nobody else moves
+        return _who_may(facts, 0, 0)  # sticky, like /tmp: only root can move root's files
     return _who_may(facts, stat.S_IWOTH, stat.S_IWGRP)
 
 

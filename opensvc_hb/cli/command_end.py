@@ -30,7 +30,7 @@ def run_to_end(
     name: str, run: Callable[[], int], failed: int, code_of: Optional[Callable[[HbError], int]] = None
 ) -> NoReturn:
     """Run a command line and exit; an error becomes one line."""
-    # `failed`: the exit code of what fails. `code_of`: that of an operator's mistake, where it is another.
+    # `failed`: the exit code of a failure. `code_of`: returns the exit code of an HbError, if that differs.
     _be_ordinary()
     try:
         try:
@@ -45,7 +45,7 @@ def run_to_end(
             code = failed
         sys.stdout.flush()
     except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # what is left cannot be written at exit either
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # buffered output would fail again at exit
         if not isinstance(error, BrokenPipeError):
             print(f"{name}: {os_error_text(error)}", file=sys.stderr)
         code = failed
@@ -59,12 +59,12 @@ def _be_ordinary() -> None:
     # If the parent process ignores SIGCHLD, as some schedulers do, all its descendants inherit that,
     # and a launcher's exit status would be lost.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    # Standard streams that are closed are replaced, so that output to them is ignored.
-    # A letter that the terminal's language does not have is printed as its number.
+    # Closed standard streams are replaced, so that output to them is ignored. A character that the terminal's
+    # encoding lacks is printed as an escape.
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if isinstance(stream, io.TextIOWrapper):
-            with contextlib.suppress(OSError):  # what is behind it has changed: it stays as it is
+            with contextlib.suppress(OSError):  # its descriptor has changed: leave the stream as it is
                 stream.reconfigure(errors="backslashreplace")
         elif stream is None:
             setattr(sys, name, Path(os.devnull).open("w"))  # noqa: SIM115  # the process's own
@@ -72,8 +72,8 @@ def _be_ordinary() -> None:
 
 def be_command(main: Callable[[], int]) -> NoReturn:
     """Run a command, and end the process as soon as its output is written."""
-    # The interpreter would first take apart all that was imported, piece by piece: a tenth of the time of a
-    # short command, for memory that the kernel frees anyway.
+    # A normal exit would first tear down all imported modules: a tenth of a short command's time, for memory
+    # that the kernel frees anyway.
     _be_ordinary()
     status = main()
     try:

@@ -35,7 +35,7 @@ class _RefusedError(HbError):
     """The command line asks for something that the file cannot have."""
 
 
-# Errors that are said without time and level in front, as the agents do.
+# Errors that are printed without time and level in front, as the OpenSVC agents do.
 _PLAIN = (
     _RefusedError,
     file_text.MissingSectionError,

@@ -22,7 +22,7 @@ from opensvc_hb.errors import ExitCode
 ACTION = "docker"
 TYPE_NAME = "container.docker"
 NO_DOCKER = "this service has no docker resource"
-NOT_FOUND = 127  # as shells have it: there is no such program
+NOT_FOUND = 127  # the shells' exit code for a missing program
 
 
 class DockerResource(Protocol):
@@ -38,7 +38,7 @@ def handlers(
     loader: Loader, line: CommandLine, become: Callable[[str, List[str]], object] = os.execvp
 ) -> Mapping[str, Callable[[str], int]]:
     """Return the function for each action, by the action's name."""
-    # `become`: replaces this process by a program; never returns but for a test's.
+    # `exec_program`: replaces this process by a program; only a test's version returns.
     several = len(line.items("service")) > 1
 
     def docker(svcname: str) -> int:
@@ -56,7 +56,7 @@ def handlers(
             try:
                 resource.prepare_client()
             except ActionError as error:
-                # the client will say that nobody answers; what else is in the way, it cannot know
+                # the client reports a missing daemon itself, but cannot know the other errors
                 if str(error) != "docker daemon is not running":
                     log.warning(str(error))
         argv = resource.client_command(line.passed)
@@ -90,7 +90,7 @@ def _run(argv: Sequence[str]) -> int:
     import signal
     import subprocess
 
-    # Ctrl-C is the client's to answer; a function is no handler in it, unlike an ignored signal
+    # The client handles Ctrl-C. Unlike SIG_IGN, a handler function is not inherited by the client.
     before = signal.signal(signal.SIGINT, lambda *_: None)
     try:
         status = subprocess.call(list(argv))

@@ -39,7 +39,7 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 
 def editor_of(environment: Mapping[str, str]) -> List[str]:
     """Return the operator's editor and its arguments: VISUAL, EDITOR, else vi."""
-    # Raises BadEditorError: a variable is no words of a shell.
+    # Raises BadEditorError if a variable cannot be split as a shell would.
     import shlex
 
     for name in ("VISUAL", "EDITOR"):

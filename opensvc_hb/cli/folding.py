@@ -10,7 +10,7 @@ from typing import List, Tuple
 
 def folded(table: str, columns: int) -> str:
     """Split a table that is wider than the screen into several parts, between its columns."""
-    # `table`: headers, a line of dashes that says where each column is, and rows that begin with a name.
+    # `table`: headers, a line of dashes that marks the columns, and rows that begin with a name.
     lines = table.splitlines()
     if max(map(len, lines), default=0) <= columns:
         return table

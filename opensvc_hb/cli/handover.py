@@ -24,7 +24,7 @@ from opensvc_hb.linux.started_mark import is_marked
 
 # The daemon answers when the actions that it causes have ended, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0
-# What a start on another node may take longer than its own limit: ssh, and the wait for its lock.
+# Extra time for a start on another node, beyond its own limit: for ssh, and the wait for its lock.
 SSH_EXTRA_S = 120.0
 
 NO_DESTINATION = "a destination node must be provided for the switch action"
@@ -35,10 +35,10 @@ NO_HEARTBEAT = "no heartbeat drives this service: use stop, then freeze"
 class Handover:
     """The two actions, on one service after another."""
 
-    loader: Loader  # of this node
+    loader: Loader  # loads this node's services
     options: Options  # as on the command line
     destination: Optional[str]  # the node of --to, None without it
-    progress: Optional[Progress] = None  # shows what is worked on
+    progress: Optional[Progress] = None  # the progress display
 
     def __post_init__(self) -> None:
         self.destination = self.destination and self.destination.lower()

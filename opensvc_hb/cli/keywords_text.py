@@ -25,15 +25,15 @@ from opensvc_hb.agent.service_file.sections import (
 )
 
 NAME_WIDTH = 20
-NARROW = 64  # below so many columns a keyword's text stands on lines of its own
+NARROW = 64  # on a narrower terminal, a keyword's text goes below its name
 
 
 @dataclass(frozen=True)
 class Table:
     """The keywords of one kind of section."""
 
-    head: str  # how the section's header is written, and what chooses its driver
-    names: Tuple[str, ...]  # words that select it: families, types, `fs.ext4`
+    head: str  # the section's header, with the keyword that chooses its driver
+    names: Tuple[str, ...]  # the names that select this table: families, types, `fs.ext4`
     text: str  # what the section is for, one sentence
     keywords: Tuple[Keyword, ...]
 
@@ -100,7 +100,7 @@ def default_text(keyword: Keyword) -> str:
     """Return the default as it would be written, "" for none."""
     value = keyword.default
     if value is None or value is False or value in ("", ()) or is_dataclass(value):
-        return ""  # a record is what nothing at all was converted to
+        return ""  # a record is the converted form of an empty default
     if isinstance(value, float):
         return f"{value:g}"
     if isinstance(value, tuple) and isinstance(value[0], tuple):

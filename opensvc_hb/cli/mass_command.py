@@ -45,7 +45,7 @@ ABOUT: Mapping[str, str] = {
     "allsecondaryservices": "every service whose primary node is another one",
 }
 
-# What is said when there is none; that is no failure.
+# The message if a command selects no service; that is no failure.
 NONE: Mapping[str, str] = {
     "allservices": "no service is configured here",
     "allupservices": "no service is up here",
@@ -97,7 +97,7 @@ def _main(name: str, line: CommandLine) -> int:
     try:
         must_be_ours(paths.root())
     except OtherAgentDrives as error:
-        if line.has("cron"):  # a timer asks all the same, and nobody reads why not
+        if line.has("cron"):  # a timer runs regardless, and nobody reads its errors
             return int(ExitCode.DONE)
         sys.stderr.write(f"{name}: {error}\n")
         return int(ExitCode.FAILED)
@@ -116,7 +116,7 @@ def _main(name: str, line: CommandLine) -> int:
 
 def chosen_services(loader: Loader, name: str, cluster: bool = False) -> Tuple[List[str], int]:
     """Return the services that a mass command selects, and exit code 1 if a service failed to load."""
-    # What is wrong with a service's file is written on stderr.
+    # Errors in a service's file go to stderr.
     chosen: List[str] = []
     status = int(ExitCode.DONE)
     for svcname in list_services(loader.root):

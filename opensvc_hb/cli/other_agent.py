@@ -32,7 +32,7 @@ def must_be_ours(root: Root) -> None:
 
 def passes_on(root: Root, action: str, cluster: bool) -> bool:
     """Tell whether an action must be forwarded because the embedded agent does not drive the services."""
-    # Raises OtherAgentDrives: it is for neither.
+    # Raises OtherAgentDrives if the action cannot be forwarded either.
     if choose(root).driver is Driver.EMBEDDED:
         return False
     if action not in ("start", "stop") or not cluster:

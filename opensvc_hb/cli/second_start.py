@@ -20,16 +20,15 @@ if TYPE_CHECKING:
 Ask = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 _MAY_RUN = frozenset(state.name for state in RUNNING)
-_HAS_IT = _MAY_RUN | {State.START_READY.name}  # where it runs, or is about to
-_ELSEWHERE_TOO = ("startstandby", "boot")  # starts that belong to a node on which the service does not run
+_HAS_IT = _MAY_RUN | {State.START_READY.name}  # the service runs, or is about to
+_ELSEWHERE_TOO = ("startstandby", "boot")  # starts meant for a node that does not run the service
 
 
 class SecondStart:
     """One command, and whether it may start a service."""
 
-    # `ask`: asks this node's daemon. `svcname`: the service, by the name of its file or that in the
-    # heartbeat. `action`: what is to be done by hand. `unasked`: tells why it may run elsewhere although no
-    # daemon says so; asked where none answers.
+    # `query`: sends a request to this node's daemon. `svcname`: the service's svcname or hb name. `action`:
+    # the manual action. `fallback`: called if no daemon answers; returns why the service may run elsewhere.
     def __init__(self, ask: Ask, svcname: str, action: str, unasked: Callable[[], str] = lambda: "") -> None:
         self._ask = ask
         self._svcname = svcname
@@ -58,7 +57,7 @@ class SecondStart:
 def _second(status: NodeStatus, name: str, instances: Mapping[str, InstanceStatus]) -> str:
     here = instances.get(status["node"], {}).get("state")
     if here in _MAY_RUN:
-        return ""  # a part of it that is missing
+        return ""  # the service runs here, so this only starts its missing resources
     for node, instance in instances.items():
         peer = status["peers"].get(node)
         if peer is None or peer["confirmed_dead"]:

@@ -1,7 +1,7 @@
-"""svcmgr logs: what the log of a service says, the rotated files first.
+"""svcmgr logs: prints a service's log, the rotated files first.
 
-Prints the lines as they stand in the files; --lines N the last N of them, --follow also what is
-written from then on, over a rotation. A service that said nothing yet has an empty log.
+The lines are printed unchanged; --lines N prints the last N, --follow also new ones, across a rotation. A
+service that has logged nothing yet has an empty log.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from opensvc_hb.agent.service_file.names import NoSuchServiceError, service_file
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ExitCode
 
-# How often a followed log is looked at: the kernel does not tell of a file that does not exist yet.
+# The poll interval of a followed log: the kernel cannot watch a file that does not exist yet.
 LOOK_S = 0.25
 
 

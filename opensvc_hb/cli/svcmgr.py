@@ -52,9 +52,9 @@ if TYPE_CHECKING:
     from opensvc_hb.cli.handover import Handover
 
 EXIT_MAX = 255
-# Its last word may name a kind of section: `print config keywords fs`.
+# The action's last word may name a kind of section: `print config keywords fs`.
 KEYWORDS_ACTION = "print_config_keywords"
-# Which module of ours has the `handlers` of an action, where it takes time to import one.
+# For actions that are slow to import: the module that has their `handlers`.
 MODULES: Mapping[str, str] = {
     **dict.fromkeys(("get", "set", "unset", "enable", "disable", "delete", "create"), "configure"),
     "docker": "docker_passthrough",
@@ -64,9 +64,9 @@ MODULES: Mapping[str, str] = {
 }
 # Actions that change nothing: without -s they are for all services.
 WITHOUT_SERVICE = ("print_status", "json_status", "status", "validate_config", "frozen")
-# Others that do what they can of a list; what acts on services does so only when each of them is there.
+# Other actions that skip unknown services of a list; all remaining ones act only if every service exists.
 CHANGES_NOTHING = ("print_config", "get", "logs", "docker", "create")
-VALIDATE_LINES_MAX = 20  # lines of errors that are shown of one file: a page of the web has hundreds
+VALIDATE_LINES_MAX = 20  # error lines shown per file: a web page saved by mistake gives hundreds
 
 
 def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = None) -> int:
@@ -118,7 +118,7 @@ def _is_known(root: paths.Root, svcname: str) -> bool:
     except NoSuchServiceError:
         return foreign_line(root, svcname) is not None or as_started.find(root, svcname) is not None
     except ConfigurationError:
-        pass  # it has two, which is said when it is acted on
+        pass  # the service has two files; the action reports that
     return True
 
 

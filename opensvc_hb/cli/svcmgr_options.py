@@ -80,7 +80,7 @@ ALIASES: Mapping[str, str] = {
 }
 
 
-PASSES_ON = "docker"  # the action behind which no word and no option is ours
+PASSES_ON = "docker"  # all arguments after this action belong to docker's client
 
 
 class OptionShape(NamedTuple):
@@ -132,8 +132,8 @@ class CommandLine(NamedTuple):
 
     action: str
     options: Mapping[str, str] = MappingProxyType({})
-    given: Tuple[Tuple[str, str], ...] = ()  # every option with a value as often as it was given, in order
-    passed: Tuple[str, ...] = ()  # what follows the action `docker`, for another program's eyes only
+    given: Tuple[Tuple[str, str], ...] = ()  # (name, value) of each option with a value, repeats included
+    passed: Tuple[str, ...] = ()  # the arguments after `docker`, for docker's client
 
     def has(self, name: str) -> bool:
         """Tell whether a switch, or an option with a value, was given."""
@@ -145,7 +145,7 @@ class CommandLine(NamedTuple):
 
     def items(self, name: str) -> Tuple[str, ...]:
         """Return the comma separated items of an option; () when it was not given."""
-        # Raises UsageError: one of them is empty: a variable of a shell that is not set never means "all".
+        # Raises UsageError for an empty item: an unset shell variable must never mean "all".
         if name not in self.options:
             return ()
         try:
@@ -156,7 +156,7 @@ class CommandLine(NamedTuple):
 
 def named_items(text: str) -> Tuple[str, ...]:
     """Split a list of names at its commas, and remove blanks around them."""
-    # Raises ValueError: one of them is empty.
+    # Raises ValueError if a name is empty.
     items = tuple(part.strip() for part in text.split(","))
     if "" in items:
         raise ValueError(f"'{text}': {'a name is' if len(items) > 1 else 'is'} empty")
@@ -165,7 +165,7 @@ def named_items(text: str) -> Tuple[str, ...]:
 
 def read_command_line(arguments: Sequence[str], shapes: Sequence[OptionShape] = OPTIONS) -> CommandLine:
     """Read arguments (without the command's own name)."""
-    # Raises UsageError: an option that does not exist, or whose value is missing or not wanted.
+    # Raises UsageError for an unknown option, or a missing or unexpected value.
     by_spelling = {spelling: shape for shape in shapes for spelling in shape.spellings}
     options: Dict[str, str] = {}
     given: List[Tuple[str, str]] = []
@@ -236,7 +236,7 @@ def unsupported(action: str) -> UsageError:
 
 
 def check_common(line: CommandLine) -> None:
-    # Raises UsageError: there is no action, or an option's value is none.
+    # Raises UsageError if there is no action, or an option's value is invalid.
     if not line.action:
         raise UsageError("Missing action")
     if line.options.get("format", "json") != "json":
@@ -247,7 +247,7 @@ def check_common(line: CommandLine) -> None:
 
 
 def seconds_of(text: Optional[str], default: float) -> float:
-    # Raises UsageError: it is no number of seconds.
+    # Raises UsageError if the text is not a number of seconds.
     if text is None:
         return default
     with contextlib.suppress(ValueError):

@@ -59,7 +59,7 @@ Exit status: 0 whatever the statuses; 1 when a service could not be shown;
 2 for an error of usage.
 """
 
-# How long a whole service may take: its resources, then its launchers, have their own limits.
+# The limit for a whole service; its resources, then its start scripts, have their own.
 SERVICE_LIMIT_S = 65.0
 PARALLEL_MAX = 16
 MAX_AGE_S = 120.0
@@ -97,7 +97,8 @@ def _main(line: CommandLine) -> int:
 class _Look:
     """One run of svcmon."""
 
-    # `wanted`: names asked for, in order; () for all. `refresh`: evaluate all, whatever the daemon keeps.
+    # `requested`: the services to show, in order; () for all. `refresh`: evaluate all, and ignore the
+    # daemon's cache.
     def __init__(self, root: paths.Root, node: str, wanted: Tuple[str, ...], refresh: bool) -> None:
         self.root = root
         self.node = node
@@ -167,8 +168,8 @@ class _Look:
         heartbeats = Heartbeats(functools.partial(ask_daemon, self.root), names)
         loader = Loader(self.root, self.node, ask=heartbeats.ask)
         with contextlib.suppress(HbError):
-            loader.service(names[0])  # what is imported for one service here, no child need import again
-        heartbeats.of(names[0])  # and what is asked here, for all, no child need ask again
+            loader.service(names[0])  # imports the drivers once, before the children are forked
+        heartbeats.of(names[0])  # queries the daemon once, for all children
         answers = answer_all([_evaluation(loader, name) for name in names], SERVICE_LIMIT_S, PARALLEL_MAX)
         found: Documents = {}
         for name, answer in zip(names, answers):
@@ -232,7 +233,7 @@ def _evaluation(loader: Loader, name: str) -> Callable[[], Any]:
     from opensvc_hb.agent.status.probe_threads import answer_in_threads
 
     def evaluated() -> Any:
-        began_s = time.time()  # before the file is read: a change meanwhile makes the document old
+        began_s = time.time()  # before the file is read, so that a concurrent change outdates the document
         try:
             service = loader.service(name)
         except (ConfigurationError, ConfigurationErrors) as error:
@@ -246,8 +247,8 @@ def _evaluation(loader: Loader, name: str) -> Callable[[], Any]:
 
 def _status_max_age_s(root: paths.Root) -> float:
     """Return `status_max_age` from hb.conf and conf.d; a later file overrides an earlier one."""
-    # As the daemon reads it (`daemon.configuration.settings`), whose import would take as long as all else
-    # here. What is wrong with these files is the daemon's to say.
+    # Repeats `daemon.configuration.settings`, whose import would take as long as all the rest of svcmon. The
+    # daemon reports errors in these files.
     from opensvc_hb.ini import read
     from opensvc_hb.values import one_word
 

@@ -1,7 +1,7 @@
-"""The actions of svcmgr that send copies to other nodes, and those by which nodes tell each other.
+"""The actions of svcmgr that send copies to other nodes, and those that the sending node calls there.
 
-`syncnodes`, `syncdrp`, `syncall` send; `presync` and `postsync` judge the service's file before and
-after; `print node` answers a node that is about to send.
+`syncnodes`, `syncdrp`, `syncall` send; `presync` and `postsync` validate the service's file before and after;
+`print node` answers a node that is about to send.
 
 Without --waitlock they do not wait for the lock: the next sync comes soon.
 """

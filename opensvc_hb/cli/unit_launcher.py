@@ -25,7 +25,7 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.systemd_unit import Unit, unit_name
 from opensvc_hb.ownership import AT_ONCE_MARK, SERVICE_MARK
 
-START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # agents end a launcher by limits of their own
+START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # agents kill a start script at their own time limits
 UP, DOWN, UNSURE, USAGE = 0, 1, 2, 2
 
 

@@ -36,7 +36,7 @@ def follow(turn: Turn, name: str) -> None:
     if turn.state.frozen_in_agent is None or not instance.verified or instance.action is not None:
         return
     if is_frozen(turn, name):
-        # A start that met the agent's refusal has changed nothing.
+        # A start that the agent refused has changed nothing.
         refused = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
         if refused or instance.state in (State.STOPPED, State.START_READY):
             _move(turn, instance, State.FROZEN_STOP, FROZEN_THERE)

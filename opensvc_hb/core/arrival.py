@@ -1,13 +1,13 @@
-"""When did a beat arrive? The silence of its link and the age of its node's lease count from then.
+"""When did a beat arrive? The silence of its link, and the age of its sender's lease, count from then.
 
-A busy monitor takes beats in late, which would delay a takeover. So a listener reports when a beat arrived,
-and a beat that arrives on several links counts from its first arrival.
+A busy event loop processes beats late, which would delay a takeover. So each listener reports the time of
+arrival, and a beat that arrives on several links counts from its first arrival.
 
-Both can be wrong: people set the wall clock that stamps datagrams, and an old write may reach a disk after a
-newer one. So an earlier arrival is believed only for a small share of the timeout, and a lease has room for
-far more (`guardian.END_SHARE`).
+That time can be too early: datagrams are stamped by the wall clock, which people set, and an old write may
+reach a disk after a newer one. So a beat is backdated by a small share of the timeout at most. The lease has
+a far larger margin (`guardian.END_SHARE`).
 
-A silence of almost a timeout is recorded, for people who choose the timeout.
+A silence that comes close to the timeout is journaled, to help operators choose the timeout.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from opensvc_hb.core.node_state import Peer, PeerLink
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.turn import Turn
 
-# A beat arrived so many seconds before it is taken in, at most, and this share of its link's timeout.
+# A beat is backdated by at most these seconds, and by at most this share of its link's timeout.
 EARLIER_MAX_S = 0.02
 EARLIER_SHARE = 0.02
 
-NEAR_SHARE = 0.5  # so much of its timeout makes a silence worth a line of the journal
-# A shorter one than the last that was told is told after so long: a bad line fills no journal.
+NEAR_SHARE = 0.5  # a silence of this share of the timeout is journaled
+# A shorter silence than the last journaled one is journaled only after this time, to spare the journal.
 NEAR_AGAIN_S = 86_400.0
 
 

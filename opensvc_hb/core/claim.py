@@ -1,14 +1,13 @@
-"""May a silent peer's services start here? Only if its slot on the disk shows that its lease has expired.
+"""Claim a silent peer's lease: its services may start here only if its slot shows that the lease has expired.
 
-A contender writes its own slot, reads that back, and then looks at the silent peer's with a new read:
-unchanged for T, the peer's lease has run out. Two that do so at once cannot both see the other's slot
-unchanged. Any write will do, and the beats of every interval are writes: so a takeover waits for one look
-at the disk, and for another where the first was from before the write. Where the last write is too old, a
-claim is written in its own right.
+A living node keeps writing its slot. To claim, this node first writes its own slot and reads that back, and
+then reads the peer's slot. If that slot was unchanged for T, the longest timeout, the peer's lease has
+expired. Both nodes write before they read, so they cannot both succeed. Every beat is a write, so a recent
+beat serves as the claim, and a takeover needs only one or two reads. Otherwise a claim is written separately.
 
-A claim goes this way: `begin`, `_look`, `_weigh` (the first look), `_conclude` (the last one), or `_refuse`.
+The steps: `begin`, `_read_slot`, `_check_first_read`, then `_check_last_read` or `_refuse`.
 
-Called by `step` (every turn), `membership` (a slot was read), `negotiation` (a start waits for it).
+Called by `step` (every turn), `membership` (a slot was read), `negotiation` (a start waits for the claim).
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from opensvc_hb.core.states import STARTS
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
-# A look at the peer's slot is good for the claim for this share of T; else it is asked again.
+# A read of the peer's slot serves a claim for this share of T; after that the slot is read again.
 FRESH_LOOK_SHARE = 0.1
 
 # A write of our own slot counts as a claim for this share of T: a start must begin by `END_SHARE`.
@@ -191,15 +190,15 @@ def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
 
 def _weigh(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Evaluate the first read of the peer's slot: if it was unchanged for T, continue the claim."""
-    # Only the order keeps two nodes from taking each other's lease: each writes first, and then reads.
-    # So after a write that is new enough this look may be the last one, or one more is; else a claim is
-    # written. After a refusal it always is: the disk has to show that it takes one.
+    # Only the order keeps two nodes from taking each other's lease: each writes first, and then reads. After
+    # a recent write, this read or the next one decides; otherwise a claim is written first. After a refusal a
+    # claim is always written, because the disk must show that it accepts writes.
     slot, problem = peer.slot, slot_problem(peer)
     if slot is None or problem:
         _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
         return
     if slot.read_at < slot.unchanged_since + contender_timeout_s(turn.state, peer):
-        turn.put_peer(replace(peer, claim=None))  # `claimable_at` says when to come back
+        turn.put_peer(replace(peer, claim=None))  # too early: try again at `claimable_at`
         turn.all_dirty()
         return
     written = turn.state.written

@@ -1,13 +1,13 @@
 """In which order did the events in the journals of several nodes happen?
 
-Within a boot a node's own clock never jumps: a *life* is what a node wrote in one. Its wall clock, which
-people set, only says when that life was, as it stood at its end. The first journal's wall clock is the
-measure.
+Within one boot a node's own clock never jumps, so each journal is split into boots. The wall clock, which
+people set, only places a boot in time, by its value at the boot's end. The first journal's wall clock is the
+reference.
 
-A node that hears of a change writes down what the other's clock showed as it sent that beat
-(`Facts.sent_at_s`). Nothing is heard before it is sent, so each such entry bounds the difference of two
-clocks from one side, and what both nodes heard does so from both, to within milliseconds. Where nothing does,
-as in journals of earlier releases, the wall clocks decide.
+A node that hears of a change records the sender's clock for that beat (`Facts.sent_at_s`). Nothing is heard
+before it is sent, so each such entry bounds the offset of the two clocks from one side. Entries of both nodes
+bound it from both sides, to within milliseconds. Without such entries, as in journals of earlier releases,
+the wall clocks decide.
 
 Pure. Called by `history`.
 """
@@ -19,13 +19,13 @@ from typing import Dict, List, NamedTuple, Sequence, Tuple
 
 from opensvc_hb.core.journal_entry import BOOTED, JournalRecord
 
-_DAY_0 = 719469  # the number of 1970-01-01, of days since 1 March of the year 0
+_DAY_0 = 719469  # the day number of 1970-01-01, counted from 1 March of the year 0
 _HOUR_S = 3600.0
-_BACK_S = 2.0  # a clock that has gone back so far is that of another boot
-_BEYOND_S = 120.0  # a node that lives writes something more often than that
-UNTOLD = 0  # the number of a daemon whose begin the journal has no more
-_LAST = 20  # so many entries tell the difference of two clocks to the millisecond
-_AGREE_S = 1.0  # so far apart two wall clocks may be before that is told
+_BACK_S = 2.0  # a clock that has gone back this far belongs to another boot
+_BEYOND_S = 120.0  # a living node writes journal entries more often than this
+UNTOLD = 0  # the incarnation of a daemon whose start is no longer in the journal
+_LAST = 20  # this many entries give the offset of two clocks to the millisecond
+_AGREE_S = 1.0  # wall clocks that differ by this much cause a warning
 
 
 class Moment(NamedTuple):
@@ -42,9 +42,9 @@ class _Life:
         self.node = node
         self.records: List[JournalRecord] = []
         self.lives: List[int] = []  # incarnations of its daemon
-        # Moments by its own clock, and what is to be added there.
+        # (time by the node's own clock, offset to add at that time)
         self.points: List[Tuple[float, float]] = []
-        # Moments by its own clock, and what is to be added there at most, or else at least.
+        # (time by the node's own clock, bound of the offset, whether it is an upper bound)
         self.bounds: List[Tuple[float, float, bool]] = []
 
     def spans(self, at_s: float) -> bool:
@@ -105,7 +105,7 @@ def in_one_order(journals: Sequence[Sequence[JournalRecord]]) -> Tuple[List[Mome
             by_daemon.setdefault((life.node, number), []).append(life)
         if life.node == home:
             life.points = [(0.0, life.wall_ahead_s())]
-    for life in lives:  # who heard whom, when, and what the other's clock showed as it spoke
+    for life in lives:  # each entry about a received beat bounds the offset between sender and receiver
         for record in life.records:
             facts = record.facts
             if facts.sent_at_s is None:
@@ -119,7 +119,7 @@ def in_one_order(journals: Sequence[Sequence[JournalRecord]]) -> Tuple[List[Mome
             else:
                 life.bounds.append((record.at_s, other.moment_s(facts.sent_at_s) - record.at_s, False))
     off_s: Dict[str, float] = {}
-    # who was heard in both ways tells how far the node's wall clock is off at other times
+    # boots with bounds from both sides come first: they give the wall clock's skew for the node's other boots
     for life in sorted(lives, key=lambda life: -len({is_most for _at_s, _by_s, is_most in life.bounds})):
         if life.node != home:
             ahead_s = life.wall_ahead_s()

@@ -32,8 +32,8 @@ class LinkType(enum.Enum):
 
 
 BEAT_INTERVAL_MAX_S = 1.0
-# So many beats must be lost in a row, at least, before a link is DOWN: an outage of 0.8 of the timeout,
-# begun right before a beat, still leaves time for one.
+# A link is DOWN only after at least this many lost beats in a row: an outage of 0.8 of the timeout that
+# begins right before a beat still leaves time for one more beat.
 BEATS_PER_TIMEOUT = 9
 
 
@@ -73,8 +73,8 @@ class Protocol(enum.Enum):
     """What beats look like on the wire."""
 
     NATIVE = "native"
-    OPENHA = "openha"  # the C program's structure and nothing else
-    # The structure with a native beat behind it: C nodes and native ones hear the same datagram.
+    OPENHA = "openha"  # only OpenHA's packet
+    # An OpenHA packet followed by a native beat: C nodes and native nodes read the same datagram.
     BOTH = "both"
 
 
@@ -88,7 +88,7 @@ class HealPolicy(enum.Enum):
 class LeasePolicy(enum.Enum):
     """Whether services need a lease on the shared disk or in etcd to run here."""
 
-    AUTO = "auto"  # yes where every node has a link with a slot
+    AUTO = "auto"  # use a lease if every node has a link with a slot
     NO = "no"
     YES = "yes"  # as AUTO, and a monitor file without such links is an error
 
@@ -113,10 +113,10 @@ class TakeoverPolicy(enum.Enum):
 class MonitorAction(enum.Enum):
     """What happens to a service if a monitored resource is down and restarts did not help."""
 
-    FREEZE_STOP = "freezestop"  # it stops here and stays frozen; another node may start it
-    SWITCH = "switch"  # it stops here and another node goes first; nothing is frozen
-    REBOOT = "reboot"  # this node is reset: all that it runs is taken over
-    CRASH = "crash"  # the same by a crash of the kernel, which may leave a dump
+    FREEZE_STOP = "freezestop"  # stop and freeze the service here; another node may start it
+    SWITCH = "switch"  # stop the service here and let another node start it; no freeze
+    REBOOT = "reboot"  # reset this node, so that all its services are taken over
+    CRASH = "crash"  # as REBOOT, by a crash of the kernel, which may leave a dump
     NONE = "none"  # nothing but an alarm
 
 
@@ -133,13 +133,13 @@ class Monitored:
 class Monitoring:
     """How the resources of a service are watched on this node."""
 
-    # those that are watched, in the order in which they start; () watches nothing
+    # the monitored resources, in their start order; () turns monitoring off
     resources: Tuple[Monitored, ...] = ()
     action: MonitorAction = MonitorAction.FREEZE_STOP
-    restart_window_s: float = 600.0  # a restart counts for so long
+    restart_window_s: float = 600.0  # how long a restart counts towards `restart_count_max`
     moves_max: int = 2  # how often the monitors of all nodes together may move it within `move_window_s`
     move_window_s: float = 3600.0
-    prepares: bool = False  # the service has a command to be run before the monitor action
+    prepares: bool = False  # the service has a `pre_monitor_action`
 
 
 NOTHING_WATCHED = Monitoring()
@@ -155,22 +155,22 @@ class Service:
     # start_limit_s, stop_limit_s: time limits of its actions, seconds
     start_limit_s: float = 600.0
     stop_limit_s: float = 600.0
-    monitoring: Monitoring = NOTHING_WATCHED  # how its resources are watched here; each node has its own
-    # why it cannot be started here; "" if it can. Its file is gone or invalid, or it conflicts with another
-    # service here. A running instance keeps running.
+    monitoring: Monitoring = NOTHING_WATCHED  # the resource monitor's settings on this node
+    # why the service cannot start here; "" if it can. Its file is gone or invalid, or it conflicts with
+    # another service here. A running instance keeps running.
     obstacle: str = ""
-    # a mark of what its file says, the same for the same words; "" where it has none of its own
+    # short digest of the service's file, equal for equal settings; "" if the service has no file
     file: str = ""
-    # when that was written, wall clock seconds, for people; 0: over a month ago, or not known
+    # when the file was written, wall clock seconds, for display; 0 if unknown or over a month ago
     file_at: int = 0
-    fences: Tuple[Tuple[str, ...], ...] = ()  # its commands that switch the other node off
-    reserves: bool = False  # it has disks that are reserved for the node that runs it
-    # its disks of which each node has a copy, by the names of DRBD's resources; see `replica`
+    fences: Tuple[Tuple[str, ...], ...] = ()  # the service's commands that power the other node off
+    reserves: bool = False  # the service has disks that are reserved for the node that runs it
+    # names of the service's DRBD resources, of which each node has a replica; see `replica`
     replicates: Tuple[str, ...] = ()
-    # its file disables it, or its heartbeat, while it runs here: the agent does not act on it for the
-    # heartbeat
+    # the service's file disables it, or its hb resource, while it runs here: the agent then refuses the
+    # daemon's actions
     is_disabled: bool = False
-    asks_ahead: bool = False  # one of its drivers has slow checks to run before a start; see `ahead`
+    asks_ahead: bool = False  # one of its drivers has slow checks that can run before a start (prefetch)
 
     def role(self, node: str) -> Role:
         return Role.PRIMARY if self.nodes[0] == node else Role.SECONDARY
@@ -188,7 +188,7 @@ class Policies:
     restart_within_s: float = 60.0
     leave_within_s: float = 600.0
     fence_delay_s: float = 5.0
-    # this node is reset when another one has had its lease while it did not notice
+    # reset this node if a peer has acquired its lease unnoticed (poison pill)
     resets_at_once: bool = False
 
 
@@ -202,9 +202,9 @@ class Config:
     services: Mapping[str, Service]  # by hb name; only those that list this node
     policies: Policies = Policies()
     digest: bytes = b""  # digest of the shared part (links, services, protocol), `DIGEST_BYTES` bytes
-    # with a node that may run the C program there is no lease: it knows none
+    # the wire format; there is no lease unless it is native, because the C program has none
     protocol: Protocol = Protocol.NATIVE
-    fenced: FrozenSet[str] = frozenset()  # the other nodes that this one can have switched off
+    fenced: FrozenSet[str] = frozenset()  # the peers that this node can power off
 
     @cached_property
     def peers(self) -> Tuple[str, ...]:

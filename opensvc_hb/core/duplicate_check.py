@@ -13,25 +13,25 @@ from opensvc_hb.core.messages import Beat
 class DuplicateCheck:
     """A node that has booted, or suspects a duplicate, sends no beats until its name proves free."""
 
-    since: float  # when it began
-    # its own lines to which it listens, with since when; None: it cannot now
+    since: float  # when the check began
+    # for each of our own links, since when we listen on it; None while we cannot
     lines: Mapping[str, Optional[float]] = field(default_factory=dict)
     trace_at: Optional[float] = None  # when another machine was last noticed
-    trace: str = ""  # by what, for people
-    # by peer, the newest number of ours that its beats acknowledge: incarnation, sequence
+    trace: str = ""  # how that machine was noticed, as text
+    # by peer, the newest (incarnation, sequence) in our name that the peer acknowledges
     told: Mapping[str, Tuple[int, int]] = field(default_factory=dict)
-    # peers that say they hear a node of our name, or wait for its daemon to be back
+    # peers that report hearing a node of our name, or that wait for its daemon to restart
     heard_by: FrozenSet[str] = frozenset()
-    # peers whose present daemon has heard a node of our name, and does not for the timeout
+    # peers whose present daemon has heard a node of our name, but not within the last timeout
     gone_for: FrozenSet[str] = frozenset()
-    highest: int = 0  # the highest incarnation that a peer, or our slot, knows of our name
-    back_at: float = 0.0  # a daemon of our name has promised to be back by then
+    highest: int = 0  # as known of our name to a peer, or to our slot
+    back_at: float = 0.0  # end of a restart promise made by a daemon of our name
 
 
 def call(config: Config) -> Beat:
     """Return the message with which a listening node asks whether another machine has its name."""
-    # It is no sign of life. It is older than every beat, so a release that does not know such calls ignores
-    # it.
+    # The query is no sign of life. Its numbers are below those of every beat, so a release that does not know
+    # queries ignores it.
     return Beat(
         sender=config.node,
         incarnation=0,

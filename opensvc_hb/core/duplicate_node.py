@@ -31,13 +31,13 @@ from opensvc_hb.core.situation import DuplicateNode, LeaseLoss
 from opensvc_hb.core.states import RUNNING
 from opensvc_hb.core.turn import QUESTIONS, Turn
 
-# A machine that was switched on calls for T before it speaks. Calls of a peer that says nothing else count
-# as signs of life for so many T: anybody could send them again.
+# A machine that has booted sends name queries for T before its first beat. Queries without beats count as
+# signs of life for only this many T, because anybody could replay them.
 CALLS_LAST = 2.0
 
-GLANCE_SHARE = 0.35  # within this share of T a node that lives has sent three beats, also as a follower
+GLANCE_SHARE = 0.35  # within this share of T a living node sends three beats, even as a follower
 
-REBIRTH_PAUSE_S = 10.0  # an incarnation is raised for a peer's sake no more often than this
+REBIRTH_PAUSE_S = 10.0  # the shortest time between two raises of our incarnation
 
 NO_QUERIES = NameQueries()
 _NEVER = float("inf")
@@ -45,15 +45,15 @@ _LOST = "its store was lost"
 _TWIN = "another machine sends beats in its name"
 
 
-# -- listening, before the first word ----------------------------------------------------------
+# -- listening before the first beat -----------------------------------------------------------
 
 
 def first_look(event: DaemonStarted, now: float) -> Optional[DuplicateCheck]:
     """Return the duplicate name check with which a daemon begins; None if it may send beats at once."""
     # If the guardian holds a deadline, services run here and need our beats. If the other node runs the C
-    # program, nobody can tell us anything, and there is no lease. A node without a store begins below every
-    # other machine of its name: nobody mistakes its beats for theirs, and its slot shows them that it is
-    # here.
+    # program, no peer can report on us, and there is no lease. A node without a store has a lower incarnation
+    # than every other machine of its name: nobody mistakes its beats for theirs, and its slot reveals it to
+    # them.
     config = event.config
     is_new = event.stored.incarnation == 0 and bool(config.lease_links)
     looks = event.was_off and not event.lease_services and config.protocol is Protocol.NATIVE
@@ -88,8 +88,8 @@ def heard(turn: Turn, event: NamesakeHeard) -> None:
         return
     for peer in list(turn.peers.values()):
         if event.link_id in peer.links:
-            # One that was never heard is about to speak. Of one that was, and after a while, a call that
-            # somebody sends again must not hold a takeover.
+            # A peer that was never heard is about to send beats. For any other peer, and after a while, a
+            # replayed query must not delay a takeover.
             since = turn.now if peer.name_queries.first_at is None else peer.name_queries.first_at
             counts = not peer.heard and turn.now < since + CALLS_LAST * turn.config.longest_timeout_s
             silent_from = turn.now if counts else peer.silent_from
@@ -162,7 +162,7 @@ def over_at(state: NodeState) -> float:
         return max(look.trace_at + timeout_s, look.back_at)
     listened = [since for since in look.lines.values() if since is not None]
     if look.lines and not listened:
-        # Nothing can be heard. A node whose lines never come is not held for ever.
+        # No link can be listened on. A node whose links never come up must not wait for ever.
         return look.since + max(timeout_s, state.config.policies.wait_for_peer_s)
     since = min(listened, default=look.since)
     if runs or (heard and look.gone_for & heard == frozenset(state.peers)):
@@ -179,7 +179,7 @@ def progress(turn: Turn) -> None:
     ended_at = None if state.duplicates.check_done else turn.now
     turn.update(look=None, duplicates=replace(state.duplicates, check_done=True, check_ended_at=ended_at))
     for peer in list(turn.peers.values()):
-        turn.put_peer(replace(peer, heard_from_at=turn.now))  # it could not hear us before
+        turn.put_peer(replace(peer, heard_from_at=turn.now))  # the peer could not hear us until now
     text = f"no other machine uses the name {state.config.node}"
     turn.journal("", "node", text, f"listened for {turn.now - look.since:.1f} s")
     if look.highest >= state.incarnation:
@@ -194,17 +194,17 @@ def changes_at(state: NodeState) -> Iterator[float]:
         yield over_at(state)
 
 
-# -- numbers that we never said ---------------------------------------------------------------
+# -- beats in our name that we never sent -----------------------------------------------------
 
 
 def outdone(turn: Turn, peer: Peer, hearing: Hearing) -> Peer:
     """Handle a peer that accepted beats in our name that we never sent; return the updated peer."""
-    # Either our own record of our lives was lost, or another machine sends them. It is another machine if
-    # that one is heard, or if the peer had acknowledged us in this life.
+    # Either our stored incarnation was lost, or another machine sends those beats. It is another machine if
+    # the peer hears that one now, or had acknowledged us in this incarnation.
     state = turn.state
     is_known = peer.ack.sequence > 0 or state.duplicates.raised_by_peer_at is not None
     if _is_too_soon(state.duplicates.raised_by_peer_at, turn.now) or _is_unclear(state):
-        return peer  # each of its beats says so again
+        return peer  # the peer's next beat repeats the report
     turn.update(duplicates=replace(state.duplicates, raised_by_peer_at=turn.now))
     _excuse_nothing(turn)
     known = f"{peer.node} had accepted {hearing.incarnation} from this node"
@@ -272,15 +272,15 @@ def _has_leave(state: NodeState, instance: Instance) -> bool:
 
 def slot_found(turn: Turn, event: SlotFound) -> None:
     """Handle a beat in our slot that we never sent: check for a duplicate, or raise our incarnation."""
-    # If our record of our lives was lost and the nodes share disks only, no peer may be able to tell us: a
-    # peer that also began without a record never heard us, and accepts only what is above what it found in
-    # our slot. The slot is no peer's word: it acknowledges, permits and renews nothing.
+    # If our stored incarnation was lost and the nodes share only disks, no peer may be able to tell us: a
+    # peer that also lost its store never heard us, and accepts only beats above the one that it found in our
+    # slot. The slot is no report of a peer: it acknowledges, permits and renews nothing.
     state = turn.state
     is_ours = (event.incarnation, event.sequence) <= (state.incarnation, state.sequence)
     if is_ours or state.phase is Phase.BORN or state.look is not None:
         return
     if _is_unclear(state):
-        return  # each of our beats brings it again
+        return  # our next beat causes this event again
     if (not state.duplicates.check_done or _has_just_looked(state, turn.now)) and not _runs_something(turn):
         turn.update(duplicates=replace(state.duplicates, check_ended_at=None))
         _listen(turn, event.incarnation, f"its slot {event.link_id} held {event.incarnation}")
@@ -304,8 +304,8 @@ def _has_just_looked(state: NodeState, now: float) -> bool:
 
 def _is_too_soon(raised_at: Optional[float], now: float) -> bool:
     """Tell whether the incarnation was raised too recently to be raised again."""
-    # Raising it is needed once in a life. If it is needed more often, another machine probably uses our
-    # name, and two machines that outdo each other must not flood the journals and the peer.
+    # One raise is enough for a daemon. If more are needed, another machine probably uses our name, and two
+    # machines that outbid each other must not flood the journals and the peer.
     return raised_at is not None and now - raised_at < REBIRTH_PAUSE_S
 
 

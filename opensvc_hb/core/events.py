@@ -1,7 +1,7 @@
 """What can happen to a node: the events that `step` takes, as past participles.
 
-Here is what happens to services, what operators ask for, and a daemon's life. What links bring is in
-`link_events`.
+This module has the events of services, of operators' commands, and of the daemon's start and stop. Events
+from links are in `link_events`.
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ class GuardianActed(Event):
     """The guardian did something to instances of this node, or cannot be reached."""
 
     services: Tuple[str, ...]  # the services concerned, () for all
-    what: str  # one line
-    alarm: bool = True  # an operator should look; with services: it ends them, or could not
+    what: str  # what the guardian did, one line
+    alarm: bool = True  # needs attention; with `services`: the guardian stops them, or failed to
 
 
 @dataclass(frozen=True)
@@ -74,9 +74,9 @@ class ActionResult(enum.Enum):
 
     DONE = "done"
     FAILED = "failed"
-    TIMED_OUT = "timed out"  # its time limit passed, or it was cancelled; its process group was killed
-    NOT_BEGUN = "not begun"  # what permitted it had run out: nothing was done
-    # Its state could not be stored, without which nothing is started: nothing was done.
+    TIMED_OUT = "timed out"  # the action timed out or was cancelled; its process group was killed
+    NOT_BEGUN = "not begun"  # the action's permit had expired: nothing was done
+    # The state could not be stored, which every start requires: nothing was done.
     UNSTORED = "not stored"
 
 
@@ -88,7 +88,7 @@ class ActionFinished(Event):
     action_id: int  # the id of the `RunAction`
     verb: ActionVerb
     outcome: ActionResult
-    avail: Avail  # what the agent says of the service after the action
+    avail: Avail  # the service's status after the action, as the agent reports it
     exit_status: int = 0  # exit status of the action; 0 when it has none
     detail: str = ""  # one line for people, "" when there is nothing to add
 
@@ -101,9 +101,9 @@ class StartAwaits(Event):
     """
 
     service: str
-    action_id: int  # of the start
+    action_id: int  # the id of the start action
     what: str  # which resources are not up yet, for people
-    until: float  # clock seconds at which the first of them has had its time
+    until: float  # when the first of these resources reaches its `ready_timeout`
 
 
 @dataclass(frozen=True)
@@ -117,9 +117,9 @@ class CommandGiven(Event):
     who: str = ""  # who asked, as the control socket knows (user name, or uid)
     reason: str = ""  # why, in the operator's words; "" when none was given
     wall: str = ""  # wall-clock text of the moment, for people only
-    waits: bool = True  # for the end of what it causes; else it is answered as soon as that has begun
-    at: float = 0.0  # when core took it in
-    to: str = ""  # of `switch`, the node that is to have it; "": the next one that can
+    waits: bool = True  # reply when the result is known; False: as soon as the work has begun
+    at: float = 0.0  # when the core received the command
+    to: str = ""  # for `switch`: the target node; "" for the next node that can take the service
 
 
 @dataclass(frozen=True)
@@ -141,7 +141,7 @@ class PeerConfirmedDead(Event):
     force: bool = False
 
 
-Order = Union[CommandGiven, PeerConfirmedDead]  # what an operator asks for, and is answered
+Order = Union[CommandGiven, PeerConfirmedDead]  # an operator's order, which gets a `Reply`
 
 
 @dataclass(frozen=True)
@@ -159,13 +159,13 @@ class ResourcesReported(Event):
 
     service: str
     avail: Avail
-    resources: Tuple[ResourceReport, ...] = ()  # the monitored ones; one that is missing could not be asked
+    resources: Tuple[ResourceReport, ...] = ()  # the monitored resources; one is missing if its probe failed
     restarts_spent: bool = False  # the reporter has already restarted them without success
-    # the needed resources that are down, or cannot tell; None: nothing is said of them, since somebody else
-    # had the service in hand
+    # the needed resources that are down or unknown; None if there is no result, because another action was
+    # working on the service
     ailing: Optional[Tuple[ResourceReport, ...]] = None
-    whole: bool = False  # all of it is up, as each needed resource itself says
-    lacks: Optional[str] = None  # what a start here would lack; None: nobody has looked
+    whole: bool = False  # every needed resource reports that it is up
+    lacks: Optional[str] = None  # why a start here would fail; None if not checked
 
 
 @dataclass(frozen=True)
@@ -176,7 +176,7 @@ class DisksTaken(Event):
     """
 
     service: str
-    epoch: int  # of the instance that had them
+    epoch: int  # the epoch of the instance that had the disks
     what: str  # which disk, and whose it is, one line
 
 
@@ -188,7 +188,7 @@ class DisksGivenBack(Event):
     """
 
     service: str
-    epoch: int  # as of `DisksTaken`
+    epoch: int  # as in `DisksTaken`
 
 
 @dataclass(frozen=True)
@@ -196,14 +196,14 @@ class ReplicaTold(Event):
     """The state of this node's replica of a service's disks has changed."""
 
     service: str
-    lacks: str = ""  # why it cannot be used without the other node's: it is old, or not whole; "" for nothing
-    # it is whole, but the other node is not connected, and nobody knows yet whose is older
+    lacks: str = ""  # why the replica is unusable without the other one: outdated or inconsistent; else ""
+    # the replica is consistent, but the other node is not connected, and it is unknown which is older
     is_cut: bool = False
-    # it is whole and nobody writes to it; what the other node writes now it does not get
+    # the replica is consistent and idle, but does not receive the other node's writes
     is_behind: bool = False
-    # they do not connect any more until a person has chosen one: both may have changed
+    # split brain: both replicas may have changed, and stay apart until an operator chooses one
     is_split: bool = False
-    # clock seconds from before the last look that found both connected; None: none did
+    # clock seconds from before the last probe that found both replicas connected; None if none did
     connected_at: Optional[float] = None
     wall: str = ""  # wall-clock text of the moment, for people only
 
@@ -229,10 +229,10 @@ class PowerTold(Event):
 
     token: int
     node: str
-    is_off: bool  # the node is off. Anything else, an answer that did not come included, proves nothing.
+    is_off: bool  # the node is proven off; False, also for a missing answer, proves nothing
     detail: str
-    is_on: bool = False  # a device says that it has power
-    taken_by: str = ""  # devices that may do it yet: they had been told when the order was called off
+    is_on: bool = False  # a device reports that the node has power
+    taken_by: str = ""  # devices that had the order before it was cancelled, and may still obey it
 
 
 @dataclass(frozen=True)
@@ -255,7 +255,7 @@ class ConfigurationChanged(Event):
 
     config: Config
     is_whole: bool = True  # as in `DaemonStarted`
-    is_final: bool = False  # an operator wants that forgotten which is not in it, whatever runs
+    is_final: bool = False  # forced by an operator: drop unconfigured services even if they run
     has_new_links: bool = False  # this node has closed all links and reopened them
 
 
@@ -266,23 +266,23 @@ class DaemonStarted(Event):
     config: Config
     stored: Stored
     booted: bool
-    # the deadline that the guardian holds for this node's instances: from then on it ends them. None when
-    # it knows of none: it guards nothing, or has just begun itself.
+    # the deadline at which the guardian stops this node's instances. None if the guardian has none: it guards
+    # nothing, or has just started.
     lease_until: Optional[float] = None
-    lease_timeout_s: float = 0.0  # T as that deadline counts it; 0 when there is none
-    # hb name and svcname of each instance that it is held for
+    lease_timeout_s: float = 0.0  # the T with which that deadline was computed; 0 without one
+    # hb name and svcname of each instance to which the deadline applies
     lease_services: Tuple[Tuple[str, str], ...] = ()
-    # the agent has said of every service's file what it is; else a service that is not in the configuration
+    # whether the agent has read every service's file; if not, a service that is missing in the configuration
     # may still run here
     is_whole: bool = True
-    was_off: bool = False  # this machine has said nothing since it was switched on: another may have its name
+    was_off: bool = False  # no beat was sent since this machine booted: it may be a clone
 
 
 class StopKind(enum.Enum):
     """Why a daemon stops."""
 
-    RESTART = "restart"  # the services run on; the peers are asked to wait `restart_within`
-    LEAVE = "leave"  # the node goes: instances end here first, then the peers may start them at once
+    RESTART = "restart"  # the services keep running; the peers are asked to wait `restart_within`
+    LEAVE = "leave"  # the node leaves: its instances stop first, then the peers may start them at once
     TRY_LEAVE = "try to leave"  # the same, but the node stays if a service does not stop
 
 

@@ -32,11 +32,11 @@ class Failure(enum.Enum):
 class FailureOutcome(enum.Enum):
     """What becomes of a service, the best first."""
 
-    STAYS = "stays"  # it runs on where it is
-    STARTS = "starts"  # it ran nowhere, and starts again by itself
-    MOVES = "moves"  # it starts on the other node
-    STOPS = "DOWN"  # it runs nowhere, until something is fixed or somebody decides
-    TWICE = "TWICE"  # both nodes run it: its data are at risk
+    STAYS = "stays"  # the service keeps running where it is
+    STARTS = "starts"  # the service ran nowhere, and starts again by itself
+    MOVES = "moves"  # the service starts on the other node
+    STOPS = "DOWN"  # the service runs nowhere until something is fixed or an operator decides
+    TWICE = "TWICE"  # both nodes run the service: its data are at risk
 
 
 @dataclass(frozen=True)
@@ -44,9 +44,9 @@ class Fate:
     """The outcome of a failure for a service, and how long it takes."""
 
     outcome: FailureOutcome
-    after_s: int = 0  # from the failure, or from the boot where both were off
-    asks_device: bool = False  # so long, and as long as a device takes to switch a node off
-    # for a moment both nodes run it, as the one that hung wakes, and both may write
+    after_s: int = 0  # seconds from the failure, or from the boot if both nodes were off
+    asks_device: bool = False  # a device's time to power a node off comes on top of `after_s`
+    # when the hung node resumes, both nodes run the service for a moment, and both may write
     wakes_twice: bool = False
 
     @property

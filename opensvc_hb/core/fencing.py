@@ -33,11 +33,11 @@ from opensvc_hb.core.states import RUNNING, State
 from opensvc_hb.core.summarise import summary_of
 from opensvc_hb.core.turn import Turn
 
-# A device that failed is asked again after so long: twice as long each time.
+# Pause before a failed device is tried again; the pause doubles each time.
 RETRY_MIN_S = 5.0
 RETRY_MAX_S = 60.0
 
-# Of the timeout: a peer that did not hear us for so long before its silence is ahead. Two beats are less.
+# A peer that stopped hearing us this share of T before it fell silent has a head start. Two beats take less.
 DEAF_SHARE = 0.25
 
 _PAST_THE_LEASE = frozenset({ProofState.NONE, ProofState.PASSED})
@@ -51,7 +51,7 @@ def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
     if fence is not None and not fence.refused:
         return ProofState.FENCING
     if fence is not None and now < fence.retry_at:
-        # one that is waited for may still be booting
+        # a peer that we still wait for (`wait_for_peer`) may be booting
         return ProofState.NONE if peer.liveness is Liveness.WAITING else ProofState.NOT_OFF
     leased = claim.guard_answer(state, peer, now)
     return ProofState.FENCE if leased in _PAST_THE_LEASE else leased
@@ -59,9 +59,9 @@ def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
 
 def is_kept_there(state: NodeState, peer: Peer, service: str) -> bool:
     """Tell whether a service that a silent peer froze or could not stop must not be taken over."""
-    # A service that was frozen while started is somebody's work. A service that failed to stop while the
-    # node left is different: it has ended once the node's lease has expired, which its guardian ensures, or
-    # once the node is powered off.
+    # A service that was frozen while started is under maintenance. A service that failed to stop while its
+    # node left is different: it has stopped once the node's lease has expired, which the node's guardian
+    # ensures, or once the node is powered off.
     if service not in peer.maintenance or peer.confirmed_dead:
         return False
     if service in peer.unended:
@@ -92,9 +92,9 @@ def order_power_off(turn: Turn, node: str) -> None:
 
 def waits_s(state: NodeState, peer: Peer) -> float:
     """Return this node's fencing delay, which keeps two nodes from powering each other off at once."""
-    # A node that was stalled until its services ended knows nothing of that time, and the peer may be about
-    # to act. So it comes after a peer that lived; if both were stalled, their order decides. A peer that
-    # was heard but did not hear us has waited longer than we have, so this node comes after it as well.
+    # A node that was stalled until its services stopped knows nothing of that time, and the peer may be about
+    # to fence. So it comes after a peer that kept running; if both were stalled, their order decides. A peer
+    # that we heard but that did not hear us has waited longer than we have, so it goes first as well.
     delay_s = state.config.policies.fence_delay_s
     wait_s = 0.0 if _goes_first(state, peer) else delay_s
     heard_at = max(
@@ -141,8 +141,8 @@ def _acts(state: NodeState, peer: Peer) -> bool:
 
 def _goes_first(state: NodeState, peer: Peer) -> bool:
     """Tell whether this node should win a fencing race against the peer."""
-    # Each node knows the last beats of both. The peer cannot know what was started or stopped here since,
-    # or what the agent is still asked about.
+    # Both nodes count from their last exchanged beats. The peer cannot know what was started or stopped here
+    # since, or which services the agent is still probing.
     if lease.is_leased(state):
         return True
     told = peer.told if peer.told is not None else summary_of(state).table
@@ -231,7 +231,7 @@ def pronounce_dead(turn: Turn, peer: Peer) -> None:
     peer = replace(peer, confirmed_dead=True, silent_from=min(peer.silent_from, turn.now - silence_s))
     turn.put_peer(replace(peer, promise=RestartPromise(), left_until=None, claim=None, fence=None))
     reservations_lost.owner_is_dead(turn, peer.node)
-    # What runs here needs no disk from now on, nor does what is started in this very turn.
+    # From now on services here need no disk, including those that start in this turn.
     turn.update(lease=lease.vouched(turn.seen(), turn.now))
     turn.send()
     turn.persist()

@@ -28,8 +28,8 @@ def is_up_there(peer: Peer, service: str) -> bool:
 
 def holds_nothing(peer: Peer, service: str) -> bool:
     """Tell whether a peer reports that no resource of a service is active there, even after a failure."""
-    # A node of release 0.1.0 reports so even if nobody could look after a failed start: its word does not
-    # count.
+    # A node of release 0.1.0 reports this even if the probe after a failed start gave no result, so its
+    # report does not count.
     entry = peer.table.get(service)
     return entry is not None and not entry.resources_up and peer.follows_wishes
 

@@ -22,9 +22,9 @@ class Reported(enum.Enum):
 
     UP = "up"
     DOWN = "down"
-    WARNS = "warns"  # something is not as it should be: a line in its status
-    NOTHING = "nothing"  # it has nothing by which it could be asked
-    UNKNOWN = "unknown"  # it was asked, and what it answered is neither up nor down, or it did not answer
+    WARNS = "warns"  # the resource works, but its status has a warning
+    NOTHING = "nothing"  # the resource has no way to be probed
+    UNKNOWN = "unknown"  # the probe's result was neither up nor down, or there was none
 
 
 @dataclass(frozen=True)
@@ -33,9 +33,9 @@ class ResourceProbe:
 
     rid: str
     says: Reported
-    needed: bool = True  # the service is not whole without it
-    standby: bool = False  # it is up on this node whether the service runs here or not
-    detail: str = ""  # its own message, one line, or ""
+    needed: bool = True  # the service is not fully up without this resource
+    standby: bool = False  # the resource is up on this node even while the service is not
+    detail: str = ""  # the resource's own message, one line, or ""
 
 
 @dataclass(frozen=True)
@@ -43,8 +43,8 @@ class Health:
     """The combined status of a service's resources."""
 
     avail: Avail  # whether the service runs here
-    ailing: Tuple[ResourceReport, ...] = ()  # the needed resources that are down, or cannot tell
-    whole: bool = False  # all of it is up, as each needed resource itself says; what warns is up
+    ailing: Tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
+    whole: bool = False  # every needed resource reports that it is up; a warning counts as up
 
     @property
     def down(self) -> Tuple[ResourceReport, ...]:
@@ -52,8 +52,8 @@ class Health:
 
 
 def health_of(parts: Iterable[ResourceProbe], was_started: Optional[bool] = None) -> Health:
-    # `parts` has no disabled resources, heartbeats or copies. `was_started` is the result of the last whole
-    # start or stop (None: unknown); it decides if no resource can tell.
+    # `probes` has no disabled, hb or sync resources. `was_started` is the result of the last complete start
+    # or stop (None: unknown); it decides if no resource can be probed.
     listed = tuple(parts)
     needed = [part for part in listed if part.needed]
     answers = {Reported.DOWN: ProbeStatus.DOWN, Reported.UNKNOWN: ProbeStatus.UNKNOWN}
@@ -160,9 +160,9 @@ def named(reports: Iterable[ResourceReport]) -> str:
 class ProbeResult:
     """The result of probing a service on this node, after an action or at a daemon's start."""
 
-    avail: Avail  # DOWN only where nothing of it is held; MIXED where anything is
-    because: str = ""  # what that rests on, one line for people, or ""
-    # after a start that ended well, each needed resource that is not up, and the seconds that it has from
-    # the end of the start
+    avail: Avail  # DOWN only if nothing of the service is active; MIXED if anything is
+    because: str = ""  # the reason for `avail`, one line for people, or ""
+    # after a successful start: each needed resource that is not up yet, with the seconds that it has from the
+    # end of the start
     awaits: Tuple[Tuple[str, float], ...] = ()
-    document: Optional[Mapping[str, Any]] = None  # of a start, the service's status document
+    document: Optional[Mapping[str, Any]] = None  # after a start: the service's status document

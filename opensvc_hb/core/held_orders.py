@@ -26,7 +26,7 @@ from opensvc_hb.errors import ExitCode
 _ANYWHERE = frozenset(State)
 _NOT_STARTED = frozenset({State.STOPPED, State.UNKNOWN})
 
-# Verbs whose answer depends on where other nodes stand, with the states here from which it does.
+# Verbs whose result depends on the peers' states, each with the local states in which it does.
 _LOOKS_AT_PEERS: Mapping[Verb, FrozenSet[State]] = {
     Verb.ON: _NOT_STARTED | {State.FROZEN_STOP},
     Verb.START: _NOT_STARTED,
@@ -37,7 +37,7 @@ _LOOKS_AT_PEERS: Mapping[Verb, FrozenSet[State]] = {
 }
 
 
-NEWS_S = 5.0  # a service's file that was just copied to another node is read there within so many seconds
+NEWS_S = 5.0  # time within which a peer reads a service's file that was just copied to it
 
 
 def take(turn: Turn, order: Order) -> None:
@@ -97,7 +97,7 @@ def _peers_are_known(turn: Turn, instance: Instance, order: CommandGiven) -> boo
 
     def is_awaited(peer: Peer) -> bool:
         if _may_speak_soon(turn, peer) or tells_soon(turn, peer, name):
-            # `on` is passed on at once; `target_commands` puts the answer off
+            # `on` takes effect at once; `target_commands` postpones the reply
             return order.verb is not Verb.ON
         return is_young and _lacks(peer, name)
 
@@ -117,7 +117,7 @@ def _may_speak_soon(turn: Turn, peer: Peer) -> bool:
 
 def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
     """Cancel a running resource restart that blocks the command; tell whether the command must wait."""
-    # The start of what was down is no obstacle either, but `on` asks for just that.
+    # A repair (the start of failed resources) is cancelled too, except for `on`, which orders just that.
     action = instance.action
     mends = action is not None and action.purpose is Purpose.MEND and action.verb is ActionVerb.START
     if mends and verb in (Verb.ON, Verb.RETRY):
@@ -132,6 +132,6 @@ def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
 
 def _lease_is_known(turn: Turn, instance: Instance) -> bool:
     """Tell whether a command on this instance need not wait for a new daemon to learn its lease."""
-    # That is a matter of one beat, and an operator need not repeat the command for it.
+    # The lease is known after one beat, so the command waits instead of being refused.
     late = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
     return late or instance.state is not State.FROZEN_START or lease.is_known(turn.state)

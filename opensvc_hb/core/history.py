@@ -2,9 +2,9 @@
 
 A node's own journal is trusted. Other nodes' reports about it count only for times that it does not cover. A
 node that fell silent ran nothing from its last beat on, unless its own journal, or its return, says
-otherwise. Where nobody saw the end of a run, two moments are known between which it was: see `When`.
+otherwise. If nobody saw the end of a run, only its bounds are known: see `TimeRange`.
 
-Commands, reports, notifications and the simulator ask here, and show what they are told. Pure.
+Used by commands, reports, notifications and the simulator. Pure.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from opensvc_hb.core.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, Fact
 
 UP = frozenset({"STARTED", "FROZEN_START"})
 FAILED = frozenset({"START_FAILED", "STOP_FAILED"})
-# The kind of an entry that only says that its node lives; a node that has nothing to write does so often.
+# Kind and interval of the entry by which an otherwise idle node shows that it is alive.
 ALIVE, SIGN_S = "alive", 60.0
-_SIGN_MAX_S = SIGN_S + 5.0  # so late such an entry is written on a busy node
-# Two moments so close are one, for people; so late an entry may have been written behind the last beat.
+_SIGN_MAX_S = SIGN_S + 5.0  # the longest gap between such entries on a busy node
+# Times this close count as equal; an entry may also be written this long after the node's last beat.
 _NEAR_S = 1.0
 _HEARD_AGAIN = frozenset({"alive", "one-way"})
 _BY_LEASE = "U12"  # the rule of a takeover from a node whose lease has expired
@@ -54,8 +54,8 @@ class Cause(NamedTuple):
 
     why: str = ""
     rule: str = ""
-    is_asked: bool = False  # somebody wanted it to end
-    is_lost: bool = False  # the node was silent, or went down with it
+    is_asked: bool = False  # an operator or a target ordered the stop
+    is_lost: bool = False  # the node fell silent or went down
 
 
 class Run(NamedTuple):
@@ -63,8 +63,8 @@ class Run(NamedTuple):
 
     node: str
     begin: When
-    end: Optional[When] = None  # None: it still is
-    # since when nobody has had it, if not since its end: a resource was down, or the node silent
+    end: Optional[When] = None  # None: the service still runs
+    # when the outage began, if before `end`: a resource was down, or the node was silent
     missed: Optional[When] = None
     start: Start = Start()
     cause: Cause = Cause()
@@ -86,13 +86,13 @@ class Outage(NamedTuple):
     """A period in which a service was up on no node, or a monitored resource was down."""
 
     begin: When
-    end: Optional[When]  # None: it still is
-    source: str  # where it had been up
-    target: str  # where it came up, or was tried last; "" for nowhere
+    end: Optional[When]  # None: the outage goes on
+    source: str  # the node on which the service had been up
+    target: str  # the node on which the service came up, or was tried last; "" for none
     cause: Cause = Cause()
-    start: Start = Start()  # of the run that ended it, or of the last try
-    part: str = ""  # the resource that was down while the service stayed; "" where all of it was away
-    failures: Tuple[Failure, ...] = ()  # what did not start or stop meanwhile
+    start: Start = Start()  # the start of the run that ended the outage, or the last attempt
+    part: str = ""  # the resource that was down while the service stayed; "" for the whole service
+    failures: Tuple[Failure, ...] = ()  # starts and stops that failed during the outage
 
     @property
     def is_takeover(self) -> bool:
@@ -115,7 +115,7 @@ class History(NamedTuple):
     service: str
     runs: Tuple[Run, ...] = ()
     outages: Tuple[Outage, ...] = ()
-    # when it was up on two nodes at once, and where it ended first
+    # for each time that the service was up on two nodes: when that ended, and the node that stopped
     doubles: Tuple[Tuple[float, str], ...] = ()
 
 
@@ -148,14 +148,14 @@ def last_outages(known: Mapping[str, History], count: int = 10) -> List[Tuple[st
 class _Node:
     """What is known of a node."""
 
-    first_s: float  # when something was first known of it
-    word_s: float  # and last
-    unheard_s: float = 0.0  # from then to the begin of its present daemon it heard nothing of others
-    tells_often: bool = False  # it writes at least once a minute that it lives
-    silent_s: Optional[float] = None  # since when it is silent, as another one says; None where nobody does
-    has_left: bool = False  # cleanly: services that it did not stop keep running
-    is_new: bool = False  # a new daemon of it was heard, which has not said yet what runs there
-    earlier_s: float = 0.0  # when something was last known of it before that daemon was heard
+    first_s: float  # the time of the earliest information about the node
+    word_s: float  # the time of the latest information
+    unheard_s: float = 0.0  # from then until its present daemon started, the node heard no peer
+    tells_often: bool = False  # the node writes an `alive` entry at least once a minute
+    silent_s: Optional[float] = None  # as a peer reports it; None if no peer reports a silence
+    has_left: bool = False  # the node left cleanly: services that it did not stop keep running
+    is_new: bool = False  # a new daemon was heard, which has not reported its services yet
+    earlier_s: float = 0.0  # `last_s` before that daemon was heard
 
 
 class _Service:
@@ -164,14 +164,14 @@ class _Service:
     def __init__(self, kept: Optional[int]) -> None:
         self.over: Deque[Run] = deque(maxlen=kept)
         self.up: Dict[str, Run] = {}
-        self.doubt: Dict[str, Run] = {}  # over only because nobody hears the node
-        self.starts: Dict[str, Start] = {}  # the last one that has not become a run
+        self.doubt: Dict[str, Run] = {}  # closed only because the node is silent
+        self.starts: Dict[str, Start] = {}  # the last start that has not led to a run
         self.failures: Deque[Failure] = deque(maxlen=kept)
-        self.breaks: Deque[Outage] = deque(maxlen=kept)  # of a resource, while the service stayed
-        self.broken: Dict[str, Dict[str, Outage]] = {}  # by resource, too: those that are not over
-        self.order = ""  # the last one, in the words of who gave it
-        self.lives: Dict[str, int] = {}  # the incarnation of the daemon that last reported its state
-        self.is_off = False  # whether its target is off
+        self.breaks: Deque[Outage] = deque(maxlen=kept)  # past ones, while the service stayed
+        self.broken: Dict[str, Dict[str, Outage]] = {}  # by node and resource
+        self.order = ""  # the text of the last operator's order
+        self.lives: Dict[str, int] = {}  # of the daemon that last reported the service's state
+        self.is_off = False  # whether the service's target is off
 
     def begins(self, node: str, begin: When) -> None:
         """Record that the service is up on a node; a new run begins unless one is open there."""
@@ -223,9 +223,9 @@ class Historian:
 
     def __init__(
         self,
-        # from when to when each node's own journal is among them: what others heard of it then is no news
+        # the period that each node's own journal covers: peers' reports about that period are ignored
         spoke: Optional[Mapping[str, Tuple[float, float]]] = None,
-        kept: Optional[int] = None,  # so many runs, failures and breaks of each service; None for all
+        kept: Optional[int] = None,  # runs, failures and outages to keep for each service; None: all
     ) -> None:
         self.services: Dict[str, _Service] = {}
         self._spoke, self._kept = spoke or {}, kept
@@ -282,7 +282,7 @@ class Historian:
         if facts.after == "left":
             known.has_left = True
         elif facts.after in _HEARD_AGAIN:
-            last_s = self._spoke.get(facts.node, (0.0, 0.0))[1]  # later entries of its own tell more
+            last_s = self._spoke.get(facts.node, (0.0, 0.0))[1]  # its own later entries are more exact
             if known.silent_s is not None and not known.is_new and last_s <= known.silent_s + _NEAR_S:
                 self._lives_on(facts.node, known)
             known.is_new = False
@@ -342,7 +342,7 @@ class Historian:
         if facts.before != "UNKNOWN":
             known.word_s = at_s
             cause = Cause(service.order, is_asked=True) if service.is_off else Cause()
-        else:  # so it was not heard before, and may have been off
+        else:  # the node was not heard before, and may have been off
             service.comes_back(facts.node, is_new_life)
             cause = Cause(f"{facts.node} came back without it", is_lost=True)
         if facts.life:
@@ -353,7 +353,7 @@ class Historian:
         self, service: _Service, node: str, at_s: float, facts: Facts, cause: Cause, unheard_s: float
     ) -> None:
         """Record a state change of the service on a node."""
-        # What was UNKNOWN before was not heard, and may have changed at any time since `unheard_s`.
+        # A state that was UNKNOWN was not heard, and may have changed at any time since `unheard_s`.
         since_s = at_s if facts.before != "UNKNOWN" else min(unheard_s, at_s)
         if facts.after in UP:
             service.begins(node, When(since_s, since_s, at_s))
@@ -361,7 +361,7 @@ class Historian:
         if facts.before in UP:
             service.goes_on(node)
             first_s = self._node(node, at_s).first_s
-            service.begins(node, When(first_s, first_s, at_s))  # if it was up before anything was written
+            service.begins(node, When(first_s, first_s, at_s))  # it may predate the journal
         service.stays_over(node, at_s)
         service.ends(node, When(at_s, since_s, at_s), cause)
         if facts.after in FAILED and facts.after != facts.before:
@@ -377,7 +377,7 @@ class Historian:
             return
         cause = Cause("it had ended while no daemon ran there", is_lost=True)
         service.ends(node, When(since_s, since_s, at_s), cause)
-        service.stays_over(node, at_s)  # its guardian ended it, behind the last beat
+        service.stays_over(node, at_s)  # the guardian stopped the service, after the node's last beat
 
     def _of_part(self, service: _Service, at_s: float, record: JournalRecord, facts: Facts) -> None:
         """Record that a monitored resource went down or came back up."""
@@ -392,7 +392,7 @@ class Historian:
             cause = Cause(record.text, record.rule)
             broken[facts.part] = Outage(_at(at_s), None, record.node, record.node, cause, part=facts.part)
 
-    # -- what has become of it --------------------------------------------------------------
+    # -- the result -------------------------------------------------------------------------
 
     def of(self, name: str) -> History:
         """Return the history of a service up to now."""
@@ -401,7 +401,7 @@ class Historian:
         runs = sorted(found, key=lambda run: run.begin.at_s)
         outages = [*service.breaks, *(one for broken in service.broken.values() for one in broken.values())]
         doubles: List[Tuple[float, str]] = []
-        last = 0  # the place of the run that ended last, of those so far
+        last = 0  # the index of the run that ended last so far
         for place in range(1, len(runs)):
             gone, run = runs[last], runs[place]
             if gone.end is not None and gone.end.after_s <= run.begin.before_s + _NEAR_S:
@@ -432,7 +432,7 @@ def _at(at_s: float) -> When:
 def _between(service: _Service, gone: Run, back: Optional[Run]) -> Outage:
     """Return the outage between two runs; `back` is None if the outage is not over."""
     assert gone.end is not None, "it is over"
-    begin = gone.missed or gone.end  # nobody had it since then
+    begin = gone.missed or gone.end  # the service was unavailable from then on
     if back is not None and 0 < back.start.at_s < begin.before_s:
         begin = begin._replace(before_s=max(begin.after_s, back.start.at_s))
     since_s, end_s = begin.after_s, float("inf") if back is None else back.begin.before_s

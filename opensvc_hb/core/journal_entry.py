@@ -1,7 +1,7 @@
 """What does a journal entry contain? A text and a reason for people, and the same as facts for programs.
 
-Core gives the facts with each entry. What earlier releases wrote has none: `daemon/released_entries` reads
-their sentences instead, into the same facts, and nobody else does.
+The core gives the facts with each entry. Entries of earlier releases have none: only
+`daemon/released_entries` parses their sentences, into the same facts.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any, Dict, Mapping, Optional, Tuple
 
 VERSION = 1
 
-# How a daemon begins: its node was booted, or was not. A node's new daemon is heard for the first time.
+# Values of `Facts.after`: a daemon starts after a boot, or without one; a peer's new daemon is first heard.
 BOOTED, RESTARTED, HEARD = "booted", "restarted", "heard"
 SILENT = "unknown"  # a node that is silent on every link for the timeout
 _TEXTS = ("node", "part", "before", "after", "who")
@@ -21,13 +21,13 @@ _TEXTS = ("node", "part", "before", "after", "who")
 class Facts:
     """The machine-readable fields of an entry; a field that does not apply has its default."""
 
-    node: str = ""  # the other node that it is about; of a start: the silent one that had the service
-    part: str = ""  # the link, the resource, or the action that it is about
-    before: str = ""  # the state then: of the service, else of the part, the node or the daemon
-    after: str = ""  # and now
+    node: str = ""  # the peer that the entry is about; for a start: the silent node that had the service
+    part: str = ""  # the link, resource or action that the entry is about
+    before: str = ""  # the previous state of the service, else of the part, the node or the daemon
+    after: str = ""  # the new state
     seconds: Optional[float] = None  # how long an action took, or a node or a link had been silent
     life: int = 0  # the incarnation of the daemon of `node`
-    sent_at_s: Optional[float] = None  # what the clock of `node` showed as it sent the beat that told this
+    sent_at_s: Optional[float] = None  # the clock of `node` when it sent the beat that reported this
     who: str = ""  # who gave the order
 
     def as_json(self) -> Dict[str, Any]:
@@ -58,7 +58,7 @@ class JournalRecord:
     at_s: float  # CLOCK_BOOTTIME of the node that wrote it, seconds
     wall: str  # the same moment, RFC 3339 in UTC
     node: str
-    service: str  # this and the rest: as in the `Journal` effect
+    service: str  # this and the fields below: as in the `Journal` effect
     kind: str
     rule: str
     text: str

@@ -1,17 +1,16 @@
-"""Until when may this node run its services, and what renews that permission?
+"""This node's lease: until when may it run its services, and what renews that permission?
 
-A node has one lease for all its instances. It counts from before the newest beat that every peer acknowledged
-was sent, or from before the newest write of its own slot that was read back (`SlotWritten`). Nobody else may
-start its services before the lease is T old, the longest timeout of the monitor file. At `END_SHARE` of T the
-services here are stopped (row L1), and the guardian ensures that (`ending`). Without a lease (no slots) the
-same deadline follows from the beats that are made: then the guardian only watches that the daemon lives.
+One lease covers all instances. Two proofs of contact renew it: every peer acknowledges a beat, or a write of
+our slot is read back (`SlotWritten`). The lease's age counts from just before that beat or write. At an age
+of `END_SHARE` of T, the longest timeout, this node stops its services (row L1), and the guardian enforces
+that. Only at an age of T may a peer claim the lease (`claim`) and start them.
 
-A node that runs nothing answers a beat at once, so the owner's lease is at most a tenth of T, or 1 s, old.
+An expired lease is not renewed until its services have stopped, because a peer may have claimed it. Without
+slots there is no real lease: each beat renews the deadline, so the guardian only checks that the daemon
+lives. An idle peer acknowledges a beat at once, so a healthy lease is at most a tenth of T, or 1 s, old.
 
-An expired lease is not renewed until the services have ended: the peer may have claimed it (`claim`).
-
-T may change while a lease runs. A contender uses the T that it last read from us: a longer T applies from the
-first beat that tells it, a shorter one at once.
+A reload may change T. A claiming peer uses the T that it last read from us. So a longer T applies from the
+first beat that announces it, and a shorter T at once.
 """
 
 from __future__ import annotations
@@ -29,7 +28,8 @@ from opensvc_hb.core.snapshot import sent_at
 from opensvc_hb.core.summarise import needs_lease, summary_of
 from opensvc_hb.core.turn import Turn
 
-# A restart promise of D lets instances run until so much of D, less so much of T to end them.
+# After a restart promise of D seconds, services may run for the first share of D, minus the second share of
+# T.
 PROMISE_SHARE = 0.9
 PROMISE_ENDING_SHARE = 0.3
 
@@ -40,8 +40,8 @@ def is_leased(state: NodeState) -> bool:
 
 def is_vouched(state: NodeState) -> bool:
     """Tell whether every peer is confirmed dead, by an operator or by fencing."""
-    # What runs here then needs no disk, since nobody acknowledges and nobody claims. The guardian still
-    # watches this daemon: nobody else would hear that a dead node is back.
+    # Services then need no disk, since no peer can acknowledge or claim. The guardian still watches this
+    # daemon: without the daemon, nobody would notice that a dead node is back.
     return bool(state.peers) and all(peer.confirmed_dead for peer in state.peers.values())
 
 
@@ -60,8 +60,8 @@ def lapse(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
 
 def deadline(state: NodeState) -> Optional[float]:
     """Return when instances that need the lease must be stopped; None for never."""
-    # If a new daemon finds something running that by all records needed no lease, it has as long as after a
-    # renewal to get one: how fast the agent answers decides nothing.
+    # A new daemon may find a running service that, by all records, needed no lease. The daemon then has as
+    # long to get a lease as after a renewal, however fast the agent answers.
     if state.lease.until is not None or not is_leased(state):
         return state.lease.until
     if state.lease.is_broken:
@@ -82,12 +82,12 @@ def is_known(state: NodeState) -> bool:
     return not is_leased(state) or state.lease.until is not None or state.phase is not Phase.RUNNING
 
 
-# -- what renews it -----------------------------------------------------------------------------
+# -- renewal ------------------------------------------------------------------------------------
 
 
 def check(state: NodeState, now: float) -> Lease:
     """Return the lease at `now`, marked as broken if it has expired while instances need it."""
-    # After a pause these may be outdated: a lease that has expired stays so until what needed it has ended.
+    # Renewals that were queued during a pause must not count: a lease stays expired until its services stop.
     lease = state.lease
     if not guarded(state):
         return replace(lease, is_broken=False, had_by="") if lease.is_broken else lease
@@ -99,8 +99,8 @@ def check(state: NodeState, now: float) -> Lease:
 
 def guarded(state: NodeState) -> Tuple[Tuple[str, str], ...]:
     """Return the instances that need this node's lease."""
-    # Until the agent has reported what runs here, that is what an earlier daemon had guarded, whatever the
-    # records say.
+    # Until the agent has probed the services, those that an earlier daemon had guarded count as well,
+    # whatever the store says.
     known = summary_of(state).guarded
     if not state.left_guarded:
         return known
@@ -156,14 +156,14 @@ def _renew_by_slot(turn: Turn, written: Written) -> None:
 
 def healed(turn: Turn) -> None:
     """Renew an expired lease from our recent beats, now that its services have stopped."""
-    # Otherwise a service that starts before the next renewal would be ended at once by the old deadline.
+    # Otherwise the old deadline would at once stop a service that starts before the next renewal.
     state = replace(turn.state, peers=turn.peers)
     if is_leased(state) and not is_vouched(state):
         if state.written is not None:
             _renew_by_slot(turn, state.written)
         acknowledged(turn)
         return
-    # Our beats are all that it needs, and they went on meanwhile.
+    # Without a disk, or with all peers dead, our own beats renew the lease, and they never stopped.
     said_at = sent_at(state, state.sequence)
     if said_at is not None:
         timeout_s = state.config.longest_timeout_s
@@ -186,7 +186,7 @@ def acknowledged(turn: Turn) -> None:
 
 def beat_made(state: NodeState, now: float) -> Lease:
     """Return the lease after a beat; the beat renews it if there is no disk or all peers are dead."""
-    # The first beat of this daemon also ends a restart promise: from then on a silence is a silence.
+    # The first beat of this daemon also ends a restart promise: from then on the normal timeout applies.
     until = now + END_SHARE * state.config.longest_timeout_s
     lease = state.lease
     if not is_leased(state):
@@ -210,7 +210,7 @@ def promised(turn: Turn) -> None:
     """If every peer has acknowledged our restart, extend the lease to most of the promised time."""
     state = turn.state
     farewell_at = None if state.farewell is None else sent_at(state, state.farewell)
-    # One that is dead, confirmed or not, has not acknowledged it, and may be back meanwhile.
+    # A dead peer, confirmed or not, has not acknowledged the promise, and may come back during the restart.
     heard = all(state.farewell is not None and p.ack.sequence >= state.farewell for p in turn.peers.values())
     lease = state.lease
     if farewell_at is None or not heard or lease.is_broken:

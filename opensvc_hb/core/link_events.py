@@ -1,6 +1,6 @@
 """Events from links: beats, reads of slots, and links that fail or recover.
 
-They are events like all others, and `events` names them, too.
+The module `events` re-exports them.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Optional, Tuple
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.core.states import State
 
-# While a link brings what this node does not understand, that is told so often (`BeatRefused`).
+# How often in a timeout a link sends `BeatRefused` while unreadable messages keep arriving.
 REFUSALS_TOLD_PER_TIMEOUT = 4
 
 
@@ -25,7 +25,7 @@ class BeatReceived(Event):
 
     link_id: str
     beat: Beat
-    # when it arrived on this node, by its clock; None: that is not known. See `core.arrival`.
+    # when the beat arrived, by this node's clock; None if unknown. See `core.arrival`.
     at: Optional[float] = field(default=None, compare=False)
 
 
@@ -34,12 +34,12 @@ class LegacyBeat(Event):
     """A beat of a node that runs the C program, fresh on this link: no dialogue, states only."""
 
     link_id: str
-    node: str  # who sent it; the link's own node, never this one
-    # its services in its order, with the states there; services unknown here included
+    node: str  # the sender: the link's node, never this node
+    # the sender's services and their states, in its order, including services unknown here
     states: Tuple[Tuple[str, State], ...]
     elapsed: int  # the sender's wall clock, seconds; compared for equality only
     pid: int  # the sending process
-    at: Optional[float] = field(default=None, compare=False)  # as of `BeatReceived`
+    at: Optional[float] = field(default=None, compare=False)  # as in `BeatReceived`
 
 
 @dataclass(frozen=True)
@@ -48,8 +48,8 @@ class LinkFailed(Event):
 
     link_id: str
     reason: str  # one line
-    # of a listener: beats may well arrive, but this node cannot listen to them, as when another program has
-    # their port. Not so where the interface or the disk itself is missing.
+    # for a listener: beats may arrive, but this node cannot receive them, for example because another program
+    # has the port. False if the interface or the disk itself is missing.
     is_deaf: bool = False
 
 
@@ -75,17 +75,17 @@ class BeatRefused(Event):
 class SlotView:
     """The state of a peer's slot, as the listener's periodic reads show it."""
 
-    read_at: float  # when the newest read began, which was after the question that this answers
-    # when the read that first showed the present content had ended. A first sight, and content that cannot
-    # be read, is torn, foreign, never written or of an older life, was seen first by the newest read,
-    # however often it was seen.
+    read_at: float  # when the newest read began, which was after the drain request
+    # when the first read that showed the present content had ended. It is the newest read's end, however
+    # often the content was seen, for a first read and for content that is unreadable, torn, foreign, blank or
+    # of an older incarnation.
     unchanged_since: float
     digest: bytes  # of the whole slot; equal for equal content
-    problem: str = ""  # why this content is no lease's, one line; "" for the slot of a node of ours
-    longest_timeout_s: float = 0.0  # T as the slot's lease block says; 0 when it says none
-    incarnation: int = 0  # of the node's life that wrote it; 0 when it says none
-    sequence: int = 0  # of the beat in it, from whose making on the lease counts; 0 when that is not known
-    is_blank: bool = False  # nobody has ever written there
+    problem: str = ""  # why the content is no valid lease, one line; "" for a slot that our peer wrote
+    longest_timeout_s: float = 0.0  # the T in the slot's lease block; 0 if there is none
+    incarnation: int = 0  # the writer's incarnation; 0 if unknown
+    sequence: int = 0  # the beat in the slot, from whose creation the lease counts; 0 if unknown
+    is_blank: bool = False  # the slot has never been written
 
 
 @dataclass(frozen=True)
@@ -94,8 +94,8 @@ class LinkDrained(Event):
 
     link_id: str
     token: int
-    # of a disk link, what its newest read showed; that read began after the question. None for other links,
-    # and when the slot could not be read.
+    # for a slot link: the result of a read that began after the request. None for other links, and if the
+    # slot could not be read.
     slot: Optional[SlotView] = None
 
 
@@ -104,7 +104,7 @@ class SlotWritten(Event):
     """Our slot was written, read back past every cache, and is as we wrote it."""
 
     link_id: str
-    # incarnation, sequence: of the beat in it
+    # incarnation, sequence: of the beat that was written
     incarnation: int
     sequence: int
     began_at: float  # clock seconds, from before the write, and before that beat left on any link
@@ -128,14 +128,14 @@ class SlotFound(Event):
 class PromiseFound(Event):
     """The first read of a peer's slot showed a restart promise.
 
-    It was there before anybody looked, so it is no beat, and nobody knows how old it is.
+    The promise predates our first read, so it is no beat, and its age is unknown.
     """
 
     link_id: str
-    # incarnation, sequence: of the beat that says it
+    # incarnation, sequence: of the beat that has the promise
     incarnation: int
     sequence: int
-    restarting_for_s: float  # the peer's daemon is back within so long
+    restarting_for_s: float  # the time within which the peer's daemon promised to be back
 
 
 @dataclass(frozen=True)
@@ -143,8 +143,8 @@ class OwnLineHeard(Event):
     """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 
     link_id: str
-    works: bool  # it listens
-    # our slot holds the promise of a daemon of our name to be back within so long
+    works: bool
+    # a restart promise in our own slot: the time within which a daemon of our name will be back
     restarting_for_s: float = 0.0
 
 
@@ -152,9 +152,9 @@ class OwnLineHeard(Event):
 class NamesakeHeard(Event):
     """A second machine uses the name of the node that owns this link.
 
-    On a line of our own it is anybody but this daemon, with our key; in our own slot, any other writer. On
-    a peer's line it is a call (`Beat.calls`).
+    On one of our own links that is any other sender with our key, or any other writer of our slot. On a
+    peer's link it is a name query (`Beat.is_name_query`).
     """
 
     link_id: str
-    restarting_for_s: float = 0.0  # it promises that its daemon is back within so long; 0 for no such word
+    restarting_for_s: float = 0.0  # the other machine's restart promise, in seconds; 0 for none

@@ -17,9 +17,9 @@ from opensvc_hb.core.turn import Turn
 
 def progress(turn: Turn) -> None:
     """Mark FROZEN_START instances as needing no lease once no peer would start them."""
-    # An acknowledged beat does not suffice. While our store fails, beats repeat what was announced before
-    # (`messages.repeated`), so the peers must hold the very table. The C program acknowledges nothing: it
-    # leaves alone what is frozen there, for as long as it is.
+    # An acknowledged beat does not suffice. While our store fails, beats repeat older states
+    # (`messages.repeat_beat`), so the peers must hold exactly this table. The C program acknowledges nothing:
+    # it leaves a service alone for as long as the service is frozen on its node.
     summary = turn.summary()
     if any(peer.is_legacy for peer in turn.peers.values()):
         _no_longer_excused(turn)

@@ -16,16 +16,17 @@ from opensvc_hb.core.states import PERMISSIVE, UP, State
 from opensvc_hb.core.target import TargetOrder
 
 DIGEST_BYTES = 8
-FILE_MARK_CHARS = 3  # of 64 characters each: two versions of a file look alike once in 262,144 times
-# Prefix of the mark of a service that has no file: of its line in `services`, among more than two nodes.
+FILE_MARK_CHARS = 3  # base 64: two versions of a file have the same digest once in 262,144 times
+# Prefix of the digest of a service without a file (more than two nodes): the digest is of its `services`
+# line.
 LINE = "~"
-# In place of a file's mark: the service cannot be started there, its node says why.
+# Sent instead of a file's digest: the service cannot start on the sender; `TableEntry.problem` has why.
 CANNOT_START = "!" * FILE_MARK_CHARS
-# The same, since that node's copy of its replicated disks is known to be old: no start there can use it.
+# As `CANNOT_START`, because the sender's replica of the service's disks is known to be outdated.
 COPY_IS_OLD = "!<!"
 UNABLE = frozenset({CANNOT_START, COPY_IS_OLD})
 
-LOOKED_AT = "?"  # what ails a service that runs there is being found out, since somebody wants it on
+LOOKED_AT = "?"  # as `TableEntry.problem`: the running service is being probed, after an `on`
 STAYED = "- "  # in `Entry.asks`, before the reason why a move was given up; older releases ignore it
 
 
@@ -38,19 +39,19 @@ class Entry:
     state_sequence: int  # grows by one with each change of state in this incarnation or before
     epoch: int  # the service's epoch that this instance holds; 0 before its first start
     highest_epoch: int = 0
-    resources_up: bool = True  # what the agent last said; an instance whose resources are not up yields
+    resources_up: bool = True  # the agent's last report; in a split brain the side without it yields
     confirmed: bool = True  # false after this node was paused, until a peer acknowledged a later beat
-    # what the service is to be, as the sender knows it; None: nobody has said
+    # the service's target, as the sender knows it; None if no operator has set one
     wish: Optional[TargetOrder] = None
-    file: str = ""  # a mark of what the service's file says there, or one of `UNABLE`; "" where none is told
-    # why it cannot be started there, one line for people; "" where nothing speaks against it. Of what runs
-    # there: what of it is down, or `LOOKED_AT`.
+    file: str = ""  # digest of the service's file there, or one of `UNABLE_DIGESTS`; "" if none
+    # why the service cannot start on the sender, one line; "" if it can. For a running service: its failed
+    # resources, or `BEING_PROBED`.
     unable: str = ""
-    file_at: int = 0  # when the service's file was written, as of `Service`; no part of the table's digest
-    # the node that goes first, as it was switched there, where more than two may run it; "" for none. No
-    # part of the digest: it changes with `state_sequence`.
+    file_at: int = 0  # as `Service.file_at`; not part of the table's digest
+    # the target node of a switchover, if more than two nodes may run the service; else "". Not part of the
+    # digest, because `state_sequence` changes with it.
     handed_to: str = ""
-    asks: str = ""  # `EPOCH NODE WHO`: a request for a switch; it changes with `state_sequence`, too
+    asks: str = ""  # `EPOCH NODE WHO`, or ""; `state_sequence` changes with it
     monitor_moves: int = 0  # the moves that the sender's monitor began lately; changes with `state_sequence`
     start_failed: bool = False  # whether the last start on the sender failed; changes with `state_sequence`
 
@@ -76,15 +77,15 @@ class LinkHeard:
 class Hearing:
     """The sender's acknowledgement of one peer's beats, as its core has processed them."""
 
-    node: str  # the peer meant
+    node: str  # the peer that is acknowledged
     incarnation: int  # the highest incarnation of that peer ever accepted, 0 for none
     sequence: int  # the highest sequence of that incarnation that was processed
     table_digest: bytes  # digest of that peer's table as the sender holds it; b"" for none
-    # that peer's links on which the sender hears it now, or did while something may run there yet
+    # the peer's links that the sender hears; also silent ones while the peer may still run services
     links: Tuple[LinkHeard, ...] = ()
-    # the sender has had that peer's lease, and the peer has not acknowledged that; see `pill`
+    # the poison pill: the sender has acquired the peer's lease, and the peer has not acknowledged this
     taken: bool = False
-    # the sender does not see whether that peer's lease is renewed: it reads nothing of its slot
+    # the sender cannot read the peer's slot, so the peer's lease may still be valid
     unseen: bool = False
 
 
@@ -96,32 +97,32 @@ class Beat:
     incarnation: int
     sequence: int
     table_digest: bytes
-    table: Optional[Table]  # none in a steady beat, whose table is the one with `table_digest`
+    table: Optional[Table]  # None in a steady beat: the table is then the known one with `table_digest`
     hearings: Tuple[Hearing, ...] = ()
-    config_digest: bytes = b""  # digest of the shared configuration as the sender read it
+    config_digest: bytes = b""  # digest of the shared configuration, as the sender read it
     longest_timeout_s: float = 0.0  # T, the longest timeout of the sender's monitor file
-    restarting_for_s: float = 0.0  # above 0, the sender's daemon restarts and asks its peers to wait so long
-    left: bool = False  # the last word of this incarnation: every instance has ended as the table says
-    # the silent node whose lease the sender claims, "" for none. It travels in the lease block of a slot
-    # only: a claim is for the disk.
+    restarting_for_s: float = 0.0  # restart promise: how long peers should wait for the daemon; 0: none
+    left: bool = False  # final beat of this incarnation: the table has each instance's last state
+    # the silent node whose lease the sender claims; "" for none. Written to the lease block of a slot only,
+    # never sent over a network.
     claims: str = ""
-    knows_wishes: bool = True  # the sender follows them. Release 0.1.0 does not, nor does the C program.
-    # no beat, but the question of a machine that was just switched on whether another has its name; see
-    # `duplicate_node`
+    knows_wishes: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
+    # whether this is only a name query: a machine that has just booted asks if another machine has its name
+    # (see `duplicate_node`). A query is no sign of life.
     calls: bool = False
-    warns: bool = False  # two machines speak in the name of a node that the sender hears
-    ails: bool = False  # a start may fail on the sender's node, whatever the service
-    # something may run there that the table does not name: the agent has not said yet what does, or an
-    # operator had it forgotten while it ran
+    warns: bool = False  # the sender hears two machines that use the name of one peer
+    ails: bool = False  # a start of any service may fail on the sender's node
+    # whether the sender may run services that the table omits: the agent has not probed them yet, or an
+    # operator removed them from the configuration while they ran
     looks: bool = False
-    # what the sender's clock showed as it was made, seconds; 0: an older release does not say. Journals of
-    # several nodes are put into one order by it.
+    # the sender's clock when the beat was made, in seconds; 0 from an older release. Used only to merge the
+    # journals of several nodes.
     at: float = field(default=0.0, compare=False)
-    # marks of the keys with which the sender opens beats, one behind the other; b"": it does not say. Put
-    # in as the beat is sealed.
+    # fingerprints of the keys with which the sender can open beats, concatenated; b"" if unknown. The codec
+    # adds them when it seals the beat.
     opens: bytes = field(default=b"", compare=False)
-    # the hardware addresses from which the sender's node answers on its networks, 6 bytes each: so a hung
-    # one is known by its answers. b"": it does not say.
+    # MAC addresses of the sender's node, 6 bytes each; b"" if unknown. If that node hangs, its peers
+    # recognise its answers to ARP by these.
     cards: bytes = b""
 
     def hearing_of(self, node: str) -> Optional[Hearing]:
@@ -135,23 +136,23 @@ class LeaseBlock:
 
     node: str
     incarnation: int
-    sequence: int  # of the beat in the same write
+    sequence: int  # the sequence of the beat in the same write
     writes: int  # grows with each write of this incarnation: no two writes are alike
     longest_timeout_s: float  # T of the writer: a contender uses the larger of both
     claims: str = ""  # the silent node whose lease the writer claims, "" for none
-    # the lease counts from before that beat left on any link, and not from the write alone
+    # whether the lease counts from before the beat was sent on any link, and not only from this write
     is_of_beat: bool = False
 
 
 def repeated(announced: Beat, newest: Beat) -> Optional[Beat]:
     """Return the beat to send while the states in `newest` are not stored yet; None to send nothing."""
     # A silent node would lose its services to the peers. So the previous beat is repeated with the newest
-    # sequence: no new state, no new acknowledgement. What needs no store is new: a promised restart, T, a
-    # claim, an acquired lease, this node's problems. A peer that acknowledges this beat has read them. A
-    # state that permits a peer to start and is not ours any more becomes UNKNOWN, which permits nothing. A
-    # last word is one only with its own table.
+    # sequence, without new states or acks. Fields that need no store are new: a restart promise, T, a claim,
+    # an acquired lease, this node's health. A peer that acknowledges this beat has read them. A state that
+    # permits a peer to start, and that we have left, becomes UNKNOWN, which permits nothing. `left` is set
+    # only together with its own table.
     if newest.incarnation != announced.incarnation:
-        return None  # not stored either
+        return None  # the new incarnation is not stored yet either
     states = {entry.service: entry.state for entry in newest.table or ()}
     table = tuple(
         replace(entry, state=State.UNKNOWN)

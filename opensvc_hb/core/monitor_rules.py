@@ -25,11 +25,11 @@ class MonitorVerdict(enum.IntEnum):
     """What a row asks for. Among a service's resources the highest number wins."""
 
     REST = 1  # nothing is wrong
-    HOLD = 2  # stay as we are
-    WAIT = 3  # stay as we are for a moment
-    LOOK = 4  # have it looked at again, at once
+    HOLD = 2  # change nothing
+    WAIT = 3  # change nothing for a moment
+    LOOK = 4  # probe the resource again at once
     RESTART = 5  # restart the resource here
-    PREPARE = 6  # run the service's own command first
+    PREPARE = 6  # run the service's `pre_monitor_action` first
     FREEZE_STOP = 7  # stop the service here and freeze it
     SWITCH = 8  # stop the service here and leave it to the other node
     REBOOT = 9
@@ -40,8 +40,8 @@ class Tries(enum.Enum):
     """May the resource be restarted?"""
 
     LEFT = "left"
-    PAUSED = "paused"  # the last one is too young
-    SPENT = "spent"  # as often as its section says, or it says never
+    PAUSED = "paused"  # the last restart is too recent
+    SPENT = "spent"  # the resource's section allows no further restart
 
 
 @dataclass(frozen=True)
@@ -50,11 +50,11 @@ class MonitorSituation:
 
     answer: ProbeStatus
     tries: Tries = Tries.SPENT
-    confirmed: bool = False  # down was seen twice in a row
+    confirmed: bool = False  # the resource was found down twice in a row
     taker: TakeoverReadiness = TakeoverReadiness.READY
     moved_often: bool = False  # the monitors have moved the service as often as they may for now
     action: MonitorAction = MonitorAction.FREEZE_STOP
-    unprepared: bool = False  # the service has a command to be run first, and it was not run
+    unprepared: bool = False  # the service has a `pre_monitor_action` that has not run yet
 
 
 @dataclass(frozen=True)
@@ -108,7 +108,7 @@ MONITOR_RULES: Tuple[MonitorRule, ...] = (
         "somebody has stopped the monitored resource cleanly, which is no failure: it is started again here",
         answer=ProbeStatus.STOPPED,
     ),
-    # Down: restart it here, as often as its section says.
+    # The resource is down: restart it here, as often as its section allows.
     MonitorRule(
         "M3",
         MonitorVerdict.WAIT,
@@ -121,7 +121,7 @@ MONITOR_RULES: Tuple[MonitorRule, ...] = (
         "the monitored resource is down: it is restarted here",
         tries=Tries.LEFT,
     ),
-    # No restart (any more): move the service, if that is any use.
+    # No restart is left: move the service, if that can help.
     MonitorRule(
         "M5",
         MonitorVerdict.LOOK,

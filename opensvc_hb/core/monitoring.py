@@ -45,7 +45,7 @@ from opensvc_hb.core.watching import (
     within_upgrade_limit,
 )
 
-# Who froze what stopped because of a resource; an operator unfreezes it after the repair.
+# `Freeze.who` of a service that stopped because of a resource; an operator unfreezes it after the repair.
 MONITOR = "resource monitor"
 
 # The rows of the decision table under which resources are watched.
@@ -62,7 +62,7 @@ def is_watched(state: NodeState, instance: Instance) -> bool:
     return service is not None and bool(service.monitoring.resources) and runs_here
 
 
-# -- what is reported ---------------------------------------------------------------------------
+# -- probe results ------------------------------------------------------------------------------
 
 
 def reported(turn: Turn, instance: Instance, event: ResourcesReported) -> None:
@@ -82,13 +82,13 @@ def reported(turn: Turn, instance: Instance, event: ResourcesReported) -> None:
         turn.put(replace(instance, watching=watching))
 
 
-# -- what the table looks at ----------------------------------------------------------------------
+# -- the table's inputs --------------------------------------------------------------------------
 
 
 def taker_of(state: NodeState, service: str, now: float) -> TakeoverReadiness:
     """Return the best readiness of any other node to take a service over now."""
-    # A node that has just acknowledged a beat of ours lives. One that was merely not silent for the timeout
-    # may be dead, and a service that is frozen here for its sake would run nowhere.
+    # A node that has just acknowledged our beat is alive. A node that is merely not yet timed out may be
+    # dead, and a service that we froze here for it would run nowhere.
     found = [
         each.taker if _is_fresh(state.peers[each.node], now) else TakeoverReadiness.UNHEARD
         for each in candidates(state, service)
@@ -142,7 +142,7 @@ def monitor_rows(state: NodeState, instance: Instance, now: float) -> List[Tuple
     return found
 
 
-# -- what is done -----------------------------------------------------------------------------------
+# -- actions ---------------------------------------------------------------------------------------
 
 
 def progress(turn: Turn, name: str) -> None:
@@ -171,7 +171,7 @@ def progress(turn: Turn, name: str) -> None:
     for resource, rule in rows:
         known = instance.watching.resource(resource.rid)
         if UNREACHED in known.detail and known.held_by == "M11" and rule.verdict >= MonitorVerdict.PREPARE:
-            # The other node has its link back. If a switch was away, this node has it too: probe first.
+            # The peer's network link is back. If a switch had failed, ours is back too: probe first.
             watching = instance.watching.with_resource(replace(known, downs_count=1))
             instance = replace(instance, watching=watching)
             rows = monitor_rows(state, instance, turn.now)
@@ -179,7 +179,7 @@ def progress(turn: Turn, name: str) -> None:
         return
     for resource, rule in rows:
         instance = _note(turn, instance, resource, rule)
-    first, rule = max(rows, key=lambda row: row[1].verdict)  # the first of those that ask for most
+    first, rule = max(rows, key=lambda row: row[1].verdict)  # the first resource with the top verdict
     act = _ACTS.get(rule.verdict)
     if act is not None:
         act(turn, instance, first, rule)
@@ -263,9 +263,9 @@ def _restart(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorR
     counted = within(known.restarts, service.monitoring.restart_window_s, turn.now)
     attempt, what = f"{len(counted) + 1}/{resource.restart_count_max}", known.answer.value
     if known.answer is ProbeStatus.STOPPED:
-        attempt, known = "1/1", replace(known, answer=None)  # the restarts are for failures
+        attempt, known = "1/1", replace(known, answer=None)  # a clean stop uses up no restart
     else:
-        known = replace(known, answer=None, restarts=(*counted, turn.now))  # the last probe predates it
+        known = replace(known, answer=None, restarts=(*counted, turn.now))  # the last probe is stale
     text = f"{resource.rid} is {what}{_because(known)}: restart {attempt}"
     _journal(turn, instance, resource, rule, text, "monitor")
     watching = replace(instance.watching.with_resource(known), paused_until=None)

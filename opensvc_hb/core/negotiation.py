@@ -54,7 +54,7 @@ from opensvc_hb.core.turn import Turn, change_state, decision_inputs
 
 _ASKING = (ProofState.WANTED, ProofState.ASKED, ProofState.FENCE, ProofState.FENCING)
 _BEGINS = (Verdict.START, Verdict.OFFER, Verdict.CLAIM)
-# What ends an instance: for which purpose, and the stop that suits it.
+# For each verdict that stops an instance: the purpose, and the function that stops it.
 _ENDS: Mapping[Verdict, Tuple[Purpose, Callable[[Turn, Instance, str, str], object]]] = {
     Verdict.END: (Purpose.LEASE, ending.stop_to_end),
     Verdict.YIELD: (Purpose.HEAL, stop_to_heal),
@@ -64,9 +64,8 @@ _ENDS: Mapping[Verdict, Tuple[Purpose, Callable[[Turn, Instance, str, str], obje
 
 def offer_is_settled(offer: Offer, incarnation: int, peer: Peer, now: float) -> bool:
     """Tell whether the peer has acknowledged our offer, recently enough to permit the start."""
-    # That beat must acknowledge the offer's stamp, and its states must be of the same snapshot. Our beats
-    # that the peer last heard must be younger than 0.6 of their links' timeouts: until then it cannot have
-    # taken us for dead.
+    # One beat of the peer must both acknowledge the offer and carry its states. Our beats that the peer last
+    # heard must be younger than 0.6 of their links' timeouts: until then it cannot have declared us dead.
     return (
         peer.table_current
         and offer.incarnation == incarnation
@@ -84,7 +83,7 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
     offer, switchover = instance.next_start.offer, instance.switchover
     has_consent = peer.confirmed_dead or instance.next_start.takeover_requested
     agreed = agree(config, service, peer)
-    sees_same = agreed and len(config.nodes) <= 2  # else one side may go by the list, and one by names
+    sees_same = agreed and len(config.nodes) <= 2  # else one node may order by list, the other by name
     role = Role.PRIMARY if goes_first(service, config.node, peer.node, agreed) else Role.SECONDARY
     alone = _alone(state, instance, now)
     made = replace(
@@ -204,8 +203,8 @@ def _ails(service: Service, instance: Instance) -> Ails:
 
 def holding_rule(state: NodeState, instance: Instance, now: float) -> Rule:
     """Return the row of the decision table that applies to an instance now."""
-    # With several other nodes the one that allows least counts. If it allows a start, another node may
-    # still go first.
+    # With several peers the most restrictive row counts. If that row allows a start, another node may still
+    # go first.
     is_named = len(state.config.nodes) > 2
     rules: List[Rule] = []
     for peer in rivals(state, instance):
@@ -234,7 +233,7 @@ def act(turn: Turn, name: str) -> None:
         return
     rule = holding_rule(turn.seen(), instance, turn.now)
     if turn.state.phase is Phase.VERIFYING and rule.verdict not in (Verdict.END, Verdict.YIELD):
-        return  # all else waits until it is known what runs here
+        return  # other verdicts wait until all services are probed
     if rule.verdict in _ENDS:
         ending.end(turn, instance, rule.sentence, rule.id, *_ENDS[rule.verdict])
         return
@@ -251,7 +250,7 @@ def act(turn: Turn, name: str) -> None:
         instance = turn.note(next_start.pause(instance, None))
     if rule.verdict is Verdict.START:
         start(turn, instance, rule.sentence, rule.id)
-        turn.dirty.discard(name)  # the table has nothing against what it has just started: no other look
+        turn.dirty.discard(name)  # the service has just been started: no need to evaluate it again
     elif rule.verdict is Verdict.KEEP:
         target_sync.keep(turn, instance, rule)
     elif rule.verdict is Verdict.LIFT:
@@ -283,7 +282,7 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
     if rule.id == "H2" and not instance.contested:
         instance = turn.put(replace(instance, contested=True))
-    # A claim that is tried again is no news, until it ends otherwise.
+    # A retried claim is not journaled again until its result changes.
     retried = rule.when.guard in _ASKING and instance.held_by in (CLAIM_REFUSED, NOT_FENCED)
     if rule.id != instance.held_by and not retried:
         instance = turn.note(replace(instance, held_by=rule.id))

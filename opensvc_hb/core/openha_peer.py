@@ -30,11 +30,11 @@ from opensvc_hb.core.states import PERMISSIVE, State
 from opensvc_hb.core.summarise import summary_of
 from opensvc_hb.core.turn import Turn
 
-OFFER_S = 5.0  # how long an offer stands before it may become a start
-# The C program's own offer ends within its five seconds, two of its rounds and a beat: a START_READY that
-# stands for longer is a service frozen while started, which it shows alike.
+OFFER_S = 5.0  # how long an offer must be open before it may become a start
+# The C program's own offer ends within its five seconds, two of its rounds and a beat. A START_READY that
+# lasts longer means a service frozen while started, which has the same number.
 FROZEN_AFTER_S = 10.0
-# Of a link's timeout: for so long after a beat the peer cannot have taken us for dead over it.
+# For this share of a link's timeout after its beat, the peer cannot have declared us dead on that link.
 _TRUSTED_SHARE = 0.6
 
 
@@ -76,7 +76,7 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
     if turn.state.unconfirmed_from is not None and all(
         known.is_legacy or known.node == peer.node for known in turn.peers.values()
     ):
-        turn.update(unconfirmed_from=None)  # nobody is there who could confirm it
+        turn.update(unconfirmed_from=None)  # no native peer is left to confirm our states
     link = link_heard(turn, peer, event.link_id, at)
     again = not any(known.up for known in peer.links.values())
     links = {**peer.links, link.link_id: link}
@@ -127,7 +127,7 @@ def _table(
         state = _meant(said, before, legacy.changed_at.get(name, turn.now), turn.now)
         same = before is not None and before.state is state
         table[name] = before if before is not None and same else Entry(name, state, 0, 0)
-        # That its offer turns out to be a freeze is no change of its own.
+        # An offer that turns out to be a freeze is no change of state on the peer.
         unmoved = same or (before is not None and before.state is said)
         changed_at[name] = legacy.changed_at.get(name, turn.now) if unmoved else turn.now
         if not same:
@@ -177,8 +177,8 @@ def settles_at(peer: Peer, instance: Instance) -> Optional[float]:
 
 def _offer_s(peer: Peer) -> float:
     """Return how long an offer must be open for the peer to see it and for us to see the reaction."""
-    # Its disk listeners look once in a timeout only. It does not report which of our links it hears: if we
-    # hear it on disks alone, we assume the same of the peer.
+    # The peer reads its disks only once in a timeout, and does not report which of our links it hears. If we
+    # hear it only on disks, we assume the same of the peer.
     up = [link for link in peer.links.values() if link.up]
     slow = [link.timeout_s for link in up] if up and all(_is_disk(link.link_id) for link in up) else []
     return OFFER_S + max(slow, default=0.0)

@@ -42,7 +42,7 @@ from opensvc_hb.errors import ExitCode
 
 _LIVES = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD)
 _MAY_RUN_THERE = UP | UNDER_WAY
-# Verbs that come to nothing as long as the agent refuses to act.
+# Verbs that have no effect while the agent refuses to act.
 _ACTS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.FREEZE_STOP})
 
 
@@ -66,10 +66,10 @@ def command(turn: Turn, event: CommandGiven) -> None:
     if kept:
         _refuse(turn, event, ExitCode.REFUSED, kept)
         return
-    # A STOPPED service is as startable as before a force-start or start: those go on below.
+    # A verb whose goal state holds already needs no action; all other verbs are handled below.
     if instance.state in GOALS[event.verb]:
         if event.verb in _FREEZES and (is_bound(instance) or is_lost(instance)):
-            # it stays when the other one is lifted
+            # the operator's freeze replaces the automatic one, and outlasts it
             turn.put(replace(instance, freeze=freeze_over(_freeze(event), instance.freeze)))
             turn.persist()
         taken = _taken_by_openha(turn, instance) if event.verb is Verb.FREEZE_START else ""
@@ -282,7 +282,7 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if rule.verdict is Verdict.START:
         start(turn, _wait(turn, instance, event), _words(event), rule.id)
     elif rule.verdict in (Verdict.CLAIM, Verdict.WAIT):
-        _wait(turn, instance, event)  # it is claimed by the table, and answered when that has ended
+        _wait(turn, instance, event)  # the table makes the claim; the reply follows its result
     elif rule.verdict is Verdict.OFFER:
         make_offer(turn, _wait(turn, instance, event), _words(event), rule.id)
     else:
@@ -293,13 +293,13 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     target = {State.FROZEN_STOP: State.STOPPED, State.FROZEN_START: State.STARTED}.get(instance.state)
-    if instance.health.status_unknown:  # STOPPED would let the peer start what may run here
+    if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
         change_state(turn, instance, State.UNKNOWN, _words(event), kind="operator")
         why = "UNKNOWN until the agent can tell what runs here"
         turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {why}")
         return
     if target is None or (may_be_elsewhere(turn.seen(), instance) and not event.force):
-        _wrong_state(turn, instance, event)  # it would take the disks back from a node that may live
+        _wrong_state(turn, instance, event)  # a start could preempt the disks of a living node
         return
     wish = instance.wish
     if wish is not None and (
@@ -316,7 +316,7 @@ def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if not event.force and stays_away(turn, instance):
         instance = turn.instances[instance.service]
         if holding_rule(turn.seen(), instance, turn.now).verdict is Verdict.LIFT:
-            _wait(turn, instance, event)  # the node that took them is heard: it is let go in this turn
+            _wait(turn, instance, event)  # the disks' holder is heard: this turn lifts the freeze
             return
         text = f"{event.service}: {instance.state.name} still: {_OTHERS_DISKS}"
         turn.reply(event.command_id, ExitCode.DONE, text)

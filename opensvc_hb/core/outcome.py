@@ -28,11 +28,11 @@ from opensvc_hb.core.target_sync import stop as stop_as_wished
 from opensvc_hb.core.turn import Turn, begin_stop, change_state, stop_verb
 from opensvc_hb.errors import ExitCode
 
-# Actions that touch no resource: what is seen meanwhile of one is true.
+# Actions that touch no resource, so a status that is probed meanwhile is valid.
 _LEAVE_ALONE = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE, ActionVerb.PREPARE})
 
 
-# From the time limit of a verify to the moment when nobody waits for its end any more.
+# How long after its time limit a hung verify is abandoned.
 QUESTION_GRACE_S = 20.0
 
 
@@ -91,7 +91,7 @@ def start_awaits(turn: Turn, event: StartAwaits) -> None:
 
 def give_up_questions(turn: Turn) -> None:
     """Treat a verify or an announcement as timed out if it hangs beyond its time limit."""
-    # It hangs in the kernel, where nothing can end it. It changes nothing, so nobody needs to wait for it:
+    # The action hangs in the kernel and cannot be killed. It changes nothing, so nobody needs to wait for it:
     # one dead file system must not keep the daemon of a whole node from deciding.
     for name in turn.summary().asked:
         instance = turn.instances[name]
@@ -123,8 +123,8 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
     if instance is not None and instance.verified and instance.action is None:
         before = instance.resources
         if instance.health.status_unknown or instance.state is State.UNKNOWN:
-            # The evaluation may have looked in the middle of an action of an earlier daemon, or of
-            # an operator: only a verify, which waits for its end, is believed.
+            # The evaluation may have run in the middle of an action of an earlier daemon, or of an operator.
+            # Only a verify, which waits for that action, is believed.
             turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
             return
         if event.avail is Avail.DOWN and instance.state in FAILED and before is not Avail.DOWN:
@@ -150,7 +150,7 @@ def resources_reported(turn: Turn, event: ResourcesReported) -> None:
 
 def is_news(state: NodeState, event: ResourcesReported) -> bool:
     """Tell whether an evaluation needs processing; most only repeat the known status."""
-    # A node evaluates a thousand services again and again, and each turn of the monitor costs time.
+    # A node evaluates a thousand services again and again, and each turn of the event loop costs time.
     instance = state.instances.get(event.service)
     if instance is None or instance.action is not None or not instance.verified:
         return True
@@ -203,17 +203,17 @@ def _start_ended(turn: Turn, instance: Instance, event: ActionFinished) -> None:
     instance = next_start.note_guardian_kill(instance, None)
     is_struck = struck_at is not None and turn.now < struck_at + turn.config.longest_timeout_s
     if is_struck and event.outcome is ActionResult.FAILED:
-        # It began as what ran before it had ended, and the guardian was still killing that.
+        # The start began just after the previous run had stopped, while the guardian was still killing.
         stop_to_end(turn, instance, f"the guardian may have ended this start, too{_because(event)}", "")
         return
     if (event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN) or _was_killed(event):
-        # It was ended in the middle, and nobody has taken back what it began.
+        # The start was killed halfway, and nothing has rolled it back.
         instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
         begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
         turn.put(next_start.with_failure(turn.instances[instance.service], instance.next_start.failure))
         return
     if problem is not None:
-        if event.avail is Avail.UNKNOWN:  # it may have left something here: until that is known, it has
+        if event.avail is Avail.UNKNOWN:  # until a probe says otherwise, the start has left something
             instance = replace(instance, resources=event.avail)
         instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
         change_state(turn, instance, State.START_FAILED, problem, kind="alarm")
@@ -249,16 +249,16 @@ def _stop_ended(turn: Turn, instance: Instance, action: RunningAction, event: Ac
         turn.run(instance, stop_verb(turn, instance, action.purpose), action.purpose, action.then, limit_s)
         return
     if event.avail is Avail.UNKNOWN and action.verb is ActionVerb.STOP:
-        # Nobody could look: it was ended at its limit, or by the guardian, which stops the instance itself.
-        # A verify waits for the service's lock, thus for any running action, and reports its result.
+        # No result: the stop was killed at its limit, or by the guardian, which stops the instance itself. A
+        # verify waits for the service's lock, thus for any running action, and reports the status.
         turn.run(instance, ActionVerb.VERIFY, action.purpose, action.then, VERIFY_LIMIT_S)
         return
     problem = _stop_problem(event)
     if problem is not None and recover(turn, instance, action, event):
         return
     if problem is not None:
-        # also where nobody can tell: until that is known, it may be held
-        if action.then is State.START_FAILED:  # the clean-up of a start that timed out: nobody asked for that
+        # also for an unknown status: resources may be active until a probe says otherwise
+        if action.then is State.START_FAILED:  # clean-up of a timed-out start, not a requested stop
             instance = pending_stop.then_become(instance, action.then, instance.pending_stop.freeze)
         change_state(turn, replace(instance, resources=event.avail), State.STOP_FAILED, problem, kind="alarm")
         return

@@ -64,9 +64,9 @@ def disputed(state: NodeState) -> FrozenSet[str]:
 
 def unaware(state: NodeState, name: str, is_new: bool) -> FrozenSet[str]:
     """Return the peers that may run a newly added service without knowing that this node has it."""
-    # As long as such a node has not heard that this one has it as well, it may run it without a lease.
-    # `is_new`: no earlier daemon of this node had the service: a node that was not heard since may have it
-    # alone.
+    # Until such a peer hears that this node has the service too, the peer may run it without a lease.
+    # `is_new`: no earlier daemon here had the service, so a peer that was not heard since may believe that it
+    # is the only owner.
     return frozenset(
         peer.node
         for peer in state.peers.values()

@@ -68,7 +68,7 @@ def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFi
     turn.send()
     ails = what_ails(instance)
     for waiter in waiting:
-        is_done = not ails or waiter.verb is Verb.FREEZE_START  # it is frozen, as it stands
+        is_done = not ails or waiter.verb is Verb.FREEZE_START  # the freeze succeeds whatever is down
         code = ExitCode.DONE if is_done and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
         text = f"{waiter.meanwhile}{f'; but {ails}' if ails else ''}"
         turn.reply(waiter.command_id, code, f"{instance.service}: {text}")

@@ -16,7 +16,7 @@ from opensvc_hb.core.node_state import NodeState, Peer, RestartPromise
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.turn import Turn
 
-# A slot of ours that was not written for this share of T will not take the promise either.
+# If our slot was not written for this share of T, the promise will not reach it either.
 WRITES_SHARE = 0.3
 
 

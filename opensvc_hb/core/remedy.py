@@ -1,9 +1,9 @@
 """Which command gets an instance out of a frozen or failed state, here or on another node?
 
-Another node may have another program: release 0.1.0 in the middle of an upgrade, which knows no `retry`, or
-OpenHA.
-Called to suggest commands: `handover`, `target_commands`, the daemon's alarms; and by the simulator,
-whose operators type it.
+Another node may run another program: OpenHA, or, during an upgrade, release 0.1.0, which has no `retry`.
+
+Used to suggest commands, by `handover`, `target_commands` and the daemon's alarms. The simulator's operators
+type these commands.
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ def _obey(turn: Turn, instance: Instance, peer: Peer) -> None:
     if not is_ours or dict(instance.switchover.answered).get(peer.node) == entry.state_sequence:
         return
     if instance.action is not None or turn.going:
-        return  # it is decided when that has ended, if the peer still asks
+        return  # decided once the action has finished, if the request still stands
     instance = turn.put(handover.note_answered(instance, peer.node, entry.state_sequence))
     words = f"switch by {who} on {peer.node}"
     is_kept = instance.wish is not None and instance.wish.word is not TargetState.ON

@@ -35,9 +35,9 @@ _NOT_WANTED = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
 class Proof(enum.Enum):
     """May this node write to its replica while the other replica is disconnected?"""
 
-    NONE = "none"  # not known yet: who writes waits
-    OLD_THERE = "old there"  # yes: the other node lives, and has marked its copy as old since
-    GONE = "gone"  # yes: the other node runs nothing, and gives its copy up before it does again
+    NONE = "none"  # not known yet: writes wait
+    OLD_THERE = "old there"  # yes: the peer is alive, and has marked its replica as outdated since
+    GONE = "gone"  # yes: the peer runs nothing, and will outdate its replica before it starts anything
     RUNS_THERE = "runs there"  # no: the service runs on the other node
     NOT_WANTED = "not wanted"  # no: the service is not to run here now
 
@@ -112,7 +112,7 @@ def _may_be_old(state: NodeState, instance: Instance, replica: Replica) -> bool:
     if any(_runs_there(peer, instance, replica) for peer in holders(state, instance)):
         return True
     if not replica.told.is_cut:
-        return False  # DRBD has noted that the other copy is older, and nobody says otherwise
+        return False  # DRBD has recorded that the other replica is older, and nothing contradicts it
     connected_at = replica.told.connected_at
     if connected_at is None:
         return True
@@ -155,7 +155,7 @@ def proof(state: NodeState, name: str, now: float) -> Proof:
     if replica is None or not replica.told.is_cut or instance.state not in RUNNING:
         return Proof.NONE
     if instance.state is State.STARTING and _may_be_old(state, instance, replica):
-        return Proof.NOT_WANTED  # it was not seen in time that the copies are apart
+        return Proof.NOT_WANTED  # the disconnection was noticed too late for this start
     found = {_proof_of(state, peer, instance, replica, now) for peer in peers} or {Proof.GONE}
     return Proof.NONE if Proof.NONE in found else max(found, key=lambda each: each is Proof.GONE)
 

@@ -29,8 +29,8 @@ from opensvc_hb.core.situation import LeaseLoss, ReservationState
 from opensvc_hb.core.states import HAS_DISKS, RUNNING, State
 from opensvc_hb.core.turn import Turn
 
-WATCH = "watch of its disks"  # who keeps away what ended since its disks were taken
-# Who keeps away what a host outside of this cluster has taken again and again; an operator unfreezes it.
+WATCH = "watch of its disks"  # `Freeze.who` of a service that stopped because its disks were taken
+# `Freeze.who` of a service whose disks a foreign host keeps taking; an operator unfreezes it.
 STRANGER = "a stranger takes its disks"
 STRANGER_MAX = 3  # after so many recent preemptions by a foreign host, the disks are not taken back
 MAY_BE_TAKEN = "another node may have taken its disks before it had ended here"
@@ -102,8 +102,8 @@ def is_lost(instance: Instance) -> bool:
 
 def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> ReservationState:
     """Return whether this peer may still have the disks that a service lost on this node."""
-    # It has them if it was silent as they went and is heard now. A peer that was heard all the time has
-    # taken them back since: if it loses them as well, each side would start the service again and again.
+    # The peer has the disks if it was silent when we lost them and is heard now. A peer that was heard all
+    # the time has taken them back since: if it loses them too, both sides would restart the service for ever.
     if not is_lost(instance):
         return ReservationState.NO
     others = (other for other in rivals(state, instance) if other.node != peer.node)
@@ -130,7 +130,7 @@ def may_be_elsewhere(state: NodeState, instance: Instance) -> bool:
 
 def keeps_away(state: NodeState, instance: Instance, now: float, had_leave: bool = True) -> Optional[Freeze]:
     """Return the freeze for a just stopped service whose disks another host may have; else None."""
-    # If it had no permission to run any more, a node that is heard may have taken it over.
+    # If the service had lost its permit to run, a peer that is heard may have taken it over.
     if instance.disk_loss.freeze is not None and len(instance.disk_loss.foreign_preemptions) >= STRANGER_MAX:
         return Freeze(STRANGER, f"taken {STRANGER_MAX} times: {instance.disk_loss.freeze.reason}", "")
     others = rivals(state, instance)

@@ -24,20 +24,20 @@ CLAIM_REFUSED, NOT_FENCED = silent.CLAIM_REFUSED, silent.NOT_FENCED
 _Conditions = Tuple[Tuple[str, Tuple[object, ...]], ...]
 
 RULES: Tuple[Rule, ...] = (
-    # It runs here, and may not go on.
+    # The service runs here, and must stop.
     *running.NO_LEAVE,
     *wishes.TO_BE_OFF,
     *running.TWICE,
-    # It is to be on, off or held; or stays as it is, until an action or an operator has ended that.
+    # The service follows its target, or keeps a state that only an action or an operator ends.
     *wishes.TO_BE,
     *running.AWAY,
     *running.AS_IT_IS,
-    # It is stopped here, and nothing may begin.
+    # The service is stopped here, and no start is allowed.
     *obstacles.GOING,
     *obstacles.NOT_ALONE,
     *obstacles.NOT_ENDED,
     *obstacles.NO_FILE,
-    # May it start here?
+    # May the service start here?
     *heard.PEER_HEARD,
     *silent.PEER_SILENT,
     *heard.OFFERED,

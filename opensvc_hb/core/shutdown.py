@@ -1,9 +1,9 @@
 """A daemon stops: its services keep running (restart), or are stopped first (leave).
 
-A restart is a promise to be back, made in beats and kept by the peer; leaving ends with LEFT,
-the last word of this incarnation, which lets the peer start at once. Both exit when a beat of
-every live peer acknowledges the word, or when that takes too long: then the peer counts the
-ordinary timeout, as for a daemon that was killed.
+A restart is a promise to be back, which beats announce and the peer stores. Leaving ends with LEFT, the final
+beat of this incarnation, which lets the peer start at once. In both cases the daemon exits when every live
+peer has acknowledged that beat, or when this takes too long. The peer then waits for the ordinary timeout, as
+for a daemon that was killed.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from opensvc_hb.core.takeover_candidates import goes_down
 from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.errors import ExitCode
 
-# The longest wait for the acknowledgement of a last word; the timeout if that is shorter.
+# The longest wait for the acknowledgement of the final beat; the timeout if that is shorter.
 FAREWELL_MAX_S = 5.0
 
-# Peers that a last word does not wait for. One that may be heard any moment is waited for.
+# Peers whose acknowledgement is not awaited. A peer that may be heard any moment is waited for.
 _GONE = GIVEN_UP | {Liveness.LEFT, Liveness.NOT_UNDERSTOOD}
 
 _LEAVES = "this node leaves"
@@ -85,7 +85,7 @@ def progress(turn: Turn) -> None:
         return
     farewell = turn.state.farewell
     assert farewell is not None, "a farewell is said before its acknowledgement is awaited"
-    # Nobody waits for an answer to what was never said.
+    # During the duplicate name check no beat is sent, so no acknowledgement is awaited.
     speaks = turn.state.look is None
     listening = [p for p in turn.peers.values() if speaks and p.liveness not in _GONE]
     deaf = [peer for peer in listening if peer.is_legacy]
@@ -94,7 +94,7 @@ def progress(turn: Turn) -> None:
         listening = [peer for peer in listening if not peer.is_legacy]
     heard = all(peer.ack.sequence >= farewell for peer in listening)
     if turn.state.phase is Phase.LEFT:
-        # While the store takes long, beats repeat older states: the last word is heard with its table.
+        # While the store is slow, beats repeat older states: the peers must also hold the final table.
         heard = heard and all(peer.ack.table_digest == turn.told_digest for peer in listening)
     if turn.state.phase is Phase.RESTARTING and listening:
         # A peer that acknowledged the promise may forget it: see `promises`.

@@ -32,9 +32,9 @@ def claimable_at(state: NodeState, peer: Peer) -> float:
 
 def slot_problem(peer: Peer) -> str:
     """Return why a silent peer's slot proves nothing about its lease; "" if the slot is usable."""
-    # Two nodes may reach different disks by one name, or different etcds. Then the slot that is read here
-    # never changed, dead or alive. So a slot proves a death only if it changed in the life in which its
-    # node was heard last. In that life the node writes to no other disk (`links.slot_sender`).
+    # Two nodes may reach different disks by one name, or different etcds. The slot that we read then never
+    # changes, whether the peer lives or not. So a slot proves a death only if it was written in the peer's
+    # last heard incarnation. In one incarnation a node writes to only one disk (`links.slot_sender`).
     slot = peer.slot
     if slot is None:
         return "it cannot be read"
@@ -73,10 +73,9 @@ def understood_at(peer: Peer) -> float:
 
 def refused_until(state: NodeState, peer: Peer) -> float:
     """Return until when unreadable messages in a peer's name count as a sign of life."""
-    # Anybody can send those. If they came for the timeout next to beats that we understood, they are
-    # somebody else's, such as a copy of this cluster. And if there is a lease, the slot tells more than any
-    # network.
-    # Told now and then, and under a flood half as often.
+    # Anybody can send such messages. If they came for a whole timeout next to readable beats, they are from
+    # somebody else, such as a copy of this cluster. With a lease, only the slot's link counts. Listeners
+    # report them at intervals, and half as often under a flood: the factor below allows for that gap.
     lasts_s = contender_timeout_s(state, peer) * (1 + 2 / REFUSALS_TOLD_PER_TIMEOUT)
     slot = state.config.lease_links.get(peer.node)
     return max(

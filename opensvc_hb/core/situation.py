@@ -17,18 +17,18 @@ from opensvc_hb.core.target import TargetState
 class Verdict(enum.IntEnum):
     """What a row asks for. Among the verdicts for several peers the highest number wins."""
 
-    LIFT = -1  # its freeze is over: give it back to the table
-    RECOGNISE = 0  # it is started: nothing is to be run for that
+    LIFT = -1  # lift the freeze or failure, so that the table manages the service again
+    RECOGNISE = 0  # declare the service started, without an action
     START = 1  # start now: every permission is there
     OFFER = 2  # announce START_READY and wait for the peer's acknowledgement
-    CLAIM = 3  # claim the silent peer's lease, or have it switched off
-    WAIT = 4  # an offer, or a claim, is out: wait
-    HOLD = 5  # stay as we are
+    CLAIM = 3  # claim the silent peer's lease, or have the peer powered off
+    WAIT = 4  # wait for the result of an offer or a claim
+    HOLD = 5  # change nothing
     WITHDRAW = 6  # take the offer back: STOPPED
-    KEEP = 7  # freeze it as it stands
-    YIELD = 8  # both run it: stop here
-    STOP = 9  # it is not to run, or has failed and is tried again: stop here
-    END = 10  # our lease has run out: stop here
+    KEEP = 7  # freeze the instance in its present state
+    YIELD = 8  # both nodes run the service: stop it here
+    STOP = 9  # stop the service here: its target is off, or a failure is to be retried
+    END = 10  # our lease has expired: stop the service here
 
 
 class Precedence(enum.Enum):
@@ -37,25 +37,25 @@ class Precedence(enum.Enum):
     NONE = "-"
     HIGHER = "higher"
     LOWER = "lower"
-    FOREIGN = "foreign"  # the other runs the C program, which never yields, and whose word is not authentic
+    FOREIGN = "foreign"  # the peer runs the C program, which never yields, and whose beats are not authentic
 
 
 class LeaseLoss(enum.Enum):
     """Why this node has lost its permission to run services."""
 
     NONE = "-"
-    LEASE = "lease"  # neither acknowledged nor written to the disk in time
-    HAD = "had"  # another node has had it, and runs what ran here
+    LEASE = "lease"  # no beat was acknowledged, and no slot written, in time
+    HAD = "had"  # a peer has acquired our lease, and runs our services
     STOOD_STILL = "was stalled"  # there is no lease, but this daemon sent nothing for too long
-    DISKS_TAKEN = "disks taken"  # it holds, but another node has reserved the disks
+    DISKS_TAKEN = "disks taken"  # the lease is valid, but another node has reserved the disks
 
 
 class ReservationState(enum.Enum):
     """Has the service ended here since another node took its reserved disks?"""
 
     NO = "-"
-    TAKEN = "taken"  # that node has them, as far as is known
-    GIVEN_BACK = "given back"  # nobody has them
+    TAKEN = "taken"  # the other node has the disks, as far as is known
+    GIVEN_BACK = "given back"  # no node has the disks
 
 
 class Ails(enum.Enum):
@@ -63,17 +63,18 @@ class Ails(enum.Enum):
 
     NOTHING = "-"
     DOWN = "down"
-    UNTOLD = "cannot tell"  # a resource cannot tell whether it is up
-    MOVED = "moved"  # something is down, and all of it is up on the peer, which has it stopped
+    UNTOLD = "cannot tell"  # the status of a resource is unknown
+    MOVED = "moved"  # something is down here, and all is up on the peer, which reports the service stopped
 
 
 class Retry(enum.Enum):
     """When is a start that failed here tried again by itself?"""
 
-    NEVER = "never"  # it waits for a person
+    NEVER = "never"  # an operator must act
     LATER = "later"
-    DUE = "due"  # now: the table would begin to start it, were it stopped
-    # It would be, but another node has it: something is down there, and somebody may have to take it.
+    DUE = "due"  # now: the table would start the service if it were stopped
+    # The retry is due, but the service runs on a peer, where a resource is down: this node may have to take
+    # it.
     AILS_THERE = "ails there"
 
 
@@ -81,22 +82,22 @@ class DuplicateNode(enum.Enum):
     """Does another machine use this node's name?"""
 
     NONE = "-"
-    LOOKED_FOR = "looked for"  # this node was switched on, and has not listened for long enough
+    LOOKED_FOR = "looked for"  # this node has booted, and has not listened for long enough
     FOUND = "found"
 
 
 class ProofState(enum.Enum):
     """The state of the proof that a takeover from a silent peer needs."""
 
-    NONE = "none"  # there is none, or the peer is confirmed dead
+    NONE = "none"  # no proof is needed, or the peer is confirmed dead
     EARLY = "early"  # the peer may still hold its lease
-    WANTED = "wanted"  # to be asked now
+    WANTED = "wanted"  # the lease is to be claimed now
     ASKED = "asked"
     PASSED = "passed"
-    REFUSED = "refused"  # it cannot be had now; it will be tried again
-    FENCE = "fence"  # all else has passed: have the peer switched off now
+    REFUSED = "refused"  # the lease cannot be acquired now; the claim is retried
+    FENCE = "fence"  # the lease is settled: have the peer powered off now
     FENCING = "fencing"
-    NOT_OFF = "not off"  # it is not known to be off; it will be tried again
+    NOT_OFF = "not off"  # the peer is not known to be off; fencing is retried
 
 
 @dataclass(frozen=True)
@@ -107,37 +108,37 @@ class Situation:
     role: Role  # PRIMARY when this node stands before the peer in the service's list
     liveness: Liveness
     peer: State  # the state that the peer announced last; UNKNOWN when it announced none
-    settled: bool = False  # the peer acknowledged our offer, in a beat whose table we hold, in good time
-    order: Precedence = Precedence.NONE  # of a double start, seen from here
-    # the peer froze it started, or left without ending it, and has not said otherwise
+    settled: bool = False  # the peer acknowledged our offer recently, in a beat whose table we hold
+    order: Precedence = Precedence.NONE  # this node's rank in a split brain
+    # the peer last reported the service as frozen while started, or left without stopping it
     maintenance: bool = False
-    ask: bool = False  # a takeover needs an operator, and none has spoken
-    handing: bool = False  # an operator switched it away, and the peer has not taken it yet
+    ask: bool = False  # `takeover = ask`, and no operator has consented yet
+    handing: bool = False  # the service was switched to the peer, which has not started it yet
     going: bool = False  # this daemon is stopping or its node is leaving: it starts nothing
-    # of the permission to run the instance; NONE where the instance needs none
+    # why the instance has lost its permit to run; NONE if it has not, or needs none
     lapse: LeaseLoss = LeaseLoss.NONE
-    broken: bool = False  # it ran out, and what ran here has not ended yet
+    broken: bool = False  # our lease has expired, and its services have not all stopped
     guard: ProofState = ProofState.NONE  # what must succeed before a start against this peer if it is silent
-    # the peer runs the C program, and kept it stopped for as long as our offer had to stand
+    # the peer runs the C program, and kept the service stopped for the whole time of our offer
     aged: bool = False
-    ails: Ails = Ails.NOTHING  # of what runs here
-    whole: bool = False  # the last look found all of it up here
-    wish: Optional[TargetState] = None  # what the service is to be; None: nobody has said
-    bound: bool = False  # it is frozen by the wish, or as a new service, not by an operator of this node
-    leased: bool = True  # a frozen instance that is started could run here as an ordinary one
-    again: bool = False  # its start or stop failed before the wish was given
-    # the node was booted since it ran here, and nothing has been done with it here since
+    ails: Ails = Ails.NOTHING  # of the unmonitored resources here
+    whole: bool = False  # the last probe found all resources up here
+    wish: Optional[TargetState] = None  # the service's target; None if no operator has set one
+    bound: bool = False  # frozen by its target or as a new service, not by an operator
+    leased: bool = True  # the lease would let a FROZEN_START instance run as an ordinary one
+    again: bool = False  # a target was given after the start or stop had failed
+    # the node has booted since the service ran here, and no action has touched the service since
     booted: bool = False
-    released: bool = False  # the peer holds nothing of it, whatever has failed there
-    lost: ReservationState = ReservationState.NO  # it stays away from disks that are another node's
-    # it cannot be started here: its file is gone or wrong, or says what another says
+    released: bool = False  # no resource is active on the peer, even after a failure there
+    lost: ReservationState = ReservationState.NO  # who has the disks that were lost here
+    # the service cannot start here: its file is gone or invalid, or conflicts with another service's
     obstructed: bool = False
-    # another machine that speaks in this node's name, while this one says nothing
+    # the state of the check for another machine with this node's name
     namesake: DuplicateNode = DuplicateNode.NONE
-    refused: bool = False  # the agent of this node refuses to act on it: it is frozen there, or disabled
+    refused: bool = False  # the service is frozen or disabled in this node's agent
     retry: Retry = Retry.NEVER  # when a start that failed here is tried again by itself
-    later: bool = False  # this node would begin, but the peer goes first (`succession`)
-    # the peer had another configuration, and may not know that this node may run it, too
+    later: bool = False  # this node could start, but the peer has precedence
+    # the peer had another configuration, and may not know that this node may run the service too
     estranged: bool = False
 
 
@@ -182,6 +183,6 @@ class Rule:
 
     id: str  # stable name, shown in the journal and in `hbmgr status`
     verdict: Verdict
-    sentence: str  # why, in words
+    sentence: str  # the reason, as shown to operators
     when: When
-    alarm: bool = False  # an operator should look
+    alarm: bool = False  # whether the row raises an alarm

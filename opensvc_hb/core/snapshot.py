@@ -24,7 +24,7 @@ def make_beat(state: NodeState) -> Beat:
         Hearing(
             node=peer.node,
             incarnation=peer.incarnation,
-            # One whose store was lost must hear that its numbers are old, or nobody would take them.
+            # A peer that lost its store must learn that its numbers are old, or its beats stay ignored.
             sequence=peer.kept_sequence if peer.repeats else peer.settled_sequence,
             table_digest=peer.table_digest,
             links=_heard_on(state, peer),
@@ -56,8 +56,7 @@ def make_beat(state: NodeState) -> Beat:
 
 def _heard_on(state: NodeState, peer: Peer) -> Tuple[LinkHeard, ...]:
     """Return the links on which a peer is heard; while its services may still run, silent links count."""
-    # A node that takes its place must know that its daemon is waited for, or that its lease has not
-    # expired.
+    # A clone of the peer must learn that the peer's daemon is waited for, or that its lease has not expired.
     links = [link for link in peer.links.values() if link.up]
     if not links and (peer.liveness is Liveness.RESTARTING or state.last_at < claimable_at(state, peer)):
         links = [link for link in peer.links.values() if link.heard_at is not None]

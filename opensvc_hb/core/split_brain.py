@@ -22,7 +22,7 @@ from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.summarise import resources_up
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
 
-# Who froze the side that yielded; an operator unfreezes it once the data were looked at.
+# `Freeze.who` of the side that yielded; an operator unfreezes it after checking the data.
 HEALED = "healing of a double start"
 
 # States that make a double start when both sides are in one of them.
@@ -72,8 +72,8 @@ def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None
 
 def after_yielding(turn: Turn, instance: Instance) -> Instance:
     """Set the state of a split brain's stopped loser; `heal = freeze` applies if the winner is heard."""
-    # By the mere record of a node that is not heard, such as a dead node's slot, the service stops but is
-    # never frozen.
+    # If the winner is known only from a record, such as a dead node's slot, the service stops but is never
+    # frozen.
     node = _higher_heard(turn, instance)
     if node is None or turn.config.policies.heal is HealPolicy.STOP:
         if instance.pending_stop.freeze is not None:
@@ -83,7 +83,7 @@ def after_yielding(turn: Turn, instance: Instance) -> Instance:
     reason = f"both nodes ran it; {node} has the higher claim and keeps it"
     before = instance.pending_stop.freeze
     is_new = before is not None and before.until_on and instance.epoch == 0
-    freeze = Freeze(HEALED, reason, "", until_on=is_new)  # packages start what they bring, on each node
+    freeze = Freeze(HEALED, reason, "", until_on=is_new)  # packages start services on each node
     return change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, reason, kind="heal")
 
 

@@ -20,15 +20,15 @@ NO_MORE = 0.0
 class StartPermit(NamedTuple):
     """The permission on which queued starts depend."""
 
-    until: float = NO_MORE  # seconds of this node's clock at which it ends unless it is renewed
-    void_up_to: int = 0  # the highest id of an action whose grounds have fallen: it never may begin
+    until: float = NO_MORE  # when the permit expires unless it is renewed, by this node's clock
+    void_up_to: int = 0  # actions up to this id have lost their permission, and must never begin
     silent: FrozenSet[str] = frozenset()  # the peers that are silent
     left: FrozenSet[str] = frozenset()  # the peers that left cleanly
 
 
 def renewed(before: StartPermit, state: NodeState, first_id: int) -> StartPermit:
     """Return the permit after a turn, from the previous one and the new state."""
-    # `first_id` or a higher number is the id of each start that this turn has decided.
+    # Every start that this turn has decided has an id of `first_id` or above.
     peers = state.peers.values()
     moments = [NO_MORE if state.lease.is_broken else lease.deadline(state)]
     for peer in peers:

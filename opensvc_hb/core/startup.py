@@ -1,8 +1,8 @@
 """Which services run here when a daemon starts or a service is added, whatever the store says?
 
-The agent is asked about every service before a beat says where it stands; until then it is
-not in the table, which permits nothing. Boot is told from restart by the shell. A node never
-announces STOPPED or FROZEN_STOP while an instance may live here, since these are permission.
+The agent probes every service before a beat announces its state. Until then the service is not in the table,
+which permits nothing. The daemon's shell distinguishes a boot from a restart. A node never announces STOPPED
+or FROZEN_STOP while an instance may be active here, since these states permit a start elsewhere.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.turn import Turn, stop_verb
 from opensvc_hb.core.watching import Watching
 
-VERIFY_LIMIT_S = 60.0  # seconds that the agent has to tell what runs here; then the answer is unknown
+VERIFY_LIMIT_S = 60.0  # time limit of the agent's probe; after it the status is unknown
 
-# Why a service is frozen that nobody froze; release 0.1.0 has stored it so, too.
+# `Freeze.reason` of a new service; release 0.1.0 stored the same text.
 NEW_SERVICE = "a new service is frozen"
 
 
@@ -62,8 +62,8 @@ _STAYS_DOWN = frozenset(
 
 def begin(turn: Turn, event: DaemonStarted) -> None:
     """Initialise a new daemon: take a new incarnation, and probe all instances."""
-    # If a verify hangs, or waits for a start that an earlier daemon began, this node does not decide, but
-    # it sends beats. The promise of a restart is kept by then.
+    # If a verify hangs, or waits for a start that an earlier daemon began, this node decides nothing, but
+    # still sends beats. The first beat fulfils the restart promise.
     look = duplicate_node.first_look(event, turn.now)
     state = NodeState(
         config=event.config,
@@ -73,7 +73,7 @@ def begin(turn: Turn, event: DaemonStarted) -> None:
         incarnation=event.stored.incarnation + 1,
         lease=_inherited_lease(event, turn.now),
         left_guarded=event.lease_services,
-        # What runs here needs the lease renewed soon: the first beat does not wait.
+        # Running services need the lease renewed soon, so the first beat does not wait.
         next_beat_at=turn.now
         + (event.config.beat_interval_s if event.lease_until is None and not look else 0.0),
         look=look,
@@ -104,8 +104,8 @@ def begin(turn: Turn, event: DaemonStarted) -> None:
 
 def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
     """Return our lease as the guardian kept it."""
-    # If there is a disk, an age that is unknown or past ends what runs here. Without one nothing better can
-    # be known than that the daemon is back.
+    # With a disk, an unknown or past deadline stops the services here. Without one, the daemon's return is
+    # all the proof that there can be.
     until = event.lease_until
     leased = bool(event.config.lease_links)
     is_unknown = leased if until is None else now >= until
@@ -116,9 +116,8 @@ def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
 
 def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
     """Return the peer, completed with what an earlier daemon stored about it."""
-    # An operator's word that the peer is dead is older. It holds only once this daemon has heard nothing of
-    # the peer for the timeout, and not across a boot of this node: the peer may well be back after such a
-    # time.
+    # A stored `confirm-dead` is old news. It holds only once this daemon has heard nothing of the peer for
+    # the timeout, and not across a boot of this node: the peer may well be back after so long.
     record = event.stored.peers.get(peer.node)
     if record is None:
         return peer
@@ -187,8 +186,8 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     ends_as, ended = instance.pending_stop.final_state, _as_it_ended(instance, avail)
     target = adopted_state(before, avail) if ended is None else ended
     if instance.health.after_boot and avail is Avail.MIXED:
-        # A reserved disk, a volume group or a mount that the boot brought up: nobody may start it before that
-        # has ended, and it ends by itself (O12).
+        # The boot activated a reserved disk, a volume group or a mount. No node may start the service before
+        # that is stopped, which row O12 does.
         ends_as = State.FROZEN_STOP if before in FROZEN else State.STOPPED
         target = State.STOP_FAILED
     is_half_done = _is_half_stopped(instance, avail)
@@ -235,9 +234,9 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
 
 def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
     """Tell whether an operator's stop was interrupted by the daemon's exit and must be finished."""
-    # The action that carried it out died with the daemon. Half of the service may be down, or may still go
-    # down: a systemd unit does.
-    is_wanted = instance.wish is None or instance.wish.word is TargetState.ON  # else the table ends it
+    # The stop action died with the daemon. Half of the service may be down, or may still go down, as a
+    # systemd unit does.
+    is_wanted = instance.wish is None or instance.wish.word is TargetState.ON  # else the table stops it
     is_asked = instance.state is State.STOPPING and instance.pending_stop.final_state is None
     return is_asked and not instance.health.after_boot and is_wanted and avail in (Avail.UP, Avail.MIXED)
 

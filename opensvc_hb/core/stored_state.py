@@ -25,13 +25,13 @@ class StoredInstance:
     frozen_reason: str = ""
     frozen_wall: str = ""
     frozen_taken: str = ""
-    excused: bool = False  # it is FROZEN_START, and every peer has acknowledged that: no lease is needed
-    # until_on, frozen_taken: as of `Freeze`
+    excused: bool = False  # FROZEN_START, and acknowledged by every peer: no lease is needed
+    # until_on, frozen_taken: as `Freeze.lifted_by_on` and `Freeze.disks_lost`
     until_on: bool = False
-    wish: Optional[TargetOrder] = None  # the newest known
+    wish: Optional[TargetOrder] = None  # the newest known target
     # `PendingStop.final_state`. If it is FROZEN_STOP, the stored freeze is the one that follows the stop.
     ends_as: Optional[State] = None
-    unaware: Tuple[str, ...] = ()  # as of `Instance`
+    unaware: Tuple[str, ...] = ()  # as in `Instance`
     moves: Tuple[float, ...] = ()  # `Watching.moves`, by the clock of the boot that stored them
     start_error: Optional[str] = None  # `NextStart.last_error`
 
@@ -42,14 +42,14 @@ class StoredPeer:
 
     incarnation: int = 0  # the highest accepted
     restarting_for_s: float = 0.0  # a restart promise not yet used up, seconds; 0 for none
-    # maintenance, unended: as of `Peer`
+    # maintenance, failed_to_stop: as in `Peer`
     maintenance: Tuple[str, ...] = ()
-    confirmed_dead: bool = False  # it was confirmed dead, and it was not heard since
-    longest_timeout_s: float = 0.0  # T as it told last; 0 when it never did
-    sequence: int = 0  # the highest read of that incarnation as this was stored: beats up to it are no news
-    # we acquired its lease, and it does not know that: its incarnation then; None: not so
+    confirmed_dead: bool = False  # the peer was confirmed dead, and has not been heard since
+    longest_timeout_s: float = 0.0  # the T that the peer announced last; 0 if it never did
+    sequence: int = 0  # the highest sequence read of that incarnation: beats up to it are replays
+    # the peer's incarnation when we acquired its lease, until the peer acknowledges that; else None
     taken_life: Optional[int] = None
-    has_reset_us: bool = False  # it has had our lease, and this node is reset for that
+    has_reset_us: bool = False  # the peer acquired our lease unnoticed, and this node is reset for that
     unended: Tuple[str, ...] = ()
 
 

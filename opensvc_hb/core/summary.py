@@ -16,43 +16,43 @@ class Part:
     """What one instance adds to the summary."""
 
     instance: Instance
-    # entry, line: its entry in the table, and its line in the table's digest; None before the agent was
-    # asked about it
+    # entry, line: the instance's entry in the table, and its line in the table's digest; None and b"" until
+    # the agent has probed it
     entry: Optional[Entry]
     line: bytes
-    record: StoredInstance  # what the store keeps of it
-    groups: Mapping[str, Any]  # the groups of the summary that it is in, and what it adds to each
+    record: StoredInstance  # the instance's record for the store
+    groups: Mapping[str, Any]  # the instance's item in each group of `Summary` that it belongs to
 
 
 @dataclass(frozen=True)
 class Summary:
     """See `summarise`. Names are hb names."""
 
-    # instances, config, confirmed, is_broken, disputed: what it was made of
+    # instances, config, confirmed, lease_expired, disputed: the inputs from which the summary was computed
     instances: Mapping[str, Instance]
     config: Config
     confirmed: bool
     is_broken: bool
     disputed: FrozenSet[str]
-    guards_wishes: bool  # as of `guards_wishes`
+    guards_wishes: bool  # see the function of this name
     parts: Mapping[str, Part]  # by name, in order
     table: Table
-    digest: bytes  # of the table
+    digest: bytes  # the table's digest
     # the instances that need this node's lease, by name: hb name and svcname
     guarded: Tuple[Tuple[str, str], ...] = ()
-    ending: Tuple[str, ...] = ()  # those that are being ended
-    asked: Tuple[str, ...] = ()  # those with an action of `ASKING`
-    offering: Tuple[str, ...] = ()  # with an offer out
-    handing: Tuple[str, ...] = ()  # switched away
+    ending: Tuple[str, ...] = ()  # instances that need the lease and are stopping
+    asked: Tuple[str, ...] = ()  # instances with a running action of `PROBING_ACTIONS`
+    offering: Tuple[str, ...] = ()  # instances with an open offer
+    handing: Tuple[str, ...] = ()  # instances that are being switched to another node
     moved: Tuple[str, ...] = ()  # those that the monitor of this node has moved lately
-    asking: Tuple[str, ...] = ()  # whose switch another node is asked for
-    paused: Tuple[str, ...] = ()  # whose start could not be begun, or whose disks were just taken
-    pausing: Tuple[str, ...] = ()  # whose next restart of a resource waits
-    # those that run here and have monitored resources: hb name and svcname
+    asking: Tuple[str, ...] = ()  # instances with an open request to a peer for a switch
+    paused: Tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken
+    pausing: Tuple[str, ...] = ()  # instances that wait before the next restart of a resource
+    # started instances with monitored resources: hb name and svcname
     watched: Tuple[Tuple[str, str], ...] = ()
-    idle: Tuple[str, ...] = ()  # those that a decision may start
-    unexcused: Tuple[str, ...] = ()  # those frozen started that a peer has not acknowledged
-    # those frozen started whose service is to be on: they wait for this node's lease
+    idle: Tuple[str, ...] = ()  # instances that a decision may start
+    unexcused: Tuple[str, ...] = ()  # FROZEN_START instances not acknowledged by all peers
+    # FROZEN_START instances whose target is on: they wait for this node's lease
     lifting: Tuple[str, ...] = ()
-    resting: Tuple[str, ...] = ()  # those whose start failed, and is tried again
-    untold: Tuple[str, ...] = ()  # those that a node may have, and does not know to be here as well
+    resting: Tuple[str, ...] = ()  # instances whose failed start will be retried
+    untold: Tuple[str, ...] = ()  # a peer may run these, unaware that we have them too

@@ -1,8 +1,7 @@
 """Which node could take a service over from this node now, and if none can, why not?
 
-Asked before a service is stopped here by an operator's word, by a node that leaves or by the resource
-monitor, and by `hbmgr check` before anybody does. Another node says itself, in its beats, where it stands and
-what would fail a start there; nothing else is believed. Pure.
+Checked before an operator, a leaving node or the resource monitor stops a service here, and by `hbmgr check`.
+Only a peer's own beats count: they report its state, and why a start would fail there. Pure.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ from opensvc_hb.core.summarise import held_off
 class TakeoverReadiness(enum.Enum):
     """Can another node take the service? The best answer comes first."""
 
-    # It is heard, hears us, has the service stopped and not frozen, and knows nothing against a start.
+    # The node is heard, hears us, has the service stopped and not frozen, and reports no obstacle to a start.
     READY = "ready"
-    BUSY = "busy"  # it has it in a state from which it takes nothing, or does not say
+    BUSY = "busy"  # the node reports a state from which it cannot take over, or none
     FROZEN = "frozen"
-    FAILED = "failed"  # its start or stop failed there
-    UNABLE = "unable"  # a start there would fail: of its file, its launcher, an interface or a device
+    FAILED = "failed"  # the service's start or stop failed on the node
+    UNABLE = "unable"  # a start there would fail: bad file, start script, interface or device
     UNHEARD = "unheard"  # silent, or heard in one direction only
-    NOBODY = "nobody"  # no other node may run it
+    NOBODY = "nobody"  # no other node may run the service
 
 
 @dataclass(frozen=True)
@@ -39,8 +38,8 @@ class Candidate:
 
     node: str
     taker: TakeoverReadiness
-    why: str = ""  # it cannot take the service, one line; "" where it can
-    remedy: str = ""  # what somebody types there; "" for nothing
+    why: str = ""  # why the node cannot take the service, one line; "" if it can
+    remedy: str = ""  # the command to type on that node; "" for none
 
     @property
     def words(self) -> str:
@@ -96,13 +95,13 @@ def cannot_start(state: NodeState, instance: Instance) -> Dict[str, str]:
     return {state.config.node: here, **{c.node: c.words for c in candidates(state, instance.service)}}
 
 
-# So long a daemon that was just heard may ask its agent before it tells of its services.
+# How long a daemon that was just heard may probe its services before it reports them.
 TELLS_WITHIN_S = 60.0
 
 
 def may_tell_soon(config: Config, peer: Peer, now: float) -> bool:
     """Tell whether a peer that does not report a service may still be probing it."""
-    # Two nodes with the same configuration have the same services. Of more than two each has others.
+    # Two nodes with the same configuration have the same services. With more nodes, each may have others.
     if len(config.nodes) <= 2:
         return peer.config_digest == config.digest
     return not peer.table and now < peer.heard_from_at + TELLS_WITHIN_S

@@ -10,16 +10,16 @@ import enum
 from dataclasses import dataclass
 from typing import Mapping, Optional, Tuple
 
-# Who, when and why are for people: a longer text is cut where the wish is made, alike for all nodes.
+# Limit for `who`, `reason` and `wall`. A longer text is cut where the order is given, so all nodes agree.
 TEXT_BYTES_MAX = 200
 
 
 class TargetState(enum.Enum):
     """The target of a service: on, off or held."""
 
-    ON = "on"  # it runs on one of its nodes
-    OFF = "off"  # it is stopped on all of them, and nobody starts it
-    HELD = "held"  # it is left as it is on each of them
+    ON = "on"  # the service runs on one of its nodes
+    OFF = "off"  # the service is stopped on all nodes, and none starts it
+    HELD = "held"  # maintenance mode: the service stays as it is on each node
 
 
 _CARE: Mapping[TargetState, int] = {TargetState.ON: 0, TargetState.HELD: 1, TargetState.OFF: 2}
@@ -30,7 +30,7 @@ class TargetOrder:
     """An operator's order that sets the target of one service."""
 
     word: TargetState
-    count: int  # above that of every wish for this service that `node` knew when this one was given there
+    count: int  # logical clock: above the count of every order for this service that `node` knew then
     node: str
     # who, reason, wall: for people, one line each
     who: str = ""

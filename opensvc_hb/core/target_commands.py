@@ -35,12 +35,12 @@ WORDS: Mapping[Verb, TargetState] = {
     Verb.HOLD: TargetState.HELD,
 }
 
-ASKS = "U7"  # the row of `takeover = ask`; `on` is an operator's word, as `start` is
+ASKS = "U7"  # the row of `takeover = ask`; `on` gives consent, as `start` does
 
 # Rows that hold a service for a bounded time: a start, or another row, follows.
 _PASSING = frozenset({"S3", "S4", "U1", "U2", "U3", "U9", "W1"})
 
-# So many starts and stops that take all their time are waited for; nodes may try in turn without end.
+# The reply waits for this many starts and stops at their time limits; nodes may retry in turn for ever.
 TRIES = 2
 
 _Answer = Tuple[ExitCode, str]
@@ -53,7 +53,7 @@ def give(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     has_failed, runs = bool(states & FAILED), bool(states & UP)
     if event.verb is Verb.RETRY:
         if has_failed and wish is not None and wish.word is TargetState.OFF:
-            # what failed is stopped again, and nothing else was asked for
+            # a retry under the target off only repeats the failed stop
             event = replace(event, verb=Verb.OFF, reason=event.reason or wish.reason)
         elif wish is not None and wish.word is not TargetState.ON:
             text = f"{name}: its target is {wish.words}: hbmgr on {name} changes that"
@@ -112,10 +112,10 @@ def _outcome(turn: Turn, instance: Instance, word: TargetState) -> Optional[_Ans
     silent: List[Peer] = []
     for peer in rivals(turn.seen(), instance):
         if peer.liveness is Liveness.UNPROVEN or tells_soon(turn, peer, instance.service):
-            return None  # it is heard soon, or is silent
+            return None  # wait: the peer will soon be heard, or time out
         entry = peer.table.get(instance.service)
         if peer.liveness is not Liveness.ALIVE or entry is None:
-            silent.append(peer)  # also where it has no such service
+            silent.append(peer)  # also a peer that does not have the service
             continue
         if peer.follows_wishes and (entry.wish is None or _is_older(instance, peer)):
             return None
@@ -194,7 +194,7 @@ def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optio
     failed = ", ".join(f"{state.name} on {node}" for node, state in states.items() if state in FAILED)
     repair = f"{failed}: see hbmgr status there; after the repair{_retry(turn, name)}"
     if instance.next_start.retry_requested and instance.state in UP:
-        return None  # it is looked at
+        return None  # the probe is still running
     if runs:
         notes = [repair] if failed and not instance.next_start.retry_requested else []
         ails = _what_ails(turn, instance, runs[0])
@@ -211,7 +211,7 @@ def _is_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optio
         return None
     if instance.state is State.FROZEN_STOP and not is_bound(instance) and not is_lost(instance):
         if State.STOPPED in states.values():
-            return None  # it starts there
+            return None  # another node starts the service
         if instance.freeze is not None and instance.freeze.who == AGENT:
             return ExitCode.REFUSED, f"target on, but frozen {thaw_first(turn.config.services[name].svcname)}"
         return ExitCode.REFUSED, f"target on, but frozen here{_by(instance)}: hbmgr unfreeze {name}"

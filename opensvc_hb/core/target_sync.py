@@ -70,7 +70,7 @@ def lift(turn: Turn, instance: Instance, rule: Rule) -> None:
     if stays_away(turn, instance):
         return
     target = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
-    if instance.health.status_unknown:  # STOPPED would let the peer start what may run here
+    if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
         target = State.UNKNOWN
     change_state(turn, instance, target, rule.sentence, rule.id)
 

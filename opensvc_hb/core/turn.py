@@ -27,19 +27,20 @@ from opensvc_hb.core.summary import Summary
 from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, goes_down, why_nobody
 from opensvc_hb.errors import ExitCode
 
-# A follower's own beat is due so many intervals after its last: its leader's comes before, as a rule. Of
-# 9.5 intervals in a timeout this makes 8.5: a follower's last beat, too, is due well before it is missed.
+# A follower (a node that needs no lease) waits this many intervals for its next beat, so that it normally
+# just answers the leader's. A timeout then has 8.5 of its beats instead of 9.5: the last is still in good
+# time.
 FOLLOWER_SHARE = 19 / 17
 
-ANSWER_SHARE = 0.5  # within this share of the interval after its last beat, a follower answers none
+ANSWER_SHARE = 0.5  # a follower sends no prompt ack within this share of the interval after a beat
 
 _OWN_QUESTIONS = frozenset({Purpose.ANNOUNCE, Purpose.LOOK, Purpose.MEND})
-# Why something is only looked at, or announced, of which it is known whether it runs here.
+# Purposes of actions that only probe or announce a service whose state is known.
 QUESTIONS = _OWN_QUESTIONS | {Purpose.FORCE_STOP}
 
 ENDED_BY_GUARDIAN = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 
-# Phases in which nothing is decided, but for what must end at once.
+# Phases in which nothing is decided, except stops that cannot wait.
 UNDECIDED_PHASES = (Phase.BORN, Phase.VERIFYING, Phase.GONE)
 
 
@@ -79,7 +80,7 @@ class Turn:
 
     def seen(self) -> NodeState:
         """Return the node's state, including the changes made so far in this turn."""
-        # This is called again and again, and seldom changed: a changed instance changes the same mapping.
+        # Called often, so the view is cached; a changed instance changes the same mapping.
         seen = self._seen
         is_of_now = self._seen_from is self.state and seen.instances is self.instances
         if not is_of_now or seen.peers is not self.peers:
@@ -89,7 +90,7 @@ class Turn:
 
     def summary(self) -> Summary:
         """Return the summary of the instances, including the changes made so far."""
-        # It belongs to this mapping of them: later changes go to a copy.
+        # The summary is tied to this mapping of instances, so later changes must go to a copy.
         summary = self.state.summary
         if summary is None or not still_holds(summary, self.state, self.instances):
             summary = summary_of(self.seen())
@@ -180,7 +181,8 @@ class Turn:
 
     def drop_question(self, instance: Instance, stops: bool = False) -> Instance:
         """Cancel a running probe or announcement, because another action follows."""
-        # If that is certainly a stop (`stops`), it also settles the check that an operator asked for.
+        # If that action is certainly a stop (`stops`), it also replaces the probe of an operator's
+        # `force-stop`.
         action = instance.action
         if action is None or action.purpose not in (QUESTIONS if stops else _OWN_QUESTIONS):
             return instance
@@ -219,8 +221,8 @@ class Turn:
             out.append(fx.Persist(stored(self.state)))
         out.extend(self.effects)
         due = self.now >= self.state.next_beat_at
-        # Silence would have a peer start what the agent is still being asked about: beats go out,
-        # one an interval, without the services that are not verified, which permits nothing.
+        # Silence would let a peer start a service that the agent is still probing here. So one beat goes out
+        # each interval, without the unverified services, which permits nothing.
         speaks = self.state.phase not in UNDECIDED_PHASES or (due and self.state.phase is Phase.VERIFYING)
         if self.state.look is not None:
             if due:
@@ -320,7 +322,7 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     is_ended = purpose is Purpose.LEASE or instance.state in {*ENDED_BY_GUARDIAN, State.STOPPING}
     if is_ended and state.guarded is not None and instance.service in dict(state.guarded.services):
         orders.append(state.guarded)
-    if purpose is Purpose.LEASE and state.lease.until is not None:  # it may be earlier than the last order
+    if purpose is Purpose.LEASE and state.lease.until is not None:  # may precede the last order
         orders.append(GuardOrder(state.lease.until, counted_s(state)))
     return ActionVerb.VERIFY if any(turn.now >= each.at(CUT_SHARE) for each in orders) else ActionVerb.STOP
 
@@ -331,7 +333,7 @@ def counted_s(state: NodeState) -> float:
     return min(timeout_s, state.lease.timeout_s or timeout_s)
 
 
-# The states that make a verb done; it exits 0 where one already holds. Not for `WISHES`.
+# The states in which a verb is done; the command exits 0 if one holds already. Not for `TARGET_VERBS`.
 GOALS: Mapping[Verb, FrozenSet[State]] = {
     Verb.START: frozenset({State.STARTED}),
     Verb.STOP: frozenset({State.STOPPED, State.FROZEN_STOP}),
@@ -352,12 +354,12 @@ def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
     for waiter in instance.waiting:
         is_handed = has_let_go(instance) and instance.switchover.until is not None
         if waiter.verb is Verb.SWITCH and (is_handed or instance.switchover.request is not None):
-            staying.append(waiter)  # the switch is done when the peer has it
+            staying.append(waiter)  # a switch is done when the peer runs the service
             continue
         if waiter.verb in WISHES:
-            staying.append(waiter)  # answered when all nodes have done what it asks
+            staying.append(waiter)  # answered when all nodes have reached the target
             continue
-        # What is declared stopped may have to stay away from its disks.
+        # A force-stopped service may stay frozen because another node has its disks.
         is_away = waiter.verb is Verb.FORCE_STOP and instance.state is State.FROZEN_STOP
         done = instance.state in GOALS[waiter.verb] or is_away
         code = ExitCode.DONE if done else ExitCode.FAILED

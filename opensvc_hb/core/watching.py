@@ -16,7 +16,7 @@ ALL_IS_WELL = "M1"  # the row of a resource that is up
 
 UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may itself wait for an answer
 
-UNREACHED = "nobody reaches it"  # in the message of an address whose interface has no link
+UNREACHED = "nobody reaches it"  # part of the message of an address whose interface has no link
 
 
 @dataclass(frozen=True)
@@ -24,14 +24,14 @@ class WatchedResource:
     """One monitored resource."""
 
     rid: str
-    # the newest; None before the first, and after a restart until somebody has looked
+    # the newest probe result; None before the first probe, and from a restart until the next probe
     answer: Optional[ProbeStatus] = None
-    downs_count: int = 0  # so many answers in a row said down, in this run of the service
+    downs_count: int = 0  # consecutive probes that found the resource down, in this run of the service
     detail: str = ""  # the resource's own message, one line
-    # when it was restarted, clock seconds, oldest first; the old ones are forgotten
+    # times of the recent restarts, clock seconds, oldest first
     restarts: Tuple[float, ...] = ()
     is_spent: bool = False  # the reporter has already restarted it without success
-    held_by: str = ""  # id of the row last found for it, kept so that the journal tells changes only
+    held_by: str = ""  # the row that matched last, kept so that only changes are journaled
     upgrading_since: Optional[float] = None  # when it was first found stopped for an upgrade; None while up
 
     @property
@@ -46,8 +46,8 @@ class Watching:
 
     resources: Tuple[WatchedResource, ...] = ()
     moves: Tuple[float, ...] = ()  # the times of the moves that the monitor of this node began, oldest first
-    paused_until: Optional[float] = None  # the next restart does not begin before; None for no such moment
-    is_prepared: bool = False  # the command before the monitor action has been run
+    paused_until: Optional[float] = None  # the earliest time of the next restart; None for no pause
+    is_prepared: bool = False  # `pre_monitor_action` has run
 
     @property
     def is_quiet(self) -> bool:
@@ -72,8 +72,8 @@ def answered(
     known: WatchedResource, answer: ProbeStatus, detail: str = "", is_spent: bool = False
 ) -> WatchedResource:
     """Record a probe result, and count consecutive "down" results."""
-    # A resource that is down after an upgrade was stopped for it. If it is stopped still, or again, after
-    # the start that answered that, it is down.
+    # A resource that is down after an upgrade was stopped for that upgrade. If it is still or again stopped
+    # after the start that followed, it counts as down.
     if answer is ProbeStatus.DOWN and known.answer is ProbeStatus.UPGRADING:
         answer = ProbeStatus.STOPPED
     answer = ProbeStatus.DOWN if answer is ProbeStatus.STOPPED and known.downs_count else answer

@@ -16,7 +16,7 @@ from opensvc_hb.core.states import ActionVerb
 from opensvc_hb.core.stored_state import Stored, StoredPeer
 from opensvc_hb.errors import ExitCode
 
-# The monitor waits so long for a write: most are over by then. A beat may be late by this at most.
+# How long the event loop waits for a write; most finish by then. A beat is late by this at most.
 QUICK_S = 0.03
 
 
@@ -27,7 +27,7 @@ class Gate:
         self._asked = 0
         self._stored = 0
         self._failed = 0
-        # The newest beat that rests on a record, by its number: that of what is stored, and later ones.
+        # By record number, the newest beat that depends on the record: the stored record, and later ones.
         self._beats: Dict[int, Beat] = {}
         self._held: List[Tuple[int, fx.Effect]] = []
 
@@ -66,9 +66,9 @@ class Gate:
 
     def holds(self, effect: fx.Effect) -> bool:
         """Tell whether an effect must wait for the newest record; `answer` returns it later."""
-        # A start waits, because its epoch must be known after a power cut. An operator's answer waits,
-        # because it reports something as done. The end of the daemon does not wait: what was not announced
-        # may be forgotten.
+        # A start waits, because its epoch must be known after a power cut. An operator's reply waits, because
+        # it reports something as done. The daemon's exit does not wait: states that were never announced may
+        # be lost.
         if self.is_open or self.has_failed:
             return False
         is_done = isinstance(effect, fx.Reply) and effect.code is ExitCode.DONE
@@ -104,9 +104,8 @@ class Gate:
 
 def is_covered(kept: Stored, new: Stored) -> bool:
     """Tell whether it is safe to lose `new` in a power cut and fall back to `kept`."""
-    # Its own instances have ended by then, and their epochs are known to the peers. What a peer relies on
-    # must be kept, though: what is frozen started there, how long it restarts, and how long its lease
-    # lasts.
+    # After a power cut our own instances have stopped, and the peers know their epochs. But a peer relies on
+    # three stored facts: its services in maintenance, its restart promise, and the length of its lease.
     for node, peer in new.peers.items():
         known = kept.peers.get(node, StoredPeer())
         frozen, known_frozen = (set(record.maintenance) - set(record.unended) for record in (peer, known))

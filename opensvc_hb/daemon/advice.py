@@ -10,7 +10,7 @@ from typing import List
 
 from opensvc_hb.core.config import Config, Protocol, Service, TakeoverPolicy
 
-SERVICES_PER_S = 1000  # so many services are no crowd, for each second of the timeout
+SERVICES_PER_S = 1000  # the number of services that is safe for each second of the timeout
 UNGUARDED = "no guard: a split brain is possible, see hbmgr status"
 
 
@@ -20,8 +20,8 @@ def lasting_notes(config: Config) -> List[str]:
 
 def waiting_notes(config: Config) -> List[str]:
     """Return a warning if a booting node would not wait long enough for a peer's daemon to restart."""
-    # That has promised to be back, which a node put back from a backup does not know. Where a guard stands
-    # between the two, that one decides.
+    # The restarting daemon has promised to return, but a node restored from a backup does not know that. If
+    # the cluster has a guard, the guard decides instead.
     wait_s, back_s = config.policies.wait_for_peer_s, config.policies.restart_within_s
     if guards(config) or wait_s >= back_s:
         return []
@@ -34,8 +34,8 @@ def waiting_notes(config: Config) -> List[str]:
 
 def crowd_notes(config: Config) -> List[str]:
     """Return advice if the timeout is short for the number of services."""
-    # Source: docs/performance.md. With 1 s a thousand are taken over and come back on slow machines too;
-    # with 0.3 s a slow one lost its lease while it started them, stopped them, and began again without end.
+    # Source: docs/performance.md. With 1 s, a thousand services move and return even on slow machines. With
+    # 0.3 s, a slow machine lost its lease while starting them, stopped them, and began again without end.
     count, timeout_s = len(config.services), config.longest_timeout_s
     enough_s = math.ceil(10 * count / SERVICES_PER_S) / 10  # in tenths
     if len(config.nodes) < 2 or timeout_s >= enough_s:
@@ -99,5 +99,5 @@ def guards(config: Config) -> bool:
         return True
     shared = _shared(config)
     if shared and all(service.reserves for service in shared):
-        return True  # they may start it, and the one from which the disks are taken ends it at once
+        return True  # both nodes may start it, but the node that loses the disks stops it at once
     return config.policies.takeover is TakeoverPolicy.ASK

@@ -28,15 +28,15 @@ from opensvc_hb.linux.locks import lock_now, take_alone
 
 PROBE_PATIENCE_S = 2.0
 PROBE_RETRY_S = 0.02
-# A machine that halts is busy; taking a reboot for a restart costs its peer `restart_within`.
+# Long, because a halting machine is busy, and a reboot taken for a restart costs the peer `restart_within`.
 SYSTEMCTL_LIMIT_S = 10.0
 
 
 class AlreadyRunning(HbError):
     """Another daemon holds the lock."""
 
-    # `pid`: its process id in its own name space, 0 when it could not be read. `place`: the root, as the
-    # user knows it.
+    # `pid`: the daemon's pid in its own namespace, 0 if unreadable. `root`: the root directory, as the user
+    # knows it.
     def __init__(self, pid: int, place: Path) -> None:
         self.pid = pid
         super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {place}")
@@ -58,8 +58,8 @@ class DaemonLock:
 
     def __init__(self, *descriptors: int) -> None:
         self._descriptors = descriptors
-        # A child shares the lock and would hold it beyond the daemon's death: a runner with a
-        # long start in hand must not keep the next daemon out. Closing its copy unlocks nothing.
+        # A child shares the lock, and would hold it after the daemon's death: a runner in a long start must
+        # not keep the next daemon out. Closing the child's copy unlocks nothing.
         myself = weakref.ref(self)
         os.register_at_fork(after_in_child=lambda: _close_in_child(myself()))
 
@@ -79,8 +79,8 @@ def _lock_or_tell(descriptor: int) -> bool:
     """Lock the file; return False if a daemon holds the lock, but wait if a command is probing it."""
     deadline = time.monotonic() + PROBE_PATIENCE_S
     while not lock_now(descriptor, fcntl.LOCK_EX):
-        # A command that looks for a starting daemon holds a shared lock for a moment: beside
-        # that we get a shared one too, beside a daemon's we do not.
+        # A command that probes for a starting daemon holds a shared lock for a moment. If we get a shared
+        # lock too, the holder is such a command; if not, it is a daemon.
         if not lock_now(descriptor, fcntl.LOCK_SH) or time.monotonic() >= deadline:
             return False
         fcntl.flock(descriptor, fcntl.LOCK_UN)
@@ -90,8 +90,8 @@ def _lock_or_tell(descriptor: int) -> bool:
 
 def take_lock(path: Path, place: Optional[Path] = None) -> DaemonLock:
     """Take the daemon lock of a root directory; it is held until `release` or process exit."""
-    # `place`: the root to name in the refusal, default `path`. Raises AlreadyRunning: another process holds
-    # it. Raises LockError: the file cannot be made or locked.
+    # `root`: the directory to name in the refusal, default `path`. Raises AlreadyRunning if another process
+    # holds the lock, LockError if the file cannot be made or locked.
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         taken = take_alone(path, _lock_or_tell)

@@ -30,7 +30,7 @@ from opensvc_hb.paths import OWN, SHARED, Root
 
 log = logging.getLogger("configuration")
 
-# Ours in `var/lib/opensvc`: the store, the boot that it knows, records of imports and of OpenHA's tree.
+# Our files in `var/lib/opensvc`: the store, its boot identity, records of imports and of OpenHA's tree.
 STATE_FILES = ("hb.*", "openha_tree.json")
 LOG_FILES = ("hb.*", "guardian.log*")
 
@@ -40,7 +40,7 @@ def settle(root: Root) -> Root:
 
     Otherwise the files would be deleted when the agent is removed.
     """
-    # Raises HbError: a file could not be moved; what was moved is found again by the next attempt.
+    # Raises HbError if a file cannot be moved; the next attempt finds the files that were moved already.
     own, documented = root.top / "etc" / OWN, root.top / "etc" / SHARED / "hb"
     if own.is_dir():
         _lead_to(own, documented)

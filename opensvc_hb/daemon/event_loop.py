@@ -1,7 +1,7 @@
-"""The monitor: take what waits, ask the core, do what it says, publish what is.
+"""The event loop: takes the queued events, calls the core, carries out its effects, publishes the state.
 
-The one thread that owns the cluster's state. Everybody else puts events into its inbox and
-reads the frozen state that it published last.
+This is the only thread that owns the cluster's state. All others put events into its inbox, and read the
+frozen state that it published last.
 
 Runs in: main thread of the daemon.
 """
@@ -23,8 +23,8 @@ from opensvc_hb.daemon.effects import Performer
 from opensvc_hb.daemon.inbox import Asked, Inbox, Item, JournalDue, Reconfigured, StoreDue
 from opensvc_hb.guardian.client import Guardian, Learned, Reached
 
-# While more services than these start, the end of one start waits so long for others: to store and announce
-# each by itself would take the processors from those that still start.
+# While more than this many actions run, a finished start waits this long for others: storing and announcing
+# each one separately would take processor time from the starts that still run.
 MANY, LOT_S = 4, 0.03
 
 
@@ -36,9 +36,9 @@ class Monitor:
     inbox: Inbox
     performer: Performer
     clock: Callable[[], float]
-    publish: Callable[[NodeState], None]  # told the new state after every turn; must not wait
-    feed: Callable[[], None]  # called after every turn: this loop lives (systemd's watchdog)
-    guardian: Optional[Guardian] = None  # gets what the inbox brings for it
+    publish: Callable[[NodeState], None]  # gets the new state after every turn; must not block
+    feed: Callable[[], None]  # called after every turn, for systemd's watchdog
+    guardian: Optional[Guardian] = None  # gets the guardian's items of the inbox
 
     def __post_init__(self) -> None:
         self._leave = StartPermit()
@@ -73,10 +73,10 @@ class Monitor:
         first_id = self.state.next_id
         self.state, effects = steps(self.state, events, self.clock())
         self._leave = renewed(self._leave, self.state, first_id)
-        self.performer.follow(self._leave)  # of earlier turns: first
+        self.performer.follow(self._leave)  # first: it concerns the starts of earlier turns
         self.performer.perform(effects)
         if any(isinstance(effect, AskLinks) for effect in effects):
-            return  # the answers are there, or a limit ends the wait: the next turn shows both
+            return  # the links' replies, or their timeout, bring the next turn, which publishes both
         self.publish(self.state)
         self.feed()
 

@@ -21,7 +21,7 @@ _ASKS = "a person decides: hbmgr start SVC"
 
 @dataclass(frozen=True)
 class Case:
-    """One failure, what follows, and why, or what to do about it; "" where nothing is to be said."""
+    """One failure and its outcome; `why` is the cause or the remedy, and may be empty."""
 
     failure: Failure
     fate: Fate
@@ -67,8 +67,8 @@ class Grade:
 
 def grade(config: Config, has_watchdog: bool = False, can_ask: bool = True) -> Grade:
     """Return the forecast for a cluster; an empty one for a single node."""
-    # `has_watchdog`: a device resets a hung node before the other one takes over. `can_ask`:
-    # the devices that switch nodes off can say, too, whether a node is off.
+    # `has_watchdog`: a device resets a hung node before the other one takes over. `can_query`: the fence
+    # devices can also report whether a node is off.
     if len(config.nodes) < 2:
         return Grade((), ())
     return Grade(_guards(config), _Pair(config, has_watchdog, can_ask).cases(), len(config.nodes) > 2)
@@ -120,7 +120,7 @@ class _Pair:
         senders = (config.node, *config.peers)
         networks, disks = ([_devices(config, node, slots) for node in senders] for slots in (False, True))
         self._networks, self._disks = min(networks, key=len), min(disks, key=len)
-        # On what one node alone sends, the other one may still be taken for dead.
+        # If only one node sends on a path, the other node may still be taken for dead.
         self._one_way = max(networks, key=len), max(disks, key=len)
         self._timeout_s = config.longest_timeout_s
         self._policies = config.policies

@@ -1,15 +1,15 @@
-"""The devices that power other nodes off: asked when the core wants that, and checked regularly.
+"""The devices that power other nodes off: used when the core requests it, and checked regularly.
 
-They are checked after the daemon's start, after each reload, and every `LOOK_PERIOD_S`; a problem is an
-alarm. Each question is a process of its own (`fencing/worker.py`) with a time limit. It is none of the
-action runner's, which is replaced only after it has been silent for 30 s: of two nodes that do not hear each
-other, the one that waits for it would be switched off.
+They are checked after the daemon's start, after each reload, and every `POLL_S`; a problem is an alarm. Each
+request runs in its own process (`fencing/worker.py`) with a time limit. The action runner is not used,
+because a hung runner is replaced only after 30 s: of two nodes that do not hear each other, the one that
+waits for its runner would be powered off.
 
-A device that reports a node as off whose beats arrive is not used again until it reports `on`
+A device that reports a node as off while its beats arrive is not used again until it reports `on`
 (`fencing/tried.py`).
 
-Runs in: `ask` and `follow` in the monitor thread, `use` in the configuration thread; a thread for each
-question.
+Runs in: `request` and `follow` in the event loop, `use` in the configuration thread; a thread for each
+request.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ from opensvc_hb.linux.processes import boottime
 log = logging.getLogger("fence")
 
 LOOK_PERIOD_S = 600.0
-LATE_S = 1.0  # what a node wrote to a disk just before it went off is read so much later
-OF_SERVICES = 1000  # the first level of those that services name
-# A worker has so much longer than its devices: for the start of an interpreter on a busy node.
+LATE_S = 1.0  # a beat written to disk just before the power-off may be read this much later
+OF_SERVICES = 1000  # the first level of the devices that services declare
+# A worker's extra time beyond that of its devices: for the start of an interpreter on a busy node.
 SLACK_S = 15.0
 ARGV = (sys.executable, "-m", "opensvc_hb.fencing.worker")
 
@@ -55,7 +55,7 @@ def perform(
     if ended.status == 0:
         return answer(ended.output)
     if leash is not None and leash.is_pulled:
-        return PowerState(False, CALLED_OFF)  # it had hardly begun
+        return PowerState(False, CALLED_OFF)  # cancelled before the worker did anything
     return PowerState(False, ended.why, is_known=False)
 
 
@@ -63,14 +63,14 @@ def judge(devices: Sequence[Device]) -> Tuple[str, ...]:
     """Return the errors that the fence agents find in the devices' settings, one line each."""
     if not devices:
         return ()
-    # What a worker may die of is no fault of theirs.
+    # Only lines about a device count: a crash of the worker is no error in their settings.
     places = tuple(f"{device.place}: " for device in devices)
     return tuple(line for line in perform("judge", devices).detail.splitlines() if line.startswith(places))
 
 
 def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> Tuple[Device, ...]:
     """Return the fence devices for the other nodes: first those of hb.conf, then those of services."""
-    # Each service with [stonith#N] is a level of its own behind those of hb.conf: one that works is enough.
+    # Each service with [stonith#N] is its own level, after those of hb.conf: one working level is enough.
     found = [device for device in devices if device.node != node]
     with_own = [service for service in services if service.fences]
     for level, service in enumerate(sorted(with_own, key=lambda service: service.name), OF_SERVICES):
@@ -95,26 +95,26 @@ class _Gone(NamedTuple):
 class Fences:
     """All devices of a node's hb.conf."""
 
-    devices: Sequence[Device]  # those of other nodes
-    tell: Callable[[PowerTold], None]  # puts an event into the monitor's queue
-    # see there; a test has another
+    devices: Sequence[Device]  # the devices of the other nodes
+    tell: Callable[[PowerTold], None]  # puts an event into the event loop's queue
+    # runs an operation; tests replace it
     perform: Callable[[str, Sequence[Device], Optional[Leash]], PowerState] = perform
-    period_s: float = LOOK_PERIOD_S  # see `LOOK_PERIOD_S`
+    period_s: float = LOOK_PERIOD_S  # the interval of the regular check
     # returns when a node was heard last, seconds since boot; None for never
     heard_at: Callable[[str], Optional[float]] = lambda _node: None
-    life_of: Callable[[str], int] = lambda _node: 0  # returns its incarnation
-    tried: Tried = field(default_factory=Tried)  # what devices were seen to do
+    life_of: Callable[[str], int] = lambda _node: 0  # returns a node's incarnation
+    tried: Tried = field(default_factory=Tried)  # the observed behaviour of each device
 
     def __post_init__(self) -> None:
         self._looks: Mapping[str, FenceLook] = {}
         self._gone: Dict[str, _Gone] = {}
-        # By node that was called off, and lives, what its devices said.
+        # By node that was reported off but is alive: the devices' report.
         self._returned: Dict[str, PowerState] = {}
         self._needs_s: Mapping[str, float] = {}
         self._changed = threading.Condition()
         self._is_due = True
         self._is_closed = False
-        self._leashes: Dict[int, Leash] = {}  # of the questions of core that are out, by token
+        self._leashes: Dict[int, Leash] = {}  # of the core's running requests, by token
 
     def start(self) -> None:
         threading.Thread(target=self._look_at_all, name="fences", daemon=True).start()
@@ -134,7 +134,7 @@ class Fences:
     @property
     def looks(self) -> Mapping[str, FenceLook]:
         """By node, the newest answers of its fencing devices; empty before they were asked."""
-        # What a command has noticed since then holds, too.
+        # False reports that a command has recorded since the last check count too.
         looks = dict(self._looks)
         for node, look in looks.items():
             devices = self._of(node)
@@ -152,7 +152,7 @@ class Fences:
             if peer is None or heard_at is None or heard_at < gone.at + LATE_S:
                 continue
             del self._gone[node]
-            if peer.incarnation == gone.life and not peer.is_legacy:  # the C program has but one
+            if peer.incarnation == gone.life and not peer.is_legacy:  # OpenHA has no incarnations
                 with self._changed:
                     self._returned[node] = gone.power
                     self._is_due = True

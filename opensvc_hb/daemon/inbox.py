@@ -1,4 +1,4 @@
-"""The monitor thread's queue, and the items that it carries in addition to the core's events."""
+"""The event loop's queue, and the items that it carries in addition to the core's events."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from opensvc_hb.linux.wakeup import Bell
 
 @dataclass(frozen=True)
 class Asked:
-    """An operator's event, and where its `Reply` goes (called in the monitor thread)."""
+    """An operator's event, and the callback for its `Reply` (called in the event loop)."""
 
     event: ev.Event
     reply: Callable[[Reply], None]
@@ -45,8 +45,8 @@ class JournalDue:
 Item = Union[ev.Event, Asked, Reconfigured, Reached, Learned, StoreDue, JournalDue]
 
 
-# What leave to run depends on: it comes before commands, and before actions that have ended. The first
-# event of all is among them: what the links say as they begin would be lost before it.
+# The permit to run depends on these events, so they come before commands and finished actions.
+# `DaemonStarted` is among them, because link events that came before it would be lost.
 _HEARD = (
     *(ev.DaemonStarted, ev.BeatReceived, ev.BeatRefused, ev.LegacyBeat),
     *(ev.LinkDrained, ev.LinkFailed, ev.LinkWorks, ev.SlotWritten),
@@ -58,7 +58,7 @@ def _cannot_wait(_item: Item) -> bool:
 
 
 class Inbox:
-    """Many threads put, the monitor thread takes.
+    """Many threads put, the event loop takes.
 
     `put` never blocks and may be called anywhere, in a signal handler too.
     """
@@ -66,7 +66,7 @@ class Inbox:
     def __init__(self) -> None:
         self._items: Deque[Item] = deque()
         self._bell = Bell()
-        self._can_wait: Callable[[Item], bool] = _cannot_wait  # tells for which items the bell does not ring
+        self._can_wait: Callable[[Item], bool] = _cannot_wait  # true for items that wake nobody
 
     def put(self, item: Item, /) -> None:
         self._items.append(item)
@@ -75,8 +75,8 @@ class Inbox:
 
     def take(self, timeout_s: float) -> List[Item]:
         """Wait at most `timeout_s` for an item; return all queued items."""
-        # What is taken together is one turn's: stored and announced together. What links have heard comes
-        # first; each kind keeps the order in which it came.
+        # Items taken together make one turn, and are stored and announced together. Link events come first;
+        # each kind keeps its order of arrival.
         until = time.monotonic() + timeout_s
         while not self._items and (left_s := until - time.monotonic()) > 0:
             self._bell.wait(left_s)
@@ -86,12 +86,12 @@ class Inbox:
         """Collect items for `rest_s` seconds; return at once if `can_wait` is false for a new item."""
         self._can_wait = can_wait
         self._bell.wait(rest_s)
-        self._can_wait = _cannot_wait  # before the items are taken: a later `put` rings the bell
+        self._can_wait = _cannot_wait  # before the items are taken, so that a later `put` wakes us
         return self._all()
 
     def _all(self) -> List[Item]:
         items: List[Item] = []
-        self._bell.wait(0.0)  # it rang for what is taken now
+        self._bell.wait(0.0)  # clear the wakeup for the items that are taken now
         while self._items:
             items.append(self._items.popleft())
         return sorted(items, key=lambda item: not _is_heard(item))

@@ -1,8 +1,6 @@
-"""What does a new daemon find of the one before it?
+"""What a new daemon inherits: the stored states, whether the node has booted, the guardian and its deadline.
 
-The states that were stored, whether the node has booted since, and the guardian with its deadline.
-
-Runs in: main thread, before there is a monitor.
+Runs in: main thread, before the event loop exists.
 """
 
 from __future__ import annotations
@@ -41,12 +39,12 @@ GUARDIAN_LOG_NAME = "guardian.log"
 class Heritage:
     """The state that the previous daemon left."""
 
-    store: SpareStore  # of the states
-    stored: Stored  # what it held
-    new_boot: str  # the identity of this boot if no daemon has spoken in it, else ""
-    keeper: GuardianKeeper  # of the guardian
+    store: SpareStore  # the store of the states
+    stored: Stored  # the store's content at the start
+    new_boot: str  # this boot's identity if no daemon has sent a heartbeat in it, else ""
+    keeper: GuardianKeeper  # the guardian's supervisor
     found: Union[FoundGuardian, str]  # the guardian, or why there is none
-    reset: Optional[GuardianActed] = None  # how the last boot ended, if the guardian ended it
+    reset: Optional[GuardianActed] = None  # the guardian's reset that ended the last boot, if any
 
     @property
     def incarnations(self) -> Mapping[str, int]:
@@ -54,7 +52,7 @@ class Heritage:
         return {name: peer.incarnation for name, peer in self.stored.peers.items()}
 
     def first_events(self, loaded: Loaded) -> Tuple[Union[DaemonStarted, GuardianActed], ...]:
-        """Return the events that the monitor gets before all others."""
+        """Return the events that the event loop gets before all others."""
         found = self.found if isinstance(self.found, FoundGuardian) else None
         lease = (None, 0.0, ()) if found is None else found.lease
         booted = bool(self.new_boot)
@@ -72,10 +70,10 @@ class Heritage:
 
 def inherit(root: Root, loaded: Loaded, inbox: Inbox) -> Heritage:
     """Load the state that the previous daemon left, and start a guardian if none is running."""
-    # One of an older release is replaced here and not sooner: until now it knows how to end what it guards,
-    # whatever becomes of this daemon's start.
+    # A guardian of an older release is replaced here and not sooner: until now it can stop the services that
+    # it guards, even if this daemon fails to start.
     new_boot = _new_boot(root)
-    # before a guardian of this boot writes to that log
+    # read the logs before a guardian of this boot writes to its log
     logs = (root.log / JOURNAL_NAME, root.log / GUARDIAN_LOG_NAME)
     reset = last_reset(*logs, loaded.config.longest_timeout_s) if new_boot else None
     store = SpareStore(root.var / STORE_NAME, root.run / STORE_NAME, len(loaded.config.services))

@@ -1,4 +1,4 @@
-"""What must an agent's own screen say about the heartbeat of one service, and where may it run? Pure."""
+"""The heartbeat's warnings about one service for an agent's status, and the nodes where it may run. Pure."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def may_run_on(state: NodeState, instance: Instance) -> Iterator[str]:
     is_off = instance.wish is not None and instance.wish.word is TargetState.OFF
     for peer in rivals(state, instance):
         entry = peer.table.get(name)
-        if peer.liveness is not Liveness.ALIVE:  # it learns the target when it returns
+        if peer.liveness is not Liveness.ALIVE:  # the peer learns the target when it returns
             is_stopped = is_off and peer.is_gone and not is_kept_there(state, peer, name)
-        elif entry is None:  # it has no such file, unless it is still probing the service
+        elif entry is None:  # the peer lacks the service's file, unless it is still probing
             is_stopped = not may_tell_soon(state.config, peer, state.last_at)
         else:
             is_stopped = entry.state is State.FROZEN_STOP

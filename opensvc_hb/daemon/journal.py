@@ -50,16 +50,16 @@ log = logging.getLogger(__name__)
 
 JOURNAL_NAME = "hb.journal"
 ROTATE_BYTES = 4 * 1024 * 1024
-# What is read of a file; an earlier release may have let it grow more than this one.
+# The most that is read of one file; an earlier release may have let it grow beyond `ROTATE_BYTES`.
 FILE_BYTES_MAX = 64 << 20
 ROTATED_FILES = 4
-ROTATED_FILES_READ = 16  # older files than we keep now are read too: the number kept may have been larger
+ROTATED_FILES_READ = 16  # more than are kept now, because the number kept may have been larger
 UNWRITTEN_MAX = 1000
 QUEUE_MAX = 10_000
-RETRY_S = 10.0  # what waits for space is tried again so often, also when nothing new happens
+RETRY_S = 10.0  # retry interval for entries that wait for space, even if nothing new happens
 _SIGN = Journal("", ALIVE, "", "this node lives", "")
-_SIGN_BYTES = 256  # the length of that line, which is written over
-PATIENCE_S = 5.0  # an entry that waits for longer is a trouble; a busy disk may take a moment
+_SIGN_BYTES = 256  # the fixed length of that line, so that it can be overwritten
+PATIENCE_S = 5.0  # a longer wait of an entry is a problem; a busy disk may take a moment
 
 
 class JournalUnreadable(HbError):
@@ -74,7 +74,7 @@ class JournalStatistics:
     """The journal's backlog and losses."""
 
     unwritten: int  # entries that wait for the disk
-    lost: int  # since the start
+    lost: int  # entries lost since the daemon's start
     waited_s: float = field(default=0.0, compare=False)  # the oldest; infinite if writes fail or overflow
 
     @property
@@ -130,7 +130,7 @@ class JournalWriter:
     rotated_files: int = ROTATED_FILES
     clock: Callable[[], float] = boottime
     wall_clock: Callable[[], str] = wall_text
-    readers: Tuple[int, ...] = ()  # the groups whose members may read it, by number
+    readers: Tuple[int, ...] = ()  # IDs of the groups that may read the journal
 
     def __post_init__(self) -> None:
         assert self.rotated_files >= 1, "a full file must have a name to go to"
@@ -199,7 +199,7 @@ class JournalWriter:
             if size == 0 or not self._is_shared:
                 self._share()
             if size > 0 and os.pread(descriptor, 1, size - 1) != b"\n":
-                # A torn line stays alone: readers skip it, and only it.
+                # End a torn line, so that readers skip only that line.
                 size += os.write(descriptor, b"\n")
             while self._unwritten:
                 line = self._unwritten[0]
@@ -207,7 +207,7 @@ class JournalWriter:
                     return True
                 written = os.write(descriptor, line)
                 if written < len(line):
-                    # The next write says why (or there is space again and the line is written whole).
+                    # The next write raises the error, or finds space again and writes the whole line.
                     os.write(descriptor, b"\n")
                     size += written + 1
                     continue
@@ -226,7 +226,7 @@ class JournalWriter:
                 share(path, self.readers, READ)
             except FileNotFoundError:
                 continue
-            except OSError as error:  # an entry is worth more than its readers
+            except OSError as error:  # writing the entry matters more than access to it
                 log.warning("%s: not opened to the control groups: %s", path, error.strerror)
         self._is_shared = True
 
@@ -248,8 +248,8 @@ class JournalWriter:
 class JournalThread:
     """Runs a `JournalWriter` in a thread, so that a slow disk does not delay the callers."""
 
-    # `writer`: used by the thread alone from now on, but for its `stamp`. `queue_max`: entries that may
-    # wait for the disk; behind that the oldest is dropped and counted.
+    # `writer`: from now on only the thread uses it, except for `stamp`. `queue_max`: how many entries may
+    # wait for the disk; beyond that the oldest is dropped and counted.
     def __init__(self, writer: JournalWriter, queue_max: int = QUEUE_MAX) -> None:
         self._writer = writer
         self._queue_max = queue_max
@@ -365,7 +365,7 @@ def _lines_of(file: BinaryIO) -> Iterator[bytes]:
 
 def read_entries(
     path: Path,  # the newest file; none at all is an empty journal
-    has: bytes = b"",  # only entries in whose lines this expression is found: to read all may take a second
+    has: bytes = b"",  # a regular expression that lines must match: decoding all may take a second
 ) -> List[JournalRecord]:
     """Return the entries of a journal, rotated files included, oldest first."""
     # Raises JournalUnreadable: a file is there but cannot be read.

@@ -16,14 +16,14 @@ from opensvc_hb.core.events import GuardianActed
 from opensvc_hb.core.guardian import NOTICE_SHARE, RESET_AHEAD, RESET_CALLED_OFF, RESET_COMES
 from opensvc_hb.daemon.journal import decode_record
 
-# Room for what a thousand services say in a second: of a whole file a boot would have to wait for.
+# Enough for one second's entries of a thousand services; reading the whole file would delay the boot.
 TAIL_BYTES = 1 << 18
 _TIME_LETTERS = len("2026-12-21 07:50:56")
 
 
 def last_reset(journal: Path, guardian_log: Path, timeout_s: float) -> Optional[GuardianActed]:
     """Return the report of a reset that ended the last boot; None if there was none."""
-    # `timeout_s`: T, of which a share passed between the notice in the journal and the reset.
+    # `timeout_s`: T; the reset follows its notice in the journal within a share of T.
     told = _by_journal(journal, timeout_s) or _by_guardian(guardian_log)
     return None if told is None else GuardianActed((), f"this node was reset by its guardian at {told}", True)
 
@@ -57,4 +57,4 @@ def _newest(path: Path) -> List[bytes]:
             file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))
             return file.readlines()
     except OSError:
-        return []  # who wants to read it is told why it cannot be
+        return []  # commands that read the file report this error

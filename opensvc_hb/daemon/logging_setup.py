@@ -22,10 +22,10 @@ from opensvc_hb.daemon.notifications.journald import Journald
 from opensvc_hb.printable import visible
 
 PATIENCE_S = 0.02
-LINE_BYTES_MAX = 4096  # a write of so much to a pipe that has room is whole and does not wait (PIPE_BUF)
-TEXT_MAX = 32_768  # characters of an entry with fields: a datagram to journald must not be too long for it
-IDENTIFIER = "hbmgr"  # what journald calls our lines on stderr, too: the name of the program
-# From little to much; INFO at the start.
+LINE_BYTES_MAX = 4096  # PIPE_BUF: a write up to this size to a pipe with room is atomic and does not block
+TEXT_MAX = 32_768  # characters in an entry with fields, so that its datagram fits journald's limit
+IDENTIFIER = "hbmgr"  # the program's name, which journald also gives to our lines on stderr
+# From quiet to verbose; the daemon starts at INFO.
 LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
 _SYSLOG_LEVELS = {
     logging.CRITICAL: 2,
@@ -107,12 +107,12 @@ class NeverWaitingHandler(logging.Handler):
             return
         encoded = line.encode("utf-8", "backslashreplace")
         if self._dropped:
-            # Behind the text: journald wants its level first.
+            # The count goes after the text, because journald expects the level first.
             encoded = encoded[: LINE_BYTES_MAX - 64] + b" (%d log lines dropped before)" % self._dropped
         try:
             os.write(self._descriptor, encoded[: LINE_BYTES_MAX - 1] + b"\n")
         except OSError:
-            self._dropped += 1  # the reader is gone: nobody is left to be told
+            self._dropped += 1  # the reader is gone, so the error cannot be reported
         else:
             self._dropped = 0
 
@@ -145,7 +145,7 @@ def set_up_logging(
     if is_read_by_journald and journald is not None:
         handler = FieldsHandler(journald, handler)
         handler.setFormatter(logging.Formatter("%(name)s: %(message)s"))
-    # no line of ours names its thread or its place in the code, which costs as much as the line itself
+    # Our lines name no thread and no source line; looking these up costs as much as the line itself.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
     target = logging.getLogger() if logger is None else logger
@@ -160,7 +160,7 @@ def change_level(steps: int, logger: Optional[logging.Logger] = None) -> None:
     index = LEVELS.index(before) if before in LEVELS else LEVELS.index(logging.INFO)
     after = LEVELS[max(0, min(len(LEVELS) - 1, index + steps))]
     target.setLevel(after)
-    # At the new level itself, so that it is seen whichever way it went.
+    # Logged at the new level, so that it shows after a change in either direction.
     target.log(
         after, "log level changed from %s to %s", logging.getLevelName(before), logging.getLevelName(after)
     )

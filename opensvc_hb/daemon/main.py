@@ -1,10 +1,9 @@
-"""One daemon's life: everything is checked, then made, then the monitor runs until it may end.
+"""The daemon from start to exit: checks everything, creates the components, and runs the event loop.
 
-Started in the foreground by `hbmgr daemon`. All checks happen here, before a thread
-runs or a file is written; after that only core decides when the daemon ends. What it consists of
-is in `daemon/parts`.
+Started in the foreground by `hbmgr daemon`. All checks happen here, before a thread runs or a file is
+written; after that only the core decides when the daemon exits. The components are in `daemon/parts`.
 
-Runs in: main thread, which becomes the monitor thread.
+Runs in: main thread, which becomes the event loop.
 """
 
 from __future__ import annotations
@@ -44,14 +43,14 @@ from opensvc_hb.runner.client import Runner
 
 log = logging.getLogger("daemon")
 
-# A thread that computes (an answer of a thousand services) lets a beat pass this soon.
+# A busy thread (say, answering for a thousand services) yields to a heartbeat thread this soon.
 SWITCH_INTERVAL_S = 0.001
 
 
 def run(root: Root, node: str, hurried: realtime.Grant) -> None:
     """Run the daemon for a root directory until it is told to stop."""
-    # `hurried`: what `linux/priority.hurry_threads` said. Raises HbError: it may not start: another one
-    # runs, or the configuration is wrong.
+    # `thread_grant`: the result of `linux/priority.hurry_threads`. Raises HbError if another daemon runs, or
+    # the configuration is wrong.
     logging_setup.set_up_logging(journald=Journald())
     notifier = Notifier.from_environment()
     lock = boot_detection.take_lock(root.lock, root.top)
@@ -78,7 +77,7 @@ def _live(
 ) -> None:
     """Create the daemon's components, run the event loop, then shut the components down."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    asked = (realtime.lock_memory(), hurried)  # before there are threads, see there
+    asked = (realtime.lock_memory(), hurried)  # must precede all threads: see `lock_memory`
     inbox = Inbox()
     agent = NodeAgent(root, inbox.put)
     actions_max = agent.actions_max(files.settings.max_parallel)
@@ -101,7 +100,7 @@ def _live(
 
     state = new_node(loaded.config)
     reason = Monitor(state, inbox, parts.performer, boottime, publish, outward.feed, parts.guardian).run()
-    realtime.become_ordinary()  # what is taken down now holds up nobody
+    realtime.become_ordinary()  # the shutdown must not delay other programs
     log.info("the daemon ends: %s", reason)
     notifier.stopping(reason)
     parts.close()

@@ -29,7 +29,7 @@ log = logging.getLogger("configuration")
 class NodeAgent:
     """The agent that drives the services of this node while this daemon lives."""
 
-    # `root`: the tree of this node. `tell`: gets what is frozen whenever that has changed.
+    # `root`: this node's directory tree. `put_event`: gets the frozen services whenever they change.
     def __init__(self, root: Root, tell: Callable[[AgentFlagsSeen], None]) -> None:
         self._var = root.var
         self._agent = choose(root).driving
@@ -58,7 +58,7 @@ class NodeAgent:
         return f"{self._agent.name} tells of no service: {blind}"
 
     def slowness(self, blind: str) -> str:
-        """Return `blind` if it reports that an installed agent is slow; otherwise ""."""
+        """Return `status_error` if it reports that an installed agent is slow; otherwise ""."""
         return blind if self._agent is not None and SLOW in blind else ""
 
     def look_after(self, services: Mapping[str, Service]) -> None:
@@ -74,7 +74,8 @@ class NodeAgent:
 
     def follow(self, state: NodeState, look_again: Callable[[str], None]) -> None:
         """Request a status check of each service whose cluster state has changed since the last call."""
-        # For an agent that shows what the last look at a service saw; the others ask the daemon themselves.
+        # Only for an agent that displays the result of the last probe; the others query the daemon
+        # themselves.
         if self._agent is None or not self._agent.shows_pictures:
             return
         for name, instance in state.instances.items():

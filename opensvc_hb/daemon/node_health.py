@@ -22,7 +22,7 @@ from opensvc_hb.paths import Root
 log = logging.getLogger("daemon")
 
 LOOK_S = 5.0
-# So many looks make an interval between two records: a disk that fails is known after ten seconds.
+# The store is rewritten at every second poll, so a failing disk is noticed within ten seconds.
 STORE_EVERY = 2
 
 
@@ -44,15 +44,15 @@ def process_problem() -> str:
 class NodeHealth:
     """The thread that checks this node's health."""
 
-    look_at_room: Callable[[], str]  # returns why programs cannot write their files here, "" when they can
-    # returns why a start may fail here, given that; "" when nothing speaks against it
+    look_at_room: Callable[[], str]  # returns why programs cannot write their files here, or ""
+    # given that text, returns why a start may fail here, or ""
     judge: Callable[[str], str]
-    tell: Callable[[Union[CardsSeen, NodeAils, StoreDue]], None]  # takes what the monitor is to know
-    # returns the hardware addresses of this node, which the other nodes are told; raises OSError
+    tell: Callable[[Union[CardsSeen, NodeAils, StoreDue]], None]  # feeds the event loop
+    # returns this node's MAC addresses, which are announced to the peers; raises OSError
     look_at_cards: Callable[[], bytes] = bytes
 
     def __post_init__(self) -> None:
-        self.room = ""  # what the last look at the folders said
+        self.room = ""  # the result of the last `check_folders`
         self.processes = ""  # the last result of `process_problem`
         self._cards = b""
         self._told = self._seen = ""
@@ -80,11 +80,11 @@ class NodeHealth:
 
     def _run(self) -> None:
         looks = 0
-        while not self._closing.wait(LOOK_S if looks else 0.0):  # a node may hang a moment later
+        while not self._closing.wait(LOOK_S if looks else 0.0):  # first check at once: the node may hang soon
             looks += 1
             if looks % STORE_EVERY == 0:
                 self.tell(StoreDue())
             try:
                 self.look()
-            except Exception:  # the top of a thread: the next look may do better
+            except Exception:  # the top of the thread: the next check may succeed
                 log.exception("this node's health is not known")

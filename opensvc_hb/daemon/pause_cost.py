@@ -20,7 +20,7 @@ def pause_notes(config: Config) -> List[str]:
     if len(config.nodes) < 2 or config.policies.takeover is TakeoverPolicy.ASK:
         return []
     if config.fenced >= set(config.peers):
-        return []  # it is off before anything of it starts elsewhere
+        return []  # a paused node is powered off before its services start elsewhere
     timeout_s, beat_s = config.longest_timeout_s, math.ceil(10 * config.beat_interval_s) / 10
     free_s = END_SHARE * timeout_s - beat_s
     what = (

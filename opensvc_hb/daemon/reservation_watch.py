@@ -32,7 +32,7 @@ AGAIN_S = 5.0  # a process that has ended by itself is restarted after this time
 
 @dataclass(frozen=True)
 class WatchedDisks:
-    """What is to be watched: hb name, svcname, epoch, and how it is, as `agent/disk_watch` has it."""
+    """The disks to watch: hb name, svcname, epoch and mode, as `agent/disk_watch` expects them."""
 
     every_s: float = 0.0
     services: Tuple[Tuple[str, str, int, str], ...] = ()
@@ -71,17 +71,17 @@ class DiskKeys:
 
     def __init__(
         self,
-        # puts an event into the monitor's queue
+        # puts an event into the event loop's queue
         tell: Callable[[Union[DisksTaken, DisksGivenBack, ReplicaTold]], None],
-        environment: Mapping[str, str],  # variables of the process
-        argv: Sequence[str] = ARGV,  # the process; a test has another
-        again_s: float = AGAIN_S,  # see `AGAIN_S`
+        environment: Mapping[str, str],  # the watcher process's environment
+        argv: Sequence[str] = ARGV,  # the watcher's command; tests replace it
+        again_s: float = AGAIN_S,  # see `RESTART_AFTER_S`
     ) -> None:
         self._tell = tell
         self._seen: Tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
         self._names: Tuple[str, ...] = ()
         self._wanted = WatchedDisks()
-        self._told: Optional[WatchedDisks] = None  # what the process was told last
+        self._told: Optional[WatchedDisks] = None  # the last order to the watcher process
         self._troubles: Mapping[str, str] = {}
         self._child = Child("reservations", argv, environment, self._order, self._take, self._fails, again_s)
 
@@ -114,7 +114,7 @@ class DiskKeys:
         running = {name for name, _, _, how in self._wanted.services if how in ("starting", "started")}
         return {name: why for name, why in self._troubles.items() if name in running}
 
-    # -- the thread that keeps the process -------------------------------------------------------
+    # -- the thread that supervises the process ---------------------------------------------------
 
     def _order(self) -> Optional[bytes]:
         """Return the next line for the watcher process: b"" if unchanged, None if nothing is watched."""
@@ -144,7 +144,7 @@ class DiskKeys:
         if said["how"] in _OF_COPIES and what.startswith("{"):
             wall = time.strftime("%Y-%m-%d %H:%M")
             self._tell(ReplicaTold(name, wall=wall, **json.loads(what)))
-            return  # what cannot be seen for a while stays as it was seen last: DRBD asks before it is used
+            return  # an unreadable replica keeps its last known state: DRBD is queried before each use
         if said["is_news"]:
             self._tell(
                 DisksGivenBack(name, epoch) if said["how"] == "away" else DisksTaken(name, epoch, what)

@@ -20,8 +20,8 @@ from typing import MutableMapping, Optional
 class Notifier:
     """Speaks to the service manager that started us, if one did."""
 
-    # `address`: a socket's path, `@` in front for the abstract name space; "" for nobody. `watchdog_s`: the
-    # manager ends us when it is not fed for so long; None without watchdog.
+    # `address`: a socket's path, with `@` in front for the abstract namespace; "" without systemd.
+    # `watchdog_s`: systemd kills the daemon if it is not fed for this long; None without a watchdog.
     def __init__(self, address: str = "", watchdog_s: Optional[float] = None) -> None:
         self._address = "\0" + address[1:] if address.startswith("@") else address
         self.watchdog_s = watchdog_s

@@ -27,7 +27,7 @@ def install_signals(inbox: Inbox, configuration: Configuration, outward: Outward
         threading.Thread(target=stop_in_order, name="stop", daemon=True).start()
 
     def again(_number: int, _frame: object) -> None:
-        if not outward.is_ready:  # `ready` would end a start that has not ended
+        if not outward.is_ready:  # `ready` would tell systemd too early that the start is complete
             configuration.reload()
             return
         outward.notifier.reloading()

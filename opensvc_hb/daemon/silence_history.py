@@ -22,22 +22,22 @@ from opensvc_hb.paths import Root
 
 HOUR_S = 3600
 KEPT_HOURS = 30 * 24
-# A longer silence of a node that lives is no standstill: somebody had put the machine to sleep.
+# A longer silence of a living node is not a stall: somebody had suspended the machine.
 ASLEEP_S = 60.0
 
 
-TIMES = 3.0  # so many times the longest silence a timeout is to be: two beats may be lost beside it
-# So many times the longest proof: two fit into the 0.6 T behind which a node ends its services.
+TIMES = 3.0  # the timeout should be this multiple of the longest silence: two more beats may be lost
+# The same for the longest disk write: two must fit into the 0.6 T after which a node stops its services.
 TIMES_DISK = 3.5
-DISK = "/disk"  # in place of a node's name; none has a slash
+DISK = "/disk"  # stands for the shared disk in place of a node's name, which never has a slash
 
 
 class Silence(NamedTuple):
     """The longest silence in one hour."""
 
-    hour: int  # hours since the epoch, for people
-    seconds: float  # beyond the pause between two beats
-    node: str  # which was silent, or `DISK`
+    hour: int  # hours since 1970, by the wall clock
+    seconds: float  # the silence beyond the normal pause between two beats
+    node: str  # the silent node, or `DISK`
 
     @property
     def timeout_s(self) -> float:
@@ -69,12 +69,12 @@ class Silences:
     """Follows the beats of the other nodes."""
 
     path: Path  # see `path_of`
-    # writes an hour that is over; must not wait
+    # records a finished hour; must not block
     write: Callable[[Path, Silence], None] = _add_in_thread
     wall_clock: Callable[[], float] = time.time  # seconds since the epoch
 
     def __post_init__(self) -> None:
-        # By node: the life that its newest beat was of, and when that came.
+        # By node: the incarnation and the arrival time of its newest beat.
         self._heard: Dict[str, Tuple[int, float]] = {}
         self._proven_at = 0.0
         self._worst = Silence(0, 0.0, "")

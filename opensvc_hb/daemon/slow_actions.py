@@ -29,11 +29,11 @@ from opensvc_hb.paths import Root
 
 log = logging.getLogger("actions")
 
-# An action that runs for longer is told as an alarm; or half of its limit, where that is shorter.
+# An action that runs longer than this, or than half of its limit if that is shorter, raises an alarm.
 LONG_S = 60.0
 LOOK_S = 0.5
 GRACE_S = 5.0  # between SIGTERM and SIGKILL
-_LOOKING = threading.Lock()  # held by the one thread that looks
+_LOOKING = threading.Lock()  # held by the thread that scans the processes
 _NAME_BYTES = 15
 _READ_BYTES = 1 << 20
 _VERBS = (ActionVerb.START, ActionVerb.STOP)
@@ -44,7 +44,7 @@ class Tool(NamedTuple):
 
     process: Process
     command: str
-    rid: str  # the resource that is started or stopped by it, "" where that is not known
+    rid: str  # the resource that the program starts or stops; "" if unknown
 
     @property
     def words(self) -> str:
@@ -70,7 +70,7 @@ def long_work(root: Root, state: Optional[NodeState], now: float) -> Mapping[str
 
     def look() -> None:
         if not _LOOKING.acquire(blocking=False):
-            return  # the last look hangs still, and this one would, too
+            return  # the last scan still hangs, and this one would too
         try:
             processes = list_processes()
             for name, service, action, _ in asked:
@@ -120,7 +120,7 @@ def _awaited_by(pid: int) -> List[int]:
 def end_tool(root: Root, svcname: str, verb: str, otherwise: Callable[[], None]) -> None:
     """Kill the program that an action waits for, with everything it started; the action continues."""
 
-    # `otherwise`: called when the action waits for no program.
+    # `fallback`: called if the action waits for no program.
     def end() -> None:
         processes = list_processes()
         tool = tool_of(root, svcname, verb, processes)

@@ -31,14 +31,14 @@ def has_run(known: Union[Instance, StoredInstance, None]) -> bool:
 
 
 class Board:
-    """What the monitor and the configuration thread know."""
+    """The newest state of the event loop, and the configuration in force."""
 
-    # `loaded`: the first configuration. `incarnations`: the highest accepted from each peer by the daemons
-    # before this one.
+    # `loaded`: the first configuration. `incarnations`: the highest that earlier daemons accepted from each
+    # peer.
     def __init__(self, loaded: Loaded, incarnations: Mapping[str, int]) -> None:
-        self.state: Optional[NodeState] = None  # what the monitor published last, None before it has
+        self.state: Optional[NodeState] = None  # the event loop's last published state; None before the first
         self.loaded = replace(loaded, problems=())  # the configuration in force
-        self.realtime = ""  # what the system granted this process, and what not
+        self.realtime = ""  # which real-time privileges the system granted, as one line
         self._incarnations = incarnations
         self.show(loaded)
 

@@ -1,4 +1,4 @@
-"""Which services are looked at when, and which of them together?
+"""Schedules the background status checks of services, and groups them.
 
 Pure. Called by the statuses thread (`statuses`).
 """
@@ -11,14 +11,14 @@ from typing import AbstractSet, Dict, FrozenSet, Iterable, List, Optional, Seque
 MONITOR_INTERVAL_S = 10.0  # between evaluations of a service whose resources are watched
 PARALLEL = 2
 GROUP_MAX = 128
-SLOW_GROUP_MAX = 32  # of services that took longer than `QUICK_S` each, or were not looked at yet
-QUICK_S = 0.05  # so many looks in a row keep nobody waiting for long
-_FIRST_PASS_STEP_S = 1.0  # the first groups come no further apart than this: a new daemon knows nothing yet
+SLOW_GROUP_MAX = 32  # for services that took longer than `QUICK_S` each, or were never checked
+QUICK_S = 0.05  # a check this short is quick: a whole group of them delays nobody for long
+_FIRST_PASS_STEP_S = 1.0  # the longest gap between the first groups: a new daemon knows nothing yet
 
 
 @dataclass(eq=False)
 class _Group:
-    """Services that are checked together. `heard_at`: the time of the last result, or of the start."""
+    """Services that are checked together. `last_result_at` is `began_at` until the first result."""
 
     began_at: float
 
@@ -40,9 +40,9 @@ class StatusSchedule:
 
     interval_s: float  # each service is evaluated once in this time
     parallel: int = PARALLEL  # how many groups may be evaluated at once
-    # quick services of one group; of others there are `SLOW_GROUP_MAX` at most
+    # the most quick services in one group; slow groups have at most `SLOW_GROUP_MAX`
     group_max: int = GROUP_MAX
-    # the same for those that are watched; never more than `interval_s`
+    # the interval for monitored services; never more than `interval_s`
     watch_interval_s: float = MONITOR_INTERVAL_S
 
     def __post_init__(self) -> None:
@@ -53,7 +53,7 @@ class StatusSchedule:
         self._due: Dict[str, float] = {}
         self._running: Dict[str, _Group] = {}
         self._quick: Set[str] = set()
-        self._doubtful: Set[str] = set()  # quick ones that were slow the last time
+        self._doubtful: Set[str] = set()  # quick services whose last check was slow
         self._urgent: Set[str] = set()
         self._alone: Set[str] = set()
         self._in_action: Set[str] = set()
@@ -109,7 +109,7 @@ class StatusSchedule:
 
     def take_due(self, now: float) -> Tuple[str, ...]:
         """Return the next group of due services, most overdue first, and mark their checks as running."""
-        # Call it again until it returns none.
+        # Call this repeatedly, until it returns no service.
         at = self.next_at()
         if at is None or at > now:
             return ()
@@ -135,7 +135,8 @@ class StatusSchedule:
 
     def ended(self, svcname: str, now: float, again_alone: bool = False) -> Optional[float]:
         """Record the end of a check; return its start time, or None if its result is invalid."""
-        # `again_alone`: it came to nothing, perhaps for another of its group: it is evaluated next, alone.
+        # `retry_alone`: the check failed, perhaps because of another service of its group, so it is repeated
+        # next, separately.
         group = self._running.pop(svcname)
         self._note_pace(svcname, group, now, was_evaluated=not again_alone)
         if svcname not in self._slots:
@@ -153,8 +154,8 @@ class StatusSchedule:
 
     def _note_pace(self, svcname: str, group: _Group, now: float, was_evaluated: bool) -> None:
         """Record whether the check of a service was quick, which decides how checks are grouped."""
-        # Who was quick is slow where it was so twice in a row: once may be the node's fault, or that of
-        # others which were told of together with it.
+        # A quick service counts as slow only after two slow checks in a row: one may be the fault of the
+        # node, or of other services whose results arrived together with it.
         took_s, group.heard_at = now - group.heard_at, now
         if took_s <= QUICK_S and was_evaluated:
             self._quick.add(svcname)

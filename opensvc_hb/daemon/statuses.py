@@ -1,9 +1,9 @@
 """Every service's status document, kept fresh in the background for svcmon.
 
 Each service is evaluated once per interval, together with others (`status_schedule`), and right after an
-action. A result that overlaps with an action is thrown away. The monitor learns each result.
+action. A result that overlaps with an action is discarded. The event loop gets each result.
 
-Runs in: statuses thread, which does what others put into its queue, and replaces what they read.
+Runs in: statuses thread, which runs the tasks that others queue, and replaces the snapshot that they read.
 """
 
 from __future__ import annotations
@@ -41,20 +41,20 @@ class FreshStatus:
     age_s: float
 
 
-OnReport = Callable[[ResourcesReported], None]  # told what each evaluation says
+OnReport = Callable[[ResourcesReported], None]  # gets the result of each evaluation
 
 
 @dataclass(frozen=True)
 class _Document:
-    """What the last evaluation of a service said, and when it began."""
+    """The result of a service's last evaluation, and when that began."""
 
-    # says, made: the two lines of `monitoring_wire.status_text`, a fifth of the size of what they tell
+    # the two lines of `monitoring_wire.status_text`: as text they take a fifth of the decoded size
     says: str
     made: str
     began_at: float
-    report: ResourcesReported  # what the monitor is told of it
-    alarms: Tuple[Alarm, ...] = ()  # what it wants somebody to look at
-    holds: Optional[List[str]] = None  # what belongs to the service now; None if that is unknown
+    report: ResourcesReported  # the summary for the event loop
+    alarms: Tuple[Alarm, ...] = ()  # problems that the service's resources report
+    holds: Optional[List[str]] = None  # the service's current holdings; None if unknown
 
     def unpacked(self) -> Mapping[str, Any]:
         return read_status(f"{self.says}\n{self.made}")
@@ -65,9 +65,9 @@ class Statuses:
     """The status documents of this node's services."""
 
     # `parallel`, `limit_s`: evaluations at once, and the time limit of each.
-    ask: AskStatus  # asks for some documents (`Runner.status`); must not block
-    on_report: OnReport  # told what each evaluation says, on the statuses thread
-    # gets one line when a service begins to be, or is no longer, impossible to evaluate
+    ask: AskStatus  # `Runner.status`; must not block
+    on_report: OnReport  # gets the result of each evaluation, on the statuses thread
+    # gets one line when a service's evaluation begins to fail, and one when it works again
     log: logging.Logger
     interval_s: float = DEFAULT_INTERVAL_S  # `status_interval`
     parallel: int = PARALLEL
@@ -77,14 +77,15 @@ class Statuses:
     on_holdings: Callable[[str, List[str]], None] = lambda _svcname, _found: None
 
     def __post_init__(self) -> None:
-        self.blind = ""  # why not one of the services can be evaluated, as the first of them has it
+        self.blind = ""  # if no service at all can be evaluated, the first one's error
         self._schedule = StatusSchedule(
             self.interval_s, self.parallel, watch_interval_s=self.watch_interval_s
         )
         self._names: Mapping[str, str] = {}
         self._failing: Dict[str, str] = {}  # why a service could not be evaluated, by svcname
         self._documents: Dict[str, _Document] = {}
-        # What other threads read: replaced once for all answers that waited together, before they are told.
+        # The copy that other threads read: replaced once for each batch of answers, before their reports go
+        # out.
         self._snapshot: Mapping[str, _Document] = MappingProxyType({})
         self._to_publish = False
         self._to_tell: List[ResourcesReported] = []
@@ -181,7 +182,7 @@ class Statuses:
             self._see_whether_blind()
             self.log.info("%s is evaluated again", answer.svcname)
         before, (says, _, made) = self._documents.get(answer.svcname), answer.text.partition("\n")
-        if before is not None and (before.says, before.report.service) == (says, name):  # mostly, for months
+        if before is not None and (before.says, before.report.service) == (says, name):  # the common case
             known = replace(before, made=made, began_at=began - answer.age_s)
         else:
             document = read_status(answer.text)

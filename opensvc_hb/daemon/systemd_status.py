@@ -1,8 +1,8 @@
-"""What does the service manager hear of this daemon? That it is ready, that it lives, how it is.
+"""Reports to systemd that the daemon is ready and alive, and its status.
 
-After every turn of the monitor; a thousand services are looked at only when there is news.
+Called after every turn; the services are counted only when something has changed.
 
-Runs in: monitor thread.
+Runs in: event loop.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from opensvc_hb.linux.processes import boottime
 log = logging.getLogger("daemon")
 
 STATUS_PERIOD_S = 5.0
-# The line for systemd is made so often while no instance and no peer changes: it looks at every service.
+# The interval of the status line while no instance and no peer changes: making it reads every service.
 STATUS_REST_S = 60.0
 
 
@@ -28,7 +28,7 @@ class Outward:
 
     def __init__(self, notifier: Notifier) -> None:
         self.notifier = notifier
-        self.is_ready = False  # the daemon has said that it is
+        self.is_ready = False  # READY=1 has been sent
         self._fed_at = 0.0
         self._told_at = 0.0
         self._told_of: Tuple[object, ...] = ()

@@ -1,6 +1,6 @@
-"""Which of the daemon's threads come before other programs?
+"""Gives real-time priority to the threads that must not wait for other programs.
 
-The link threads, the monitor thread, and the threads that a start waits for: those of the store and the
+These are the link threads, the event loop, and the threads that a start waits for: those of the store and the
 guardian. See `linux/priority`.
 
 Runs in: main thread and configuration thread.

@@ -29,9 +29,9 @@ FOLDERS = ("/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin")
 NOT_THE_USERS = frozenset({"action", "help", "version", "debug", "debug_file", "verbose", "verbose_level"})
 INSTALL = "apt install fence-agents (dnf install fence-agents-all)"
 _NEEDED_ACTIONS = frozenset({"off", "status"})
-# Options that say how long each step of an order may take; behind it the device is asked once more.
+# The options that limit each step of a power-off; the last entry is for the status query that follows.
 _STEPS = ("delay", "login_timeout", "shell_timeout", "power_timeout", "power_wait", "shell_timeout")
-_VALIDATE = "validate-all"  # an agent judges its options, and speaks to no device
+_VALIDATE = "validate-all"  # the action by which an agent checks its options without contacting the device
 _WORDS_FOR_BOOLEAN = frozenset({"0", "1", "true", "false", "yes", "no", "on", "off"})
 
 
@@ -75,7 +75,7 @@ def path_of(agent: str, folders: Sequence[str] = FOLDERS) -> str:
     """Return the path of a fence agent; raises AgentError if it is not installed."""
     path = shutil.which(agent, path=":".join(folders))
     if path is None:
-        import difflib  # as below
+        import difflib  # imported late: only needed for errors
 
         close = difflib.get_close_matches(agent, installed(folders), 1, 0.7)
         remedy = f"did you mean {close[0]}? All: hbmgr fence list" if close else INSTALL
@@ -130,7 +130,7 @@ def problems(device: Device, description: Description) -> List[str]:
         if name in NOT_THE_USERS:
             found.append(f"{name} is not for hb.conf: leave it out")
         elif name not in known:
-            import difflib  # nobody else needs it
+            import difflib  # imported late: only needed for errors
 
             close = difflib.get_close_matches(name, sorted(set(known) - NOT_THE_USERS), 1)
             hint = f"did you mean {close[0]}?" if close else f"see hbmgr fence describe {device.agent}"
@@ -184,7 +184,7 @@ def guesses(device: Device, ask: Callable[..., ProgramEnd] = run) -> List[str]:
     if ask(["unshare", "--net", *argv], words, SIGHT_LIMIT_S).status != IS_OFF:
         return []
     if ask(argv, words, device.within_s).status != IS_ON:
-        return []  # it may be off, and its hypervisor be reached without a network
+        return []  # the node may really be off, with a hypervisor that needs no network
     what = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
     return [f"{device.place}: {device.section}: {what}: name what switches its power off"]
 

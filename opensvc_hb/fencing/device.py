@@ -30,8 +30,8 @@ FAMILY = "fence"
 WITHIN_S = 60.0
 _OWN = ("node", "agent", "command", "level", "within")
 _SECRET = re.compile(r"passw|secret|token|key|community|_kg$")
-_ELSEWHERE = re.compile(r"_(script|file|path)$")  # options that say where a secret is
-# Options that say who asks a device, and how, not which one that is.
+_ELSEWHERE = re.compile(r"_(script|file|path)$")  # options that only locate a secret
+# Options about how a device is accessed, which do not identify it.
 _HOW = re.compile(
     r"user|login|passw|secret|token|_(script|file|path|timeout|wait|delay)$|^(delay|retry_on|verbose.*)$"
 )
@@ -41,17 +41,17 @@ _HOW = re.compile(
 class Device:
     """One device, or one command of the site."""
 
-    node: str  # whom it switches off, lower case
-    agent: str  # name of the agent that speaks to it, "" for a command
-    command: str  # of the site; exit status 0 says that the node is off
-    options: Tuple[Tuple[str, str], ...]  # of the agent, as they are written
-    level: int  # the lowest is tried first
-    within_s: float  # it has so long for all of it
+    node: str  # the node that it powers off, lower case
+    agent: str  # the name of the fence agent; "" for a command
+    command: str  # a site's own program; exit status 0 means that the node is off
+    options: Tuple[Tuple[str, str], ...]  # the agent's options, as written
+    level: int  # devices of the lowest level are tried first
+    within_s: float  # the time limit of a whole power-off
     path: str
     line: int
     section: str
-    words: Tuple[str, ...] = ()  # its arguments
-    wrong: str = ""  # why it proves nothing, and is asked for nothing; "" for no reason
+    words: Tuple[str, ...] = ()  # the command's arguments
+    wrong: str = ""  # why the device is unusable and is never called; "" if it is fine
 
     @property
     def name(self) -> str:
@@ -91,7 +91,7 @@ class Device:
 
 def _spellings(secret: str, users: Sequence[str]) -> Set[str]:
     """Return the forms of a password in output: plain, URL-encoded, quoted, JSON, HTML, base64."""
-    import base64  # nobody else needs them
+    import base64  # imported late: only needed here
     import html
     import json
     from urllib.parse import quote, quote_plus

@@ -1,7 +1,7 @@
-"""Which programs of other packages does a fence agent call for a device, and are they here?
+"""Which programs of other packages does a fence agent call for a device, and are they installed?
 
-`fence_ipmilan` calls ipmitool, for instance, which its package does not bring. An agent has a parameter for
-the path of each, and may know several of which a device takes one. Source: the descriptions of fence-agents
+`fence_ipmilan` calls ipmitool, for instance, which its package does not install. An agent has a parameter for
+the path of each such program, and a device may use only one of several. Source: the metadata of fence-agents
 4.12.
 """
 
@@ -12,7 +12,7 @@ from typing import Callable, Dict, List, Mapping, NamedTuple
 
 _YES = frozenset({"1", "true", "yes", "on"})
 
-Values = Mapping[str, str]  # what holds for each parameter of an agent: what is written, else its default
+Values = Mapping[str, str]  # each parameter's configured value, or else its default
 
 
 class _Helper(NamedTuple):

@@ -25,27 +25,27 @@ from opensvc_hb.fencing.agent_metadata import path_of
 from opensvc_hb.fencing.device import WITHIN_S, Device
 from opensvc_hb.fencing.run_agent import CALLED_OFF, IS_OFF, IS_ON, SAID_NOTHING, ProgramEnd, printed, run
 
-ASK_PAUSE_S = 0.5  # between two questions whether it is off
-# So long, and at most so much of its time, a device has to say whether the node has power. The rest is for
-# the order: an agent may wait in it until the node is off.
+ASK_PAUSE_S = 0.5  # the pause between two status queries
+# A status query gets these seconds, but at most this share of the device's time. The rest is for the `off`
+# order, in which an agent may wait until the node is off.
 ANSWER_S, ANSWER_SHARE = 5.0, 0.25
-_DENIED = "Unable to get "  # so begins all that `fence_redfish` says of a refused password
+_DENIED = "Unable to get "  # how `fence_redfish` begins its only message about a refused password
 
 
 @dataclass(frozen=True)
 class PowerState:
     """What is known of a node's power."""
 
-    is_off: bool  # all that switches it off says so
+    is_off: bool  # all devices of one level report the node as off
     detail: str
     is_known: bool = True  # the device answered; otherwise something must be fixed
-    is_on: bool = False  # a device says that the node has power
-    taken_by: str = ""  # devices that had been told when the order was called off
-    is_able: bool = False  # all devices of some level answer, so that one would do it
-    # by the name of each device that said it, whether the node is off
+    is_on: bool = False  # a device reports that the node has power
+    taken_by: str = ""  # devices that already had the order when it was cancelled
+    is_able: bool = False  # all devices of some level answer, so a power-off would work
+    # by the name of each device that answered, whether it reports the node as off
     says: Mapping[str, bool] = field(default_factory=dict)
     took_s: float = 0.0
-    # by name, how long a device may take as its agent says (`fitted`)
+    # by device name, the time that its agent's timeouts allow (`with_agent_limits`)
     needs_s: Mapping[str, float] = field(default_factory=dict)
 
 
@@ -164,7 +164,7 @@ class Switch:
         while asked.status != IS_OFF and self._clock() + ASK_PAUSE_S < until and not self._is_called_off():
             self._sleep(ASK_PAUSE_S)
             again = self._ask(device, "status", until)
-            # The last question may have had no time for an answer.
+            # The last query may have had too little time for an answer.
             asked = asked if again.status is None and asked.status == IS_ON else again
         if asked.status == IS_OFF:
             return self._said(device, True, asked)
@@ -206,7 +206,7 @@ class Switch:
         if is_off:
             self._says[device.name] = True
             return PowerState(True, f"{device.name} says that it is off")
-        # Before it is cut short: half a password is one, too.
+        # Mask passwords before the text is truncated: half a password is a secret too.
         output, errors = (device.censored(text, printed) for text in (ended.output, ended.errors))
         why = replace(ended, output=output, errors=errors).why
         if device.agent and (why.endswith(SAID_NOTHING) or _DENIED in why):

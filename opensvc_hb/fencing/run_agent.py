@@ -21,18 +21,18 @@ IS_ON, IS_OFF = 0, 2  # exit statuses of an agent's action `status`
 SAID_NOTHING = "it said nothing"
 CALLED_OFF = "called off"
 PRINT_LIMIT_S = 5.0
-LONGEST = 300  # characters of a line of theirs that people are shown
-# Characters of it in which a cause is looked for: a search takes long in a line without end.
+LONGEST = 300  # the longest line of an agent's output that is shown
+# Only this much of a line is searched for a cause: the search would take long in an endless line.
 LONGEST_READ = 4000
 _LOGGED = re.compile(r"^[\d-]+ [\d:,]+ [A-Z]+: ")
-# How the agents that speak HTTP say that nobody answered.
+# How the agents that use HTTP report that the device did not answer.
 _CAUSE = re.compile(
     r"\b\w+Pool\(host='(?P<host>[^']*)', port=(?P<port>\d+)\).*?Caused by \w+\("
     r"(?:<[^>]*>[:,] ?|['\"])*(?P<why>.*?)['\"]\)+$"
 )
-# The agents show what they called, with the password among its words.
+# Agents print the command that they ran, with the password among its arguments.
 _COMMAND = re.compile(r"((?:Cannot run command|Unable to run) \S+).*")
-# Programs end with how they are used, behind the line that matters.
+# Programs print a usage hint after the line that matters.
 _HINT = re.compile(r".*(\s|')(-h|--help)\b")
 
 
@@ -58,7 +58,8 @@ class ProgramEnd:
 class Leash:
     """Lets another thread or a signal handler end the running program, and prevent later ones.
 
-    It takes no lock, on which a handler could deadlock: the later of `hold` and `pull` sees the other's work.
+    It takes no lock, on which a handler could deadlock: the later of `attach` and `cancel` sees the other's
+    work.
     """
 
     def __init__(self, ends: Callable[[subprocess.Popen[bytes]], None]) -> None:

@@ -28,7 +28,7 @@ from opensvc_hb.linux.processes import boottime
 
 log = logging.getLogger("fence")
 
-HEARD_WITHIN_S = 3.0  # a node that lives sends a beat within this time: there is one a second, or more
+HEARD_WITHIN_S = 3.0  # a living node sends a beat within this time: there is at least one a second
 
 
 def is_heard_still(
@@ -40,7 +40,7 @@ def is_heard_still(
         return False
     wait(HEARD_WITHIN_S)
     last = heard_at()
-    # What a node wrote to a disk just before it went off is read a moment later.
+    # A beat that a node wrote to a disk just before it went off is read a moment later.
     return last is not None and last > now + HEARD_WITHIN_S / 3
 
 
@@ -61,7 +61,7 @@ class Tried:
 
     def __init__(self, folder: Optional[Path] = None) -> None:
         self._folder = folder
-        self._unwritten: Dict[str, str] = {}  # what a disk did not take
+        self._unwritten: Dict[str, str] = {}  # facts that could not be written to the disk
 
     def took_s(self, device: Device) -> Optional[float]:
         with contextlib.suppress(ValueError):

@@ -23,7 +23,7 @@ class Found(NamedTuple):
     """A container that exists."""
 
     id: str
-    restarts: bool  # it has a restart policy, so a kill does not end it
+    restarts: bool  # the container has a restart policy, so a kill does not end it
 
 
 class ContainerQuery:
@@ -36,7 +36,7 @@ class ContainerQuery:
         find: Optional[Callable[[Holding], Sequence[Found]]] = None,  # runs in the child
     ) -> None:
         self.answer: Mapping[Holding, Sequence[Found]] = {}
-        self.asked_at = 0.0  # when the query of that answer began
+        self.asked_at = 0.0  # when the query that gave `answer` began
         self._selector = selector
         self._clock = clock
         self._find = find or _find
@@ -75,7 +75,7 @@ class ContainerQuery:
         if not data:
             self._selector.unregister(reader)
             os.close(reader)
-            os.waitpid(self._pid, 0)  # the pipe ends only with the child
+            os.waitpid(self._pid, 0)  # does not block: the pipe closes only when the child exits
             self._pid = 0
             with contextlib.suppress(ValueError):  # the child was killed
                 found = zip(declared, json.loads(parts))

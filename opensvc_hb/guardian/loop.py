@@ -52,11 +52,11 @@ from opensvc_hb.guardian.service_remains import Eyes
 from opensvc_hb.guardian.stops import Log, StopEnded, Stops
 from opensvc_hb.linux.holdings import NodeHoldings, describe
 
-FIRST_DAEMON_WITHIN_S = 10.0  # a guardian to which no daemon comes within this time ends
-UNTOLD_MAX = 200  # deeds that are remembered for the next daemon, until one sends a line
+FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
+UNTOLD_MAX = 200  # actions that are kept for the next daemon, until a daemon sends a line
 _KILL_AGAIN_S = 0.005
-_HELD_AGAIN_S = 1.0  # what not even the last deed ended is looked at, and killed, so often
-# And so often a stop action is run for it. None is ended sooner but by the kill of its service.
+_HELD_AGAIN_S = 1.0  # interval of scans and kills for remains that outlived the last escalation
+# Interval of stop actions for such remains. Only the kill of its service ends a stop action sooner.
 _STOP_AGAIN_S = 15.0
 
 
@@ -114,14 +114,15 @@ class GuardianLoop:
         self._rest_awaited = False
         self._untold: Deque[wire.Acted] = deque(maxlen=UNTOLD_MAX)
         self._ended_well: Set[str] = set()
-        # The first order, until it is renewed: a new daemon guards what its store lists before it has looked.
+        # Services of the first order, until its renewal: a new daemon guards all stored services before
+        # probing.
         self._inherited: Dict[str, str] = {}
         self._killing: Dict[str, KillInstance] = {}
         self._kill_done_by = 0.0
         self._alone_until = clock() + FIRST_DAEMON_WITHIN_S
         self._again_at = 0.0
         self._still_held: Dict[str, Tuple[object, ...]] = {}
-        self._left: FrozenSet[str] = frozenset()  # services of which something was left at the last look
+        self._left: FrozenSet[str] = frozenset()  # services that had remains at the last scan
         self._notice = ResetNotice(parts.log.say, self._alarm, parts.resetter.refusal)
 
     def run(self) -> None:
@@ -131,7 +132,7 @@ class GuardianLoop:
                 if self._is_over():
                     return
                 self._turn(began_at)
-            except Exception as error:  # the top of the process: whatever fails, the deadline is held
+            except Exception as error:  # the top of the process: no error may cost a deadline
                 self._log.say(f"a turn of the guardian failed: {_where(error)}")
                 self._log.flush()
                 self._selector.select(_KILL_AGAIN_S)
@@ -187,7 +188,7 @@ class GuardianLoop:
                 svcnames = frozenset(svcname for _, svcname in order.services)
                 is_open = bool(self._left) or now < order.at(KILL_SHARE) or not self._watch.done
                 self._eyes.aim(svcnames, self._know.held if self._know is not None else {}, is_open)
-                if now < order.at(KILL_SHARE):  # later the kill itself tells, and comes first
+                if now < order.at(KILL_SHARE):  # later the kill itself finds them, and comes first
                     self._eyes.learn(svcnames)
             if now >= order.at(STOP_SHARE):
                 self._ended_well.update(
@@ -233,7 +234,7 @@ class GuardianLoop:
 
     def _note_ended(self, services: Sequence[Tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
-        for service, svcname in services:  # its checks may read stale files, or it may have none
+        for service, svcname in services:  # its checks may read stale files, or be missing
             self._note_end(svcname, service in self._ended_well)
         names = tuple(service for service, _ in services if service not in self._ended_well)
         if names:
@@ -291,7 +292,7 @@ class GuardianLoop:
         self._tell((end.service,), what, alarm=True)
 
     def _reset(self, deed: ResetNode, order: GuardOrder, now: float) -> None:
-        before = self._still_held  # the next look leaves out what is being killed
+        before = self._still_held  # the next scan omits services that are being killed
         gone = shown_gone(self._watch, self._look(order, now))
         held = {
             service: self._still_held.get(service) or before.get(service, ())
@@ -299,7 +300,7 @@ class GuardianLoop:
             if service not in gone
         }
         if not held:
-            return  # it ended since the look
+            return  # everything has stopped since the last scan
         why = reason(order, held, now)
         done = self._resetter.reset(f"{why}: reset")
         self._tell(deed.services, f"{why}: {done}", alarm=True)
@@ -329,7 +330,7 @@ class GuardianLoop:
                 self._still_held[service] = (*sight.things, *unseen)
         return seen
 
-    # -- what the daemon says -------------------------------------------------------------------------
+    # -- requests of the daemon -----------------------------------------------------------------------
 
     def _obey(self, connection: DaemonConnection, line: bytes) -> None:
         try:
@@ -346,7 +347,7 @@ class GuardianLoop:
             return self._greet(connection)
         if connection is not self._daemon:
             raise wire.WireError("no hello yet", request.number)
-        self._untold.clear()  # one that hung, and was killed, has not read what it was told
+        self._untold.clear()  # only now: a daemon that hung and was killed has not read the reports
         if isinstance(request, wire.Know):
             self._learn(request)
         elif isinstance(request, wire.Ordered):
@@ -386,7 +387,7 @@ class GuardianLoop:
         self._watch = ordered(self._watch, order)
         is_renewed = before is not None and before.services is order.services and order.until > before.until
         if is_renewed and not (was_ending or self._ended_well or self._inherited or self._is_ending):
-            return  # most are so: each beat of a node that runs something
+            return  # the common case: each heartbeat of a node that runs a service
         kept = {name for name, _ in order.services} if before is not None else set()
         if before is None or order.until > before.until:
             if was_ending:
@@ -400,14 +401,14 @@ class GuardianLoop:
         for name in [name for name in self._killing if name not in kept]:
             del self._killing[name]
         self._stops.drop_waiting(kept)
-        if before is not None and not self._rest_awaited:  # a new daemon has ended nothing of that yet
+        if before is not None and not self._rest_awaited:  # a new daemon has not stopped anything yet
             self._stops.call_off(_ended_by_daemon(before, order))
         if before is None or before.services != order.services:
             self._eyes.forget_others(frozenset(svcname for _, svcname in order.services))
             names = tuple(name for name, _ in order.services)
             self._log.say(f"guards {describe(names) or 'nothing'}, T = {order.timeout_s:g} s", hurry=False)
 
-    # -- what it says ---------------------------------------------------------------------------------
+    # -- reports to the daemon ------------------------------------------------------------------------
 
     def _tell(self, services: Tuple[str, ...], what: str, alarm: bool = False) -> None:
         self._log.say(what)

@@ -33,7 +33,7 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.started_mark import is_marked, set_ended, was_shown_gone
 from opensvc_hb.paths import Root
 
-PRIORITY = realtime.PRIORITY + 1  # above the daemon's: a daemon that spins is among what it ends
+PRIORITY = realtime.PRIORITY + 1  # above the daemon's, so that a spinning daemon cannot starve it
 READY = b"ready"
 
 
@@ -46,7 +46,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     place, descriptor, _known_by = sys.argv[1:] if arguments is None else arguments
     root, told = Root(Path(place)), int(descriptor)
     if os.fork():
-        return 0  # the daemon reaps this one, and the guardian is no child of it
+        return 0  # the daemon reaps this parent, so the guardian is not its child
     try:
         lock = take_lock(root)
         listener = listen(root) if lock is not None else None
@@ -67,7 +67,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     os.write(told, READY)
     os.close(told)
     loop.run()
-    # The kernel takes our locked memory back at our priority, which is 20 ms of a processor.
+    # The kernel frees our locked memory at our priority, which takes 20 ms of a processor.
     realtime.become_ordinary()
     log.say("nothing is guarded, and no daemon is connected: the guardian ends")
     log.close()
@@ -121,7 +121,7 @@ def holder(root: Root) -> int:
 def listen(root: Root) -> socket.socket:
     """Listen on the socket, to which only root can connect."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-    root.guardian_socket.unlink(missing_ok=True)  # the lock is ours: it is a dead guardian's
+    root.guardian_socket.unlink(missing_ok=True)  # we hold the lock, so a dead guardian left it
     before = os.umask(0o177)
     try:
         with_address(str(root.guardian_socket), listener.bind)

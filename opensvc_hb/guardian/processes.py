@@ -1,19 +1,17 @@
-"""Which processes belong to a service, and how are all of them ended at once?
+"""Finds the processes of a service, and kills all of them at once.
 
-A process is a service's when one of these says so; each finds some that the others cannot:
-- its environment has the marks that every action gives to what it starts (`ownership`);
-- it, or its session's leader, holds the lock of the service: an action under way;
-- it has the mark that a new environment leaves (`linux/lasting_mark`), as after `su -`;
-- systemd has it in a scope of an action of the service, also if it wrote its title over its environment;
-- its parent is one of these: what runs in a container has an environment of its own;
-- its control group is that of a container or a unit that the service declares;
-- libvirt says that it runs a virtual machine that the service declares.
+A process belongs to a service if one of these holds; each finds some that the others cannot. Its environment
+has the tags that every action passes on (`ownership`). It, or its session's leader, holds the service's lock,
+as a running action does. It has the tag that survives a new environment (`linux/lasting_mark`), as after `su
+-`. It is in the systemd scope of one of the service's actions, even if it has overwritten its environment
+with a title. Its parent is such a process: programs in a container have their own environment. Its control
+group is that of a declared container or unit. libvirt reports that it runs a declared virtual machine.
 
-Only /proc is read, and names of files in /run. Never a process of ours: process 1, this one, the daemon, and
-what they started for themselves; descent stops at them. Nor a helper of the whole node.
+Only /proc is read, and names of files in /run. Process 1, the guardian, the daemon, their helpers and helpers
+of the whole node never belong to a service; the search for descendants stops at them.
 
-Ending: all are stopped by SIGSTOP first, looked for again until there is no new one, and killed then, so
-that nothing forks away.
+To kill, all processes get SIGSTOP first, the search is repeated until it finds no new one, and only then
+SIGKILL follows, so that none escapes by forking.
 
 Runs in: the guardian process.
 """
@@ -42,9 +40,9 @@ from opensvc_hb.ownership import (
     scope_part,
 )
 
-ROUNDS_MAX = 4  # looks for what was forked meanwhile, before the kill
+ROUNDS_MAX = 4  # searches for newly forked processes before the kill
 _ROOT = f"{ROOT_MARK}=".encode()
-_OF_USERS = "/user.slice/"  # there everybody makes groups, and names them as he likes
+_OF_USERS = "/user.slice/"  # any user can create groups there, with any name
 # How an engine's control groups name a container, with any cgroup manager.
 _CONTAINER = re.compile(r"[0-9a-f]{64}")
 _SCOPE = re.compile(r"/opensvc-(.+)-\d+\.scope(?:/|$)", re.MULTILINE)
@@ -56,9 +54,9 @@ class ServiceProcess:
 
     process: Process
     svcname: str
-    stops: bool  # only a stop action runs it: it is no part of the instance
-    # the resource that began it, "" where nothing tells; None for an action, a unit or a container, which
-    # prove nothing of what the launchers have begun
+    stops: bool  # the process belongs to a stop action, not to the instance
+    # The resource that started the process; "" if unknown. None for an action, a unit or a container, which
+    # say nothing about what the start scripts have started.
     rid: Optional[str] = ""
 
     def __str__(self) -> str:
@@ -74,12 +72,12 @@ class ServiceProcesses:
 
     def __init__(
         self,
-        top: str,  # the root directory, as the marks name it
+        top: str,  # the root directory, as process tags name it
         lock_directory: str,
         has_scopes: bool,  # systemd runs this node, and this is its only root
         list_all: Callable[[], Processes] = list_processes,
         send: Callable[[Process, int], None] = signal_process,
-        runtime: str = "",  # where the agent notes the containers that it started, "" for nowhere
+        runtime: str = "",  # where the agent records the containers that it started; "" for nowhere
         earlier_locks: str = "",  # where an agent of release 0.1.0 has its locks, "" for nowhere
     ) -> None:
         self._top = top
@@ -153,7 +151,7 @@ class ServiceProcesses:
         withdraw(self._runtime, units)  # a status may have permitted a unit whose processes still lived
         return {svcname: tuple(several) for svcname, several in doomed.items()}
 
-    # -- marks ------------------------------------------------------------------------------------
+    # -- tags -------------------------------------------------------------------------------------
 
     def _mark(self, process: Process, lock: Optional[str]) -> Optional[_Mark]:
         """Return a process's service and resource, and whether it belongs to a stop action."""

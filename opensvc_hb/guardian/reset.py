@@ -1,19 +1,22 @@
-"""How is this node reset when something of an instance cannot be ended in time?
+"""Resets this node when an instance cannot be stopped in time.
 
-Four ways, chosen by `reset` and `watchdog` of hb.conf, and each one refused unless this process can prove
-that it
-would hit this very node and nothing else:
-- sysrq: the kernel reboots at once, without sync or unmount. What runs in a container, or under OSVC_ROOT,
-  shares its machine with others, and is refused.
-- watchdog: the device is opened and fed while something is guarded; the deed is not to feed it. It also
-  resets a machine that does not run this process any more.
-- process1: ends process 1 of this PID namespace, and with it all of the node. Only under OSVC_ROOT, and if
-  that process has `OPENSVC_HB_RESET=process1` in its environment: a machine's never does.
-- none: said in the log, not done.
+`reset` and `watchdog` in hb.conf choose one of four methods. Each is refused unless this process can prove
+that it would hit this very node and nothing else.
 
-Every way out of this process is a function of `Machine`, so that no test comes near a machine's own.
+sysrq: the kernel reboots at once, without sync or unmount. Refused in a container or under OSVC_ROOT, where
+the machine is shared with others.
 
-Runs in: the guardian process; for the resource monitor, which opens no watchdog, in the monitor thread.
+watchdog: the device is opened and fed while a service is guarded; to reset, the guardian stops feeding it.
+The device also resets a machine that no longer runs this process.
+
+process1: ends process 1 of this PID namespace, and with it the whole node. Only under OSVC_ROOT, and only if
+that process has `OPENSVC_HB_RESET=process1` in its environment, which a machine's never has.
+
+none: the reset is only logged.
+
+Every effect on the machine is a function of `Machine`, so that no test can reach the real ones.
+
+Runs in: the guardian process; for the resource monitor, which opens no watchdog, in the event loop.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ _REBOOT_RESTART = 0x01234567
 
 def _end_process_1() -> None:
     """End process 1 of this PID namespace. Source: reboot(2), pid_namespaces(7)."""
-    import ctypes  # the guardian process has it already; who only reads hb.conf needs it not
+    import ctypes  # imported late: modules that only read hb.conf do not need it
 
     library = ctypes.CDLL(None, use_errno=True)
     library.reboot(_REBOOT_RESTART)
@@ -123,7 +126,7 @@ class Resetter:
         self._watchdog.close()
         self._is_armed = True
 
-    # -- the deed -----------------------------------------------------------------------------------
+    # -- the reset ----------------------------------------------------------------------------------
 
     def refusal(self) -> str:
         """Return why the node would not be reset, "" if it would be."""
@@ -156,7 +159,7 @@ class Resetter:
             self._by_sysrq(why, b"b")
 
     def _by_sysrq(self, why: str, command: bytes) -> str:
-        with contextlib.suppress(OSError):  # the kernel's log is for people, the reset is not
+        with contextlib.suppress(OSError):  # a failed log line must not prevent the reset
             self._machine.write("/dev/kmsg", f"<2>opensvc-hb: {why}\n".encode())
         try:
             self._machine.write("/proc/sysrq-trigger", command)
@@ -172,7 +175,7 @@ class Resetter:
             refused = f"reboot: {error.strerror or error}"
         return f"the node is not reset: {refused}"
 
-    # -- what must be certain -------------------------------------------------------------------------
+    # -- safety checks --------------------------------------------------------------------------------
 
     def _refuses_the_machine(self) -> str:
         """Return why the machine must not be reset; "" if this node is the whole machine."""

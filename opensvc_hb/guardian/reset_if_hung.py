@@ -49,7 +49,7 @@ class LastResort:
             self._pid = 0
 
     def _wait(self, at: float, guardian: int) -> None:
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # who comes after the guardian has its own
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # the next guardian forks its own
         close_all()
         while os.getppid() == guardian:
             left_s = at - self._clock()

@@ -18,7 +18,7 @@ from opensvc_hb.guardian.wire import LINE_BYTES_MAX, Answer, Refusal, encode
 from opensvc_hb.linux.lines import Channel
 
 CONNECTIONS_MAX = 8
-# Short beside `guardian/supervisor.ANSWER_WITHIN_S`: who is not answered by then kills this process.
+# Much shorter than `guardian/supervisor.ANSWER_WITHIN_S`, after which an unanswered daemon kills us.
 ACCEPT_PAUSE_S = 0.1
 _UNSENT_BYTES_MAX = 1 << 20
 _CREDENTIALS = struct.Struct("3i")
@@ -63,7 +63,7 @@ class Door:
 
     def work(self, now: float) -> None:
         if self._accept_again_at is not None and now >= self._accept_again_at:
-            self._accept_again_at = now + ACCEPT_PAUSE_S  # if that fails, too
+            self._accept_again_at = now + ACCEPT_PAUSE_S  # in case `register` fails too
             self._selector.register(self._listener, selectors.EVENT_READ, self._accept)
             self._accept_again_at = None
 
@@ -88,7 +88,7 @@ class Door:
         try:
             end, _ = self._listener.accept()
         except (BlockingIOError, ConnectionError):
-            return  # it has gone again
+            return  # the client has disconnected already
         except OSError:
             # Out of descriptors or memory: the daemon waits in the queue. Trying at once would spin.
             self._selector.unregister(self._listener)
@@ -101,7 +101,7 @@ class Door:
             return
         connection = DaemonConnection(end, pid)
         self._selector.register(connection, selectors.EVENT_READ, lambda: self._read(connection))
-        self._connections.append(connection)  # not before: if that fails, it is none of ours
+        self._connections.append(connection)  # last, so that a failed `register` leaves no entry
 
     def _read(self, connection: DaemonConnection) -> None:
         while connection in self._connections:
@@ -120,7 +120,7 @@ class Door:
     def _send(self, connection: DaemonConnection) -> None:
         if connection not in self._connections:
             return
-        connection.flush()  # one that is broken is not closed here: its last orders may still be unread
+        connection.flush()  # a broken connection stays open here: its last orders may still be unread
         if connection.waiting_bytes > _UNSENT_BYTES_MAX:
             self.close(connection)
             return

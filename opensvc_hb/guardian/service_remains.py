@@ -22,11 +22,11 @@ _UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)
 
 
 class InstanceSight(NamedTuple):
-    """What is seen of one service."""
+    """The remains of one service on this node."""
 
-    things: Tuple[object, ...] = ()  # what of it is here
-    unseen: Tuple[str, ...] = ()  # what may be here unless a stop has succeeded
-    # lives, acts: whether a process of it is here, and one of a stop action
+    things: Tuple[object, ...] = ()  # the holdings and processes that are still here
+    unseen: Tuple[str, ...] = ()  # resources that may still be here unless a stop has succeeded
+    # whether a process of the service is alive, and whether a process of a stop action is
     lives: bool = False
     acts: bool = False
 
@@ -125,7 +125,7 @@ class Eyes:
                 yield f"perhaps what others began for {thing.name or 'its script'}"
             elif thing.kind in CONTAINER_KINDS:
                 found = self._containers.answer.get(thing)
-                if found is None or self._containers.asked_at < since:  # a client may have made another one
+                if found is None or self._containers.asked_at < since:  # a new container may exist since
                     yield f"perhaps {thing}, whose engine has not answered"
                 elif any(each.restarts for each in found):
                     yield f"{thing}, which its engine restarts"

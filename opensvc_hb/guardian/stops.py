@@ -1,8 +1,8 @@
 """The guardian's children: its stop actions, and the writer of its log. None is ever waited for.
 
-A stop action is the command that the daemon named, in a session of its own, as an ordinary process. Reading
-the program from disk is the child's matter: where that disk hangs, the child hangs. Many services are
-stopped some at a time, in the order of their deadlines. The log is written by a child, too.
+A stop action is the command that the daemon named, run as an ordinary process in its own session. The child
+reads the program from disk, so a hung disk hangs only the child. Many services are stopped a few at a time,
+in the order of their deadlines. A child also writes the log.
 
 Runs in: the guardian process.
 """
@@ -26,7 +26,7 @@ from opensvc_hb.ownership import STOP_ACTION, marks_of
 STOPS_MAX = 32  # stop actions at a time: most of them wait for a script
 OUTPUT_BYTES_MAX = 8192
 LOG_BYTES_MAX = 1 << 20
-LINGER_S = 0.25  # for so long a line that is no hurry waits for others
+LINGER_S = 0.25  # how long a line that is not urgent waits to be batched with others
 _LINES_MAX = 2000
 _READ_BYTES = 4096
 
@@ -104,11 +104,12 @@ class Stops:
     def work(self, know: Know) -> None:
         """Kill stop actions that have timed out, and start queued ones up to `STOPS_MAX`."""
         now = self._clock()
-        # Those whose end nobody is told of; one that hangs in the kernel is asked again, not waited for.
+        # Reap killed children whose exit nobody awaits. A child that hangs in the kernel is polled again
+        # later.
         self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
         for stop in self._running.values():
             if now >= stop.end_at:
-                stop.end_at = now + 1.0  # asked again: one in the kernel dies late
+                stop.end_at = now + 1.0  # kill again then: a process in the kernel dies late
                 _kill(stop.pid)
         while self._queue and len(self._running) < STOPS_MAX:
             self._begin(self._queue.popleft(), know)
@@ -166,7 +167,7 @@ class Stops:
         _, wait_status = os.waitpid(stop.pid, 0)
         self._on_output(stop)
         if stop.output >= 0:
-            self._close_output(stop)  # what it left behind may hold its end for ever
+            self._close_output(stop)  # a leftover process may keep the pipe open for ever
         self._selector.unregister(stop.handle)
         os.close(stop.handle)
         del self._running[stop.pid]
@@ -218,8 +219,8 @@ def close_all() -> None:
     """Close all descriptors above 2, so that a hung child cannot keep the guardian's lock and socket."""
     try:
         end = max(int(name) for name in os.listdir("/proc/self/fd")) + 1  # noqa: PTH208  # names only
-    except OSError:  # none is free to look: then all up to the limit are open
-        end = os.sysconf("SC_OPEN_MAX")  # else it may be a thousand million, closed one after the other
+    except OSError:  # no descriptor is free for the listing, so all up to the limit are open
+        end = os.sysconf("SC_OPEN_MAX")  # only then: the limit may be a billion, closed one by one
     os.closerange(3, end)
 
 
@@ -278,7 +279,7 @@ class Log:
             self._handle = os.pidfd_open(self._pid)
             self._selector.register(self._handle, selectors.EVENT_READ, self._on_end)
         except OSError:
-            self._close_handle()  # the child still writes: the next flush asks whether it has ended
+            self._close_handle()  # the child still writes; the next flush polls for its exit
 
     def _on_end(self) -> None:
         os.waitpid(self._pid, 0)

@@ -1,13 +1,13 @@
-"""The guardian thread: finds or starts this root's guardian, and hears what it says.
+"""The guardian thread: finds or starts this root's guardian, and reads its messages.
 
-A new daemon first asks for the guardian that is there, whose order is the deadline that it inherits. One
-that runs from another installation of the package hands its order to a new one. One that is gone, or does
-not answer, is replaced, and the monitor sends the new one its order (`guardian.Guardian`).
+A new daemon first connects to the running guardian, whose order is the deadline that the daemon inherits. A
+guardian from another installation of the package hands its order to a new one. A guardian that is gone, or
+does not answer, is replaced, and the event loop sends the new one its order (`client.Guardian`).
 
-The guardian has a session of its own, and under systemd a scope: no unit, so that a node under its own root
-directory has the same one way.
+The guardian has its own session, and under systemd a scope. It is no unit, so that a node under its own root
+directory works the same way.
 
-Runs in: guardian thread; the first `reach` in the main thread, before the monitor runs.
+Runs in: guardian thread; the first `connect_or_start` in the main thread, before the event loop runs.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from opensvc_hb.paths import Root
 log = logging.getLogger("guardian")
 
 MODULE = "opensvc_hb.guardian.process"
-# A word in its command line by which the daemon of any release knows a guardian, and dares to end it.
+# An argument in the guardian's command line. A daemon of any release kills only a process that has it.
 KNOWN_BY = "opensvc_hb.daemon.guardian_process"
 READY = b"ready"
 THREAD_NAME = "guardian"
@@ -57,7 +57,7 @@ _CREDENTIALS = struct.Struct("3i")
 
 
 class TakesNews(Protocol):
-    """Where events go: the monitor thread's queue."""
+    """Where events go: the event loop's queue."""
 
     def put(self, item: Union[Reached, GuardianActed], /) -> None: ...
 
@@ -67,9 +67,9 @@ class FoundGuardian:
     """A guardian that answered."""
 
     connection: GuardianConnection
-    order: Optional[GuardOrder]  # what it holds, None for nothing
-    acted: Tuple[wire.Acted, ...]  # what it did while no daemon listened
-    ending: bool = False  # whether it was ending something, and does so still
+    order: Optional[GuardOrder]  # the order in force, None if there is none
+    acted: Tuple[wire.Acted, ...]  # the guardian's actions while no daemon was connected
+    ending: bool = False  # a stop or a kill by the guardian is still under way
 
     @property
     def lease(self) -> Tuple[Optional[float], float, Tuple[Tuple[str, str], ...]]:
@@ -84,7 +84,7 @@ class GuardianKeeper:
     def __init__(
         self,
         root: Root,
-        environment: Mapping[str, str],  # variables for the guardian, without marks of services
+        environment: Mapping[str, str],  # variables for the guardian, without tags of services
         inbox: TakesNews,  # takes `Reached` and `GuardianActed`
         # moves the guardian's process into a scope of its own, and returns "" or why not; None without
         # systemd
@@ -133,7 +133,7 @@ class GuardianKeeper:
             except Exception as error:  # the top of the thread: nobody else looks for a guardian
                 log.exception("the guardian thread failed; it looks for a guardian again")
                 found = f"{type(error).__name__}: {error}"
-                self._closing.wait(_PAUSE_FIRST_S)  # what fails at once, again and again, must not spin
+                self._closing.wait(_PAUSE_FIRST_S)  # a failure that repeats at once must not spin
         if isinstance(found, FoundGuardian):
             found.connection.end.close()
 
@@ -146,7 +146,7 @@ class GuardianKeeper:
                 for acted in found.acted:
                     self._inbox.put(GuardianActed(acted.services, acted.what, acted.alarm))
             self._pause_s = _PAUSE_FIRST_S
-            self._why = f"the guardian, process {found.connection.pid}, was given up"  # if hearing it fails
+            self._why = f"the guardian, process {found.connection.pid}, was given up"  # if `_listen` raises
             self._why = f"the guardian, process {found.connection.pid}, {self._listen(found.connection)}"
             if not self._closing.is_set():
                 log.error("%s", self._why)
@@ -220,11 +220,11 @@ class GuardianKeeper:
                 log.info("the guardian, process %d, is of an earlier installation: it is replaced", found.pid)
                 inherited, acted = found.order, found.acted
             if isinstance(found, _Unanswered) and not found.asked:
-                return found.problem  # it may be well: the want is ours, and nothing to kill it for
+                return found.problem  # our own failure: the guardian may be healthy, so do not kill it
             problem = problem or found.problem
             if attempt == ATTEMPTS - 1 or (attempt and boottime() >= give_up_at):
                 break
-            # One that has the lock and no socket cannot be asked; it may also just be starting.
+            # A guardian with the lock but no socket cannot be queried; it may just be starting.
             pid = found.pid or (self._holder() if attempt > 1 else 0)
             if pid:
                 self._kill(pid)
@@ -240,7 +240,7 @@ class GuardianKeeper:
             try:
                 answer = wire.Rested() if line is None else wire.read_answer(line)
             except wire.WireError:
-                break  # told, and seen to, by the thread that listens next
+                break  # the thread that listens next reports and handles that
             if isinstance(answer, wire.Acted):
                 acted.append(answer)
             found = replace(found, ending=not isinstance(answer, wire.Rested))
@@ -290,7 +290,7 @@ class GuardianKeeper:
                 end.settimeout(None)
                 return FoundGuardian(found.connection, order, found.acted)
         except (OSError, wire.WireError):
-            pass  # said below
+            pass  # reported below
         end.close()
         return _Unanswered(found.connection.pid, "a new guardian did not take the order of the one before it")
 
@@ -300,7 +300,8 @@ class GuardianKeeper:
         except OSError as error:
             return f"cannot start the guardian: {error}"
         try:
-            # Nothing of the site or the environment is imported: small, and the same everywhere.
+            # -S -E: ignore site packages and PYTHON* variables, so the process is small and the same
+            # everywhere.
             arguments = [sys.executable, "-S", "-E", "-m", MODULE, str(self._root.top), str(tell), KNOWN_BY]
             starter = start_program(arguments, [tell], self._environment)
         except OSError as error:
@@ -345,7 +346,7 @@ class GuardianKeeper:
         try:
             words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
             if KNOWN_BY.encode() not in words or str(self._root.top).encode() not in words:
-                return  # it has ended, and its number is another's
+                return  # the guardian has exited, and its pid was reused
             signal.pidfd_send_signal(handle, signal.SIGKILL)
             poll = select.poll()
             poll.register(handle, select.POLLIN)

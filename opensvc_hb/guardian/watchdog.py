@@ -28,7 +28,7 @@ from typing import Callable, NamedTuple, Optional, Tuple
 
 from opensvc_hb.linux.kernel_files import text_of
 
-# A device with a longer time than this share of T is not fed in time for a lease that is renewed late.
+# A device timeout above this share of T protects nothing: a lease that is renewed late would miss its feed.
 PROTECTS_SHARE = 0.5
 _FEEDS_PER_TIMEOUT = 20  # so that it fires between 0.95 T and T
 _FEEDS_PER_DEVICE_TIME = 4
@@ -88,9 +88,9 @@ class WatchdogDevice:
 
     facts: Callable[[str], Facts] = read_facts
     open: Callable[[str], int] = lambda path: os.open(path, os.O_WRONLY | os.O_CLOEXEC)
-    # raises OSError for a time that the device refuses
+    # raises OSError for a timeout that the device refuses
     set_timeout: Callable[[int, int], None] = _set_timeout
-    # returns the time that the device has, whatever it was asked for
+    # returns the timeout in force, which may differ from the requested one
     timeout: Callable[[int], int] = _get_timeout
     write: Callable[[int, bytes], int] = os.write
     close: Callable[[int], None] = os.close
@@ -113,7 +113,7 @@ class Watchdog:
         self._timeout_s = 0.0
         self._waits_s = 0
         self._period_s = 0.0
-        # When `feed` wants to be called next, clock seconds; None for never.
+        # When `feed` is due next, in clock seconds; None for never.
         self.feed_at: Optional[float] = None
 
     @property
@@ -147,13 +147,13 @@ class Watchdog:
         granted_s = 0
         for asked_s in (*range(most_s, 0, -1), *range(most_s + 1, _LONGEST_ASKED_S + 1)):
             if granted_s and asked_s > most_s:
-                break  # it rounds up what is shorter
+                break  # the device rounds shorter timeouts up
             try:
                 self._device.set_timeout(self._descriptor, asked_s)
             except OSError as error:
                 if error.errno == errno.EINVAL:
                     continue
-                break  # a device with one time alone
+                break  # the device has a fixed timeout
             granted_s = self._device.timeout(self._descriptor)
             if granted_s <= most_s:
                 break
@@ -170,7 +170,7 @@ class Watchdog:
             and _protects(self._waits_s, self._timeout_s)
         ):
             return
-        with contextlib.suppress(OSError):  # a device that takes no food resets the node: its promise
+        with contextlib.suppress(OSError):  # if the write fails, the device resets the node, as it should
             self._device.write(self._descriptor, b"\0")
 
     def starve(self) -> None:

@@ -1,9 +1,10 @@
-"""What the daemon and the guardian say to each other: one JSON object per line, versioned.
+"""The messages between the daemon and the guardian: one JSON object per line, versioned.
 
-The daemon says `hello`, then what the guardian must know (`Know`), then orders. Each line but
-`hello` has a number and is answered by `Done` or `Refusal`; `Acted` and `Rested` come unasked. The two may
-be of different installations (an upgrade replaces the daemon first), so every line names the
-version, and a line that is wrong in anything is refused as a whole and changes nothing.
+The daemon sends `Hello`, then the guardian's configuration (`Know`), then orders. Each request but `Hello`
+has a number, and is answered by `Done` or `Refusal`; `Acted` and `Rested` come unrequested. The two processes
+may be of different installations (an upgrade replaces the daemon first), so every line names the version, and
+the names of these classes and fields never change. An invalid line is refused as a whole, and changes
+nothing.
 
 Times are seconds of CLOCK_BOOTTIME. Pure; used by both sides.
 """
@@ -32,12 +33,12 @@ class Know:
     """The configuration that the guardian needs in order to act; replaces the previous one."""
 
     number: int
-    stop: Tuple[str, ...]  # command of a stop action; the word `SERVICE_PLACE` in it stands for the service
+    stop: Tuple[str, ...]  # argv of a stop action; `SERVICE_PLACEHOLDER` stands for the svcname
     directory: str
     environment: Mapping[str, str]
     reset: str
     watchdog: str = ""
-    # by service (svcname), what it may hold
+    # by svcname: the resources that the service may hold
     held: Mapping[str, Tuple[Holding, ...]] = field(default_factory=dict)
 
 
@@ -79,8 +80,8 @@ class Greeting:
     pid: int
     release: str
     order: Optional[GuardOrder]  # the order in force, None when there never was one
-    acted: Tuple[Acted, ...] = ()  # what it did since a daemon last sent a line, oldest first
-    ending: bool = False  # whether a stop action or a kill of its own is under way; `Rested` follows
+    acted: Tuple[Acted, ...] = ()  # the guardian's actions since a daemon last sent a line, oldest first
+    ending: bool = False  # a stop action or a kill by the guardian is under way; `Rested` follows
 
 
 @dataclass(frozen=True)

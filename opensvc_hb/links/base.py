@@ -1,9 +1,9 @@
-"""All links of this node: a sending thread for each own line, a listening thread for each other one.
+"""All links of this node: a sending thread for each of its own lines, a listening thread for each other line.
 
 A beat goes from `send` to a mailbox (`sender`, `slot_sender`), where the codec seals it, and to a carrier
 (`net`, `unicast`, `dio`, `disk`, `etcd`). On the other node a carrier gives it to `listener`, where the codec
-opens it, and it becomes an event for the monitor. `link_ends` chooses codecs and threads. Only `close` waits
-for a thread.
+opens it, and it becomes an event for the event loop. `link_ends` chooses codecs and threads. Only `close`
+waits for a thread.
 
 Runs in: the thread that owns the object; the threads that it starts report by events only.
 """
@@ -46,7 +46,7 @@ def etcd_carriers(
     access: Access, memories: Optional[Memories] = None, config: Optional[Config] = None
 ) -> Mapping[LinkType, CarrierMaker]:
     """Return the factory of etcd carriers; the etcd module is imported only when it is needed."""
-    # `config`: of this node; without it a carrier stands alone.
+    # `config`: this node's configuration; without it a carrier knows no other link.
     distrust_s = 0.0 if config is None else config.longest_timeout_s
     links = () if config is None else config.links
 
@@ -68,7 +68,7 @@ def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, Carrie
     }
 
 
-# Every link type: a new one is a carrier and a line here (and a word in the monitor file).
+# Every link type. A new type needs a carrier, a line here, and a name in the monitor file.
 CARRIERS: Mapping[LinkType, CarrierMaker] = MappingProxyType(
     {
         LinkType.NET: NetCarrier,
@@ -84,15 +84,15 @@ class Links:
 
     def __init__(
         self,
-        # its links, the protocol on them, and which node this is; of its services, their order
+        # gives the links, their protocol, this node's name, and the order of its services
         config: Config,
         keyring: Keyring,  # seals and opens the beats
         # the highest incarnation accepted from each node so far: lower ones are replays
         floors: Mapping[str, int],
         put: PutEvent,  # takes every event, at once; called from the links' threads
         clock: Clock,  # seconds of CLOCK_BOOTTIME
-        carriers: Mapping[LinkType, CarrierMaker] = CARRIERS,  # what to make for each link type
-        # this node as the C program's structures describe it; None for the machine we run on
+        carriers: Mapping[LinkType, CarrierMaker] = CARRIERS,  # the factory for each link type
+        # this node as OpenHA packets describe it; None for the machine we run on
         host: Optional[Host] = None,
         # returns why the disk of a link of ours must not be written, "" when it may
         objection: Callable[[Link], str] = lambda _link: "",
@@ -188,9 +188,9 @@ class Links:
 
     def ask(self, token: int) -> Tuple[str, ...]:
         """Ask every listener for `LinkDrained(token)`; return the ids of the links asked."""
-        # A link that hangs does not answer: who waits for all of them needs a limit.
+        # A link that hangs does not answer, so the caller needs a time limit.
         for listener in sorted(self._listeners, key=lambda each: not isinstance(each, SlotListener)):
-            listener.ask(token)  # who has to read a disk first: it takes the longest
+            listener.ask(token)  # slot listeners first: a read of the disk takes the longest
         return tuple(listener.link.id for listener in self._listeners)
 
     def counters(self) -> Tuple[LinkCounters, ...]:
@@ -209,7 +209,7 @@ class Links:
 
     def close(self, timeout_s: float) -> Tuple[str, ...]:
         """Stop the threads; return the ids of the links whose thread hangs beyond `timeout_s`."""
-        # What was offered just before is still sent where the path does not hang.
+        # A beat that was queued just before is still sent, unless its link hangs.
         self._end_own_lines()
         for thread in self._threads:
             thread.stop()

@@ -30,13 +30,13 @@ _LINK_HEARD = struct.Struct("!IQ")
 # The flags that are fields of `Beat`.
 _FLAGS = {"left": 0x01, "knows_wishes": 0x02, "ails": 0x04, "calls": 0x08, "warns": 0x10, "looks": 0x80}
 _TAKEN = 0x20
-_UNSEEN = 0x40  # the lease of each node named was had; of some node named is not seen
-# No node has this name. Where such a flag is not so of all nodes named, its incarnation has a bit for each
-# whose lease was had, its sequence one for each whose lease is not seen, the first node's lowest. Who does
-# not know it goes by the flags, and believes no more than is so.
+_UNSEEN = 0x40  # set if true of any listed peer; the flag above, if true of all
+# A name that no node can have. If the two flags differ between the listed peers, an ack with this name has
+# one bit for each peer, the first peer's lowest: `lease_acquired` in its incarnation, `slot_unreadable` in
+# its sequence. An older release reads only the flags, which err on the safe side.
 _LEASES = "  "
-# No node has this name. Its incarnation and sequence are `Beat.opens`, with zeros behind; its digest is
-# `Beat.cards`: 20 bytes, and 6 for each card. Its one link heard has `Beat.at`, in milliseconds.
+# Another impossible name. This ack carries `Beat.key_fingerprints` in its incarnation and sequence (padded
+# with zeros), `Beat.mac_addresses` as its digest, and `Beat.sent_at`, in milliseconds, in its only link.
 _KEYS = " "
 
 

@@ -34,30 +34,30 @@ class Arrival:
     """A sealed datagram that arrived."""
 
     datagram: bytes
-    # it was there before we looked for the first time, so it tells nothing of the present: to be
-    # remembered, never to be taken for a beat
+    # the content predates our first read, so it proves nothing about the present: it is remembered, but never
+    # counts as a beat
     is_baseline: bool = False
-    age_s: float = 0.0  # it arrived on this node so long before it was read; 0 where that is not known
+    age_s: float = 0.0  # seconds between its arrival on this node and the read; 0 if unknown
 
 
 class Stranger(enum.Flag):
     """Kinds of foreign datagrams that can be dropped in addition to plain junk."""
 
     NONE = 0
-    # A beat of another cluster's that names the line's node and this line: our key differs from its.
+    # A beat with this link's tag and node name, but another cluster's tag: the peer has a different key.
     NAMESAKE = enum.auto()
-    STRUCTURE = enum.auto()  # OpenHA's structure, where it is not understood
+    STRUCTURE = enum.auto()  # an OpenHA packet, on a link that accepts only native beats
 
 
 @dataclass(frozen=True)
 class CarrierFormat:
     """What the heartbeat format requires of a carrier; the defaults are for native heartbeats."""
 
-    # how many blocks of a disk a slot takes, all of them read and written at once
+    # the slot's size in disk blocks, all of which are read and written at once
     slot_blocks: int = SLOT_BLOCKS
     neighbours: Tuple[Extent, ...] = ()  # the other slots of the same device
-    has_own_port: bool = False  # a multicast sender's datagrams leave from the port that they go to
-    has_structures: bool = False  # OpenHA's structures are understood
+    has_own_port: bool = False  # a multicast sender uses the destination port as its source port
+    has_structures: bool = False  # OpenHA packets are accepted
 
 
 NATIVE_SHAPE = CarrierFormat()
@@ -71,7 +71,7 @@ class LinkEnd(ABC):
     note = ""  # see `LinkCounters.note`
 
     # `link`: the line of the monitor file. `cluster_tag`: 8 bytes naming our cluster, for carriers that
-    # look at what they find. `shape`: what the format of the beats asks.
+    # inspect content. `wire_format`: the requirements of the heartbeat format.
     def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
         self.link = link
         self.cluster_tag = cluster_tag
@@ -89,7 +89,7 @@ class LinkEnd(ABC):
 class Carrier(LinkEnd):
     """An end that carries datagrams."""
 
-    backlog_max = 1  # so many reads hand over everything that had arrived before the first of them
+    backlog_max = 1  # this many reads are enough to fetch everything that had arrived before the first one
 
     refresh_every_s: Optional[float] = None  # how often a listener calls `refresh`; None for never
 
@@ -107,7 +107,7 @@ class Carrier(LinkEnd):
 
     def refuse(self, strangers: Optional[Stranger]) -> int:
         """Drop junk and these kinds of datagrams from now on, if the carrier can do so at no cost."""
-        # None gives it everything again. Returns how many were refused so since the call before.
+        # None removes the filter. Returns how many datagrams were dropped since the previous call.
         return 0
 
     def refresh(self) -> None:
@@ -122,10 +122,10 @@ class SlotCarrier(LinkEnd):
 
     limit_bytes = DATA_BYTES
 
-    # A slot is written this soon after its beat on a network was read: on most disks. It is looked at then,
-    # once: what it shows is as old as that beat, whenever that is seen (`core/arrival`, within its bounds).
-    # One that is written later is looked for again, after a pause as long and then ones twice as long,
-    # until so much later. Then the next read that is due shows it.
+    # On most disks a slot is written within `write_delay_s` after its beat arrived on a network, so it is
+    # read then; the content counts as old as that beat (`core/arrival`). If the write is not there yet, the
+    # slot is read again, after pauses that start at that length and double, for up to `late_write_s`. After
+    # that the next regular read finds it.
     written_in_s = 0.004
 
     late_in_s = 0.016
@@ -133,9 +133,9 @@ class SlotCarrier(LinkEnd):
     def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
         super().__init__(link, cluster_tag, shape)
         self.slot_bytes = shape.slot_blocks * BLOCK_BYTES
-        # How often a listener looks.
+        # A listener's poll interval.
         self.reads_every_s = min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S)
-        # How long a piece of a table must stand: two looks of the slowest reader see it at least once.
+        # How long each piece of a table stays in the slot: two poll intervals, so that every reader sees it.
         self.piece_pause_s = 2 * self.reads_every_s
 
     @abstractmethod

@@ -53,7 +53,7 @@ class CipherError(Exception):
 
 def derive(secret: bytes, info: bytes) -> Cipher:
     """Return the cipher whose key is derived from a secret for one purpose, by HKDF-SHA256."""
-    # The first block of 32 bytes is all that HKDF is asked for: one HMAC each to extract and to expand.
+    # Only the first 32 bytes of HKDF's output are needed: one HMAC to extract, and one to expand.
     extracted = hmac.digest(bytes(KEY_BYTES), secret, "sha256")
     return maker()(hmac.digest(extracted, info + b"\x01", "sha256"))
 
@@ -70,10 +70,10 @@ def maker() -> Callable[[bytes], Cipher]:
 
 def load_openssl() -> Any:
     """Load the OpenSSL library that hashlib uses, and test it with a known example."""
-    # Raises ImportError, OSError, AttributeError: there is none to be found. Raises CipherError: it does
-    # not do what it should.
-    # A symbol is looked for in the file and in what it was linked with, whatever name that has here.
-    # The calls take microseconds, so other threads wait meanwhile, instead of for their turn after each.
+    # Raises ImportError, OSError or AttributeError if there is no such library, and CipherError if it fails
+    # the test. Symbols are searched in `_hashlib` and the libraries that it is linked with, whatever their
+    # names. PyDLL keeps the GIL: the calls take microseconds, and getting the GIL back after each would take
+    # longer.
     library = ctypes.PyDLL(importlib.import_module("_hashlib").__file__)
     pointer, number = ctypes.c_void_p, ctypes.c_int
     length = ctypes.POINTER(number)
@@ -128,7 +128,7 @@ class OpenSsl:
         self._check(self._library.EVP_CIPHER_CTX_ctrl(context, _SET_TAG, TAG_BYTES, self._tag))
         if self._library.EVP_CipherFinal_ex(context, self._tag, self._length) > 0:
             return plain
-        self._library.ERR_clear_error()  # this thread's list, which others may read
+        self._library.ERR_clear_error()  # the error queue is per thread, and other code may read it
         return None
 
     def _begin(self, nonce: bytes, clear: bytes, seals: bool) -> int:

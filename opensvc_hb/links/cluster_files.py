@@ -42,9 +42,9 @@ from opensvc_hb.text_file import cannot_be, columns_of, read, stranger
 TIMEOUT_MIN_S = 0.2
 TIMEOUT_MAX_S = 3600.0
 NODE_NAME_MAX_BYTES = 127
-NODES_MAX = 64  # a beat has a bit for each, in a number of 64
+NODES_MAX = 64  # a beat has one bit for each node, in a 64-bit number
 
-_CARD_BYTES = 6  # of a line on a network, see `Beat.cards`
+_CARD_BYTES = 6  # for each network link, see `Beat.mac_addresses`
 
 _COLUMNS = {
     **dict.fromkeys((LinkType.NET, LinkType.UNICAST), "node type interface address port timeout"),
@@ -106,11 +106,11 @@ def read_nodes(path: Path) -> Tuple[str, ...]:
 
 
 def read_monitor(path: Path, nodes: Sequence[str]) -> Tuple[Link, ...]:
-    # Raises ConfigurationErrors: the file is missing, or has wrong lines, or lines that do not go together.
+    # Raises ConfigurationErrors: the file is missing, or has invalid or conflicting lines.
     errors: List[ConfigurationError] = []
     parsed = (_parse_link(line, nodes) for line in _read_lines(path, errors))
     links = [link for link in parsed if link is not None]
-    # A node whose only line is wrong has been told so: say nothing more about it.
+    # If a node's only line is invalid, that error is enough: do not also report a node without links.
     if not errors:
         errors.extend(_silent_nodes(str(path), links, nodes))
     errors.extend(_clashes(str(path), links))
@@ -123,11 +123,10 @@ def read_monitor(path: Path, nodes: Sequence[str]) -> Tuple[Link, ...]:
 
 def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping[str, Service]) -> bytes:
     """Return a digest (`DIGEST_BYTES` long) of the configuration that must be equal on all nodes."""
-    # The order of lines, comments and time limits of actions do not count, nor do services of one node
-    # alone, which no other knows; the order of the nodes of a service does, since it makes the primary. So
-    # does which of several slots of a node is its first: that one carries its lease. Of more than two nodes
-    # each has services that others do not know: there the marks of the services' files tell whether two
-    # nodes agree (`Service.file`).
+    # Not counted: the order of lines, comments, time limits of actions, and services of only one node.
+    # Counted: the order of a service's nodes, which makes the primary, and which slot of a node is its first,
+    # which carries the lease. With more than two nodes, each has services that others do not know; the
+    # digests of the services' files (`Service.file`) then show whether two nodes agree.
     lines = [f"node {name}" for name in sorted(nodes)]
     lines += sorted(f"link {link.node} {link.id} {link.timeout_s!r}" for link in links)
     lines += [f"lease {name} {first}" for name in sorted(nodes) if (first := _odd_first_slot(name, links))]
@@ -221,7 +220,7 @@ def _parse_urls(line: _Line, urls_text: str) -> str:
         found = _URL.fullmatch(text.lower())
         port = (found[3] or _ETCD_PORT) if found else ""
         if "@" in text:
-            # not shown: what stands there may be a password
+            # the URL is not shown, because it may contain a password
             line.refuse("url", "names a user: user and password belong into [etcd] of hb.conf")
         elif found is None or not 1 <= int(port[1:]) <= 65535:
             line.refuse("url", f"{text!r} is not one, such as https://vote.example.com:2379")
@@ -297,8 +296,8 @@ def _silent_nodes(path: str, links: Sequence[Link], nodes: Sequence[str]) -> Lis
 
 def _unnamed(path: str, links: Sequence[Link], nodes: Sequence[str]) -> List[ConfigurationError]:
     """Return an error if heartbeats have no room to list so many nodes, given their names and links."""
-    # Three beats in a row name all others: a third of a timeout, while permissions last for longer
-    # (`core/membership`).
+    # Three beats in a row must acknowledge all peers. They take a third of a timeout, and a permission lasts
+    # longer (`core/membership`).
     if len(nodes) < 3:
         return []
     from opensvc_hb.links.beat_bytes import hearing_bytes
@@ -338,7 +337,7 @@ def _clashes(path: str, links: Sequence[Link]) -> List[ConfigurationError]:
     for link in links:
         if link.type.is_disk:
             place = int(link.address) // SLOT_BLOCKS
-            # two slots that overlap begin in the same stretch of a slot's length, or in neighbours
+            # two slots that overlap begin in the same bucket of one slot's length, or in adjacent ones
             near = [slots.get((link.device, place + step)) for step in (-1, 0, 1)]
             taken = [before for before in near if before is not None and slots_overlap(link, before)]
             if taken:
@@ -363,7 +362,7 @@ def _clashes(path: str, links: Sequence[Link]) -> List[ConfigurationError]:
 
 def overlap_error(path: str, link: Link, before: Link, blocks: int = SLOT_BLOCKS) -> ConfigurationError:
     """Return the error of a slot that overlaps the slot of an earlier line."""
-    # `blocks`: how many the first slot of the two takes.
+    # `blocks`: the size of the lower of the two slots.
     same = f" ({before.device} is the same device)" if link.device != before.device else ""
     return ConfigurationError(
         path,

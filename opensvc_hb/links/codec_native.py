@@ -60,10 +60,11 @@ if TYPE_CHECKING:
 MAGIC = b"OSHB"
 FORMAT_VERSION = 1
 DATAGRAM_MAX_BYTES = 1200
-# So much of a table has room beside the longest head: else it would take hundreds of datagrams.
+# Room that the longest head must leave for a piece of the table; else a table could take hundreds of
+# datagrams.
 PIECE_MIN_BYTES = 256
 SESSION_BYTES = 16
-MIXED_BITS = 30  # the 34 before them count 50 datagrams a second for ten years
+MIXED_BITS = 30  # the counter's other 34 bits last ten years at 50 datagrams a second
 SESSIONS_MAX = 16  # derived keys kept by an opener: a peer's sessions follow each other, so a few are enough
 
 _CLEAR = struct.Struct("!4sBBH8sI16sQ")
@@ -71,7 +72,7 @@ _HEAD_LENGTH = struct.Struct("!H")
 _PIECE = struct.Struct("!II")
 _NONCE = struct.Struct("!IQ")
 NAME_LENGTH_AT, CLUSTER_TAG_AT, LINK_TAG_AT = 5, 8, 16
-NAME_AT = _CLEAR.size  # where these stand in a datagram
+NAME_AT = _CLEAR.size  # this and the line above: offsets in a datagram
 SHORTEST_BYTES = _CLEAR.size + 1 + _HEAD_LENGTH.size + TAG_BYTES
 
 
@@ -89,11 +90,11 @@ class RejectReason(str, enum.Enum):
     NOT_AUTHENTIC = "not authentic"
     MALFORMED = "malformed"
     REPLAYED = "replayed"
-    CALL = "call of a machine just switched on"  # it says nothing else yet: another may have its name
-    FLOOD = "flood"  # refused by the kernel after many that were no beats: nobody has looked at them
-    # Where native beats alone are understood: the other node runs the C program.
+    CALL = "call of a machine just switched on"  # a name query: another machine may have its name
+    FLOOD = "flood"  # dropped unread by the kernel's filter, after many invalid datagrams
+    # On a link that accepts only native beats: the other node runs the C program.
     OPENHA = "OpenHA's structure"
-    # Of OpenHA's structure only.
+    # For OpenHA packets only.
     TOO_LONG = "too long"
     UNTERMINATED = "name not terminated"
     STATE = "state out of range"
@@ -144,7 +145,7 @@ class Sealer:
         link_id: str,  # `Link.id`
         # `SESSION_BYTES` random bytes that no other sealer ever had; None takes them from the system
         random_session: Optional[bytes] = None,
-        tables: Optional[TableEncoder] = None,  # shared by all sealers of this node; None for one of its own
+        tables: Optional[TableEncoder] = None,  # shared by all sealers of this node; None for a private one
         documents: Optional[Documents] = None,
     ) -> None:
         session = os.urandom(SESSION_BYTES) if random_session is None else random_session
@@ -251,7 +252,7 @@ class Opener:
         link: Link,  # the line of another node
         floors: Mapping[str, int],  # the lowest incarnation to accept from each node; 0 for nodes not named
         node: str,  # this node, whose own beats may come back on a multicast group
-        # shared by all openers for that other node; None for one of its own
+        # shared by all openers for that peer; None for a private one
         tables: Optional[TableDecoder] = None,
         documents: Optional[Documents] = None,
     ) -> None:
@@ -302,7 +303,7 @@ class Opener:
         if sender != self._sender_bytes:
             if sender == self._node_bytes:
                 return Rejected(RejectReason.OWN_BEAT, "our own beat came back")
-            # The name is only claimed, and by anybody: shown quoted, never used.
+            # The name is unauthenticated: it is shown quoted, and never used.
             return Rejected(
                 RejectReason.WRONG_SENDER,
                 f"the line is {self.sender}'s, the beat says {sender.decode('utf-8', 'replace')!a}",
@@ -323,7 +324,7 @@ class Opener:
             cipher = _derive(self._keyring, key, self._sender_bytes, self._link_tag, session)
         plain = cipher.open(_NONCE.pack(0, counter), data[clear_length:], data[:clear_length])
         if plain is not None and known is None:
-            # Only what has proved authentic is kept, so that junk cannot push it out.
+            # Only ciphers that have opened a datagram are cached, so that junk cannot evict them.
             self._ciphers[(key_id, session)] = cipher
             if len(self._ciphers) > SESSIONS_MAX:
                 self._ciphers.popitem(last=False)
@@ -369,7 +370,7 @@ class Opener:
             return replace(beat, table=self._tables.decode(assembly.joined()))
         except MalformedError as error:
             if is_new:
-                # The head is authentic and new: it counts, whatever became of the table.
+                # The head is authentic and new, so the beat counts although its table is malformed.
                 return beat
             return Rejected(RejectReason.MALFORMED, str(error))
 
@@ -405,8 +406,8 @@ def read_clear_header(data: bytes) -> Union[ClearHeader, Rejected]:
 
 def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
     """Decrypt a captured datagram, whatever its sender, link and age."""
-    # For people who look at captures: nothing is remembered, no replay is noticed. The table is there if
-    # all of it is in this datagram.
+    # For inspecting captures: no state is kept, and replays are not detected. The beat has its table only if
+    # this datagram contains all of it.
     header = read_clear_header(data)
     if isinstance(header, Rejected):
         return header
@@ -454,7 +455,7 @@ def _unknown_key(key_id: int) -> Rejected:
 
 def _split(plain: bytes, sender: str) -> Tuple[Beat, bytes]:
     """Split a decrypted datagram into the heartbeat without its table, and the remaining bytes."""
-    # Raises MalformedError, struct.error: the bytes say nothing.
+    # Raises MalformedError or struct.error for invalid bytes.
     (head_length,) = _HEAD_LENGTH.unpack_from(plain)
     head_end = _HEAD_LENGTH.size + head_length
     return beat_bytes.decode_head(plain[_HEAD_LENGTH.size : head_end], sender), plain[head_end:]

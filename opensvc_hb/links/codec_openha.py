@@ -1,19 +1,19 @@
-"""Heartbeats as OpenHA packets ("structures"), optionally followed by a native heartbeat.
+"""Heartbeats as OpenHA packets, optionally followed by a native heartbeat.
 
-The structure contains only the states of our services. With `protocol = both` a native beat follows in the
-same datagram: C cuts it off, a native node reads nothing else. A native beat never goes without a structure,
-because C would put it over the beginning of the last structure. With `protocol = openha` nothing behind a
-structure is read.
+The packet contains only the states of our services. With `protocol = both` a native beat follows in the same
+datagram: C cuts it off, and a native node reads nothing else. A native beat never goes without a packet,
+because C would copy it over the beginning of the last packet. With `protocol = openha` nothing after a packet
+is read.
 
 C starts a service whose other node reports STOPPED, FROZEN_STOP or UNKNOWN. So a service of ours whose state
 is not known yet is announced as STARTING, which makes C wait.
 
-A received structure must be of the line's node. It is not authentic, and becomes an event of its own
-(`LegacyBeat`). If the native beat with it has another key, the structure still counts, because a living node
-must not be taken for silent. If the native beat was replayed or is another node's, the structure does not
+A received packet must be from the line's node. It is not authentic, and becomes an event of its own
+(`OpenHaBeatReceived`). If the native beat with it has another key, the packet still counts, because a living
+node must not be taken for silent. If the native beat was replayed or is another node's, the packet does not
 count either.
 
-A `StructureWriter` or `StructureReader` belongs to the thread of one link.
+An `OpenHaWriter` or `OpenHaReader` belongs to the thread of one link.
 """
 
 from __future__ import annotations
@@ -36,18 +36,18 @@ from opensvc_hb.links.openha_packet import (
     split,
 )
 
-# The longest native beat behind a structure: with it the datagram still goes in the seven fragments, on a
-# network of 1,500 bytes, that the structure alone needs.
+# The longest native beat after an OpenHA packet: with an MTU of 1,500 the datagram then still fits into the
+# seven fragments that the packet alone needs.
 NATIVE_MAX_BYTES = 968
 
 UNKNOWN_IS_SENT_AS = State.STARTING
 
 Result = Union[Opened, LegacyBeat]
 
-# Names of our services as the configuration lists them now; any thread may ask.
+# Returns the names of our services in their configured order; any thread may call it.
 ServiceOrder = Callable[[], Sequence[str]]
 
-# What makes a native beat worthless, and says nothing against the structure in front of it.
+# Reasons that reject a native beat, but not the OpenHA packet before it.
 _DISBELIEVED = (
     RejectReason.TOO_SHORT,
     RejectReason.UNKNOWN_KEY,
@@ -87,7 +87,7 @@ class StructureWriter:
                 hostid=self._host.hostid,
                 port="" if is_disk else str(self._link.port),
                 address="" if is_disk else self._link.address,
-                # C sets it for a disk when it copies the first service.
+                # For a disk, C sets this field when it copies the first service.
                 up=int(self._had_services or not is_disk),
             )
         )
@@ -104,7 +104,7 @@ class StructureWriter:
 class StructureSealer:
     """Builds the datagrams for one of our links: OpenHA packets, optionally with a native heartbeat."""
 
-    # `sealer`: seals the native beats; None sends structures alone.
+    # `sealer`: seals the native beats; None sends only OpenHA packets.
     def __init__(self, writer: StructureWriter, sealer: Optional[Sealer]) -> None:
         self._writer = writer
         self._sealer = sealer
@@ -142,7 +142,7 @@ class NativeReader:
 class StructureReader:
     """Reads the OpenHA packets that arrive on one link of another node."""
 
-    # `node`: this node. `opener`: opens native beats behind structures; None leaves them unread.
+    # `node`: this node. `opener`: opens the native beats after packets; None leaves them unread.
     def __init__(self, link: Link, node: str, opener: Optional[Opener]) -> None:
         self._link = link
         self._node = node
@@ -150,7 +150,7 @@ class StructureReader:
 
     def read(self, data: bytes) -> Tuple[Result, ...]:
         """Decode the native heartbeat, or else the OpenHA packet; rejections are returned as well."""
-        # A native beat alone is read too, where native beats are.
+        # A native beat without a packet is accepted too, if this link reads native beats.
         structure, native = split(data)
         if native is None and len(data) < STRUCTURE_BYTES and data.startswith(MAGIC):
             structure, native = b"", data

@@ -27,11 +27,10 @@ from opensvc_hb.links.carrier import NATIVE_SHAPE, Arrival, Carrier, CarrierForm
 LOG = logging.getLogger("opensvc_hb.links")
 
 RECEIVE_BUFFER_BYTES = 1 << 20
-# Longer than any datagram of ours, of either format; the rest of a longer one is dropped, and it is
-# refused.
+# Longer than any of our datagrams in either format; a longer one is truncated, and then rejected.
 READ_BYTES = 16384
 
-# The least the kernel charges a receive buffer for one datagram, however short (more, in fact).
+# A lower bound of the receive buffer space that the kernel charges for one datagram, however short.
 SMALLEST_CHARGE_BYTES = 512
 
 SO_TIMESTAMPNS = 35  # from asm-generic/socket.h; the socket module does not name it
@@ -40,15 +39,15 @@ _ANCILLARY_BYTES = socket.CMSG_SPACE(_TIMESPEC.size)
 
 REFRESH_MIN_S = 1.0
 REFRESH_MAX_S = 60.0
-# Of the timeout. A refresh comes with a beat, as a rule; the next one must not fall into the moment in
-# which that beat turns out to be the last, for then others wait for this thread.
+# Share of the timeout. A refresh usually follows a beat. The next one must not come just as that beat times
+# out, because a takeover then waits for this thread.
 REFRESH_SHARE = 0.95
 
 
 def age_s(told: Sequence[Tuple[int, int, bytes]], wall_s: float) -> float:
     """Return how long before `wall_s` the kernel received a datagram; 0 if that is unknown."""
-    # It stamps by the wall clock: an age that only a clock which was set can have made is not believed.
-    # `told`: the ancillary data that came with it. `wall_s`: the wall clock, from after it was read.
+    # The kernel stamps by the wall clock, so an age that only a change of that clock explains is ignored.
+    # `ancillary`: the datagram's ancillary data. `wall_s`: the wall clock, from after the read.
     for level, kind, data in told:
         if (level, kind, len(data)) == (socket.SOL_SOCKET, SO_TIMESTAMPNS, _TIMESPEC.size):
             seconds, nanoseconds = _TIMESPEC.unpack(data)
@@ -102,7 +101,7 @@ class DatagramCarrier(SocketCarrier):
                 self.set_up_sender(made, self._interface_index)
             else:
                 made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                with contextlib.suppress(OSError):  # without it a beat counts from when it is read
+                with contextlib.suppress(OSError):  # without timestamps a beat counts from its read
                     made.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
                 made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
                 granted = made.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
@@ -166,7 +165,7 @@ class DatagramCarrier(SocketCarrier):
 
     def bind_to_device(self, made: socket.socket) -> None:
         """Bind the socket to the link's interface; if that is not permitted, set the link's note."""
-        # Kernels before 5.7 want a privilege for it.
+        # Kernels before 5.7 require a privilege for SO_BINDTODEVICE.
         try:
             made.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.link.device.encode() + b"\0")
         except PermissionError:

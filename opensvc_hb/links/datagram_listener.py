@@ -16,10 +16,10 @@ from opensvc_hb.links.flood import FloodGate
 from opensvc_hb.links.link_thread import Clock, PutEvent
 from opensvc_hb.links.listener import Listener, Reader
 
-# Under a flood, questions and stop requests are looked for after so many datagrams.
+# Under a flood, the thread checks for drain and stop requests after this many datagrams.
 READS_BETWEEN_LOOKS = 256
 
-LOOK_MAX_S = 60.0  # a listener that nothing wakes looks so often whether its thread should end
+LOOK_MAX_S = 60.0  # an idle listener checks this often whether its thread should stop
 
 
 class DatagramListener(Listener):
@@ -31,7 +31,7 @@ class DatagramListener(Listener):
         self._refresh_at = 0.0
         self._emptied_at = 0.0
         self._gate = FloodGate(carrier.refuse, carrier.link.timeout_s / REFUSALS_TOLD_PER_TIMEOUT)
-        # this link's thread calls it with every heartbeat; to be set before `start`
+        # called by this link's thread for every heartbeat; to be set before `start`
         self.on_beat: Callable[[Beat], None] = lambda _beat: None
 
     def _heard_beat(self, beat: Beat) -> None:
@@ -63,7 +63,7 @@ class DatagramListener(Listener):
         for _ in range(backlog_max if is_asked else min(backlog_max, READS_BETWEEN_LOOKS)):
             arrival = self._path.read()
             if arrival is None:
-                self._emptied_at = self._clock()  # what is read later arrives after this
+                self._emptied_at = self._clock()  # any later datagram arrived after this time
                 break
             self._take(arrival, max(self._clock() - arrival.age_s, self._emptied_at))
         every_s = self._path.refresh_every_s
@@ -71,6 +71,6 @@ class DatagramListener(Listener):
         unread = self._gate.look(now)
         if unread:
             self._rejected[RejectReason.FLOOD] += unread
-        if every_s is not None and now >= self._refresh_at and not is_asked:  # an answer comes first
+        if every_s is not None and now >= self._refresh_at and not is_asked:  # a drain goes first
             self._refresh_at = now + every_s
             self._path.refresh()

@@ -24,7 +24,7 @@ from opensvc_hb.links.sectors import Extent, sharing_text, whole_sectors
 from opensvc_hb.links.slot import BLOCK_BYTES
 from opensvc_hb.linux.disk_file import DiskFile
 
-# From 512 bytes to 64 KiB: what devices and file systems have.
+# The sector sizes of devices and file systems: 512 bytes to 64 KiB.
 SECTORS_BYTES = tuple(BLOCK_BYTES << power for power in range(8))
 
 
@@ -36,7 +36,7 @@ class DioCarrier(SlotCarrier):
         link: Link,
         cluster_tag: bytes,
         shape: CarrierFormat = NATIVE_SHAPE,
-        make_file: Callable[[], DiskFile] = DiskFile,  # of what it is read and written by
+        make_file: Callable[[], DiskFile] = DiskFile,  # creates the object that does the I/O
     ) -> None:
         super().__init__(link, cluster_tag, shape)
         start = int(link.address)
@@ -113,7 +113,7 @@ class DioCarrier(SlotCarrier):
 
     def write_slot(self, content: bytes) -> int:
         """Write the slot with a single write, preserving other data in its sectors."""
-        # Returns how many of its bytes were written.
+        # Returns how many bytes of the slot were written.
         sectors = whole_sectors(self.extent, self._sector_bytes)
         start_bytes = sectors.start * BLOCK_BYTES
         before = self.position_bytes - start_bytes

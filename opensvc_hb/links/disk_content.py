@@ -1,12 +1,14 @@
-"""What would a node's first write to a disk damage? Its name may lead to another disk since the last boot.
+"""Which data would a node's first write to a disk damage? The device's name may lead to another disk after a
+boot.
 
-A place may be written if it holds a slot of our cluster or of OpenHA, and the other node's place holds
-nothing foreign. So may a place on a disk that is empty, or has nothing but other clusters' slots. Anything
-else is somebody's data, even if the place itself is empty. OpenHA's slots are longer than ours and may
-overlap the place, so what begins a little before it counts as well.
+The slot's blocks may be written if they hold a slot of our cluster or of OpenHA, and the other node's blocks
+hold nothing foreign. They may also be written on a disk that is empty, or has only other clusters' slots.
+Anything else is somebody's data, even if the blocks themselves are empty. OpenHA's slots are longer than ours
+and may overlap them, so a slot that begins a little earlier counts as well.
 
 Pure; called before a sender's first write (`dio`), by `hbmgr check` and by `hbmgr clear-disk`.
-Source: where the signatures are is told by libblkid's superblock probes, and by each format's description.
+
+Source: the offsets of the signatures are from libblkid's superblock probes, and each format's description.
 """
 
 from __future__ import annotations
@@ -17,11 +19,11 @@ from opensvc_hb.links import openha_packet
 from opensvc_hb.links.sectors import Extent, sharing
 from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BLOCKS, SLOT_MAGIC, tag_of
 
-# What tells a disk with something on it from an empty one: every format begins in here.
+# The first MiB shows whether a disk is in use: every format begins in it.
 HEAD = Extent(0, (1 << 20) // BLOCK_BYTES)
 _REACH_BLOCKS = openha_packet.SLOT_BLOCKS
 
-ReadBlocks = Callable[[Extent], bytes]  # returns what is there, less at the end of the disk
+ReadBlocks = Callable[[Extent], bytes]  # reads these blocks; fewer at the end of the disk
 
 
 class Found(NamedTuple):
@@ -99,7 +101,7 @@ def strange_parts(data: bytes, first_block: int, slots: Sequence[Found]) -> List
 
 def parts_to_empty(read: ReadBlocks, places: Sequence[Extent], node: str, tag: bytes) -> List[Extent]:
     """Return the blocks that must be erased before heartbeats can be written to these places."""
-    # The slots of other nodes stay, and those of other clusters that are elsewhere: they may be alive.
+    # The slots of other nodes are kept, and those of other clusters that do not overlap: they may be in use.
     found: List[Extent] = []
     for region in (HEAD, *places):
         data = read(region)

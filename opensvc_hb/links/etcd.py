@@ -23,7 +23,7 @@ from opensvc_hb.links.etcd_client import EtcdClient, RefusedError
 from opensvc_hb.links.etcd_memory import Memory
 from opensvc_hb.links.slot import SlotProblem, decode_slot
 
-# An answer takes this share of the timeout at most, and no more seconds than these.
+# Time limit of a request: this share of the timeout, but at most these seconds.
 WITHIN_SHARE = 0.3
 WITHIN_MAX_S = 3.0
 
@@ -40,7 +40,8 @@ def _must_make_sense() -> Iterator[None]:
 class EtcdCarrier(SlotCarrier):
     """One key of an etcd."""
 
-    # A write takes three answers, perhaps from far away; looking for it all the time costs both sides.
+    # A write takes three round trips, perhaps over a long distance; polling fast for it would load both
+    # sides.
     written_in_s = 0.015
     late_in_s = 0.25
 
@@ -49,11 +50,11 @@ class EtcdCarrier(SlotCarrier):
         link: Link,
         cluster_tag: bytes,
         shape: CarrierFormat = NATIVE_SHAPE,
-        access: Access = NO_ACCESS,  # how it lets us in
-        # of the etcd that this line has seen, if that is to outlive the carrier
+        access: Access = NO_ACCESS,  # certificates and credentials
+        # what this link knows about its etcd, if that is to outlive the carrier
         memory: Optional[Memory] = None,
-        distrust_s: float = 0.0,  # another etcd is refused for so long; the line's timeout at least
-        others: Sequence[str] = (),  # keys of the other nodes there
+        distrust_s: float = 0.0,  # how long a replaced etcd is refused; at least the link's timeout
+        others: Sequence[str] = (),  # the other nodes' keys in that etcd
     ) -> None:
         super().__init__(link, cluster_tag, shape)
         self._access = access
@@ -64,7 +65,7 @@ class EtcdCarrier(SlotCarrier):
         self._key = key_of(link.address)["key"]
         self._addresses: Dict[str, List[str]] = {}
         self._client: Optional[EtcdClient] = None
-        # Of the key as we know it, 0 where there is none; None: not looked yet.
+        # The key's revision as last seen: 0 if the key does not exist, None before the first read.
         self._revision: Optional[int] = None
         self._content = bytes(self.slot_bytes)
 
@@ -119,18 +120,18 @@ class EtcdCarrier(SlotCarrier):
             if self._memory.is_alone:
                 pairs = [each["response_range"].get("kvs") for each in answer["responses"][1:]]
                 self._memory.saw_others([int(each[0]["mod_revision"]) if each else 0 for each in pairs])
-        else:  # it may be this very write: its answer was lost, and it was asked for again
+        else:  # the change may be this very write: its reply was lost, and the request was repeated
             self._take(answer["responses"][0]["response_range"])
             if self._content != content:
                 what = "written by another machine at the same moment" if self._revision else "deleted there"
                 raise OSError(errno.EIO, f"{self.link.address} was {what}")
-        if self._memory.is_alone:  # it is written, and proves nothing
+        if self._memory.is_alone:  # the write succeeded, but proves nothing
             what = "another etcd answers there than before, and the other node does not write to it"
             raise OSError(errno.EAGAIN, f"{self.link.device}: {what}")
 
     def try_writing(self) -> None:
         """Test write access with a transaction that never applies; raises OSError if etcd refuses."""
-        # Whether the user may write the key, and whether there is room, it sees before the condition.
+        # etcd checks permission and free space before it evaluates the condition.
         never = {"key": self._key, "target": "VERSION", "result": "LESS", "version": "0"}
         put = {"request_put": {"key": self._key, "value": ""}}
         self._ask("kv/txn", {"compare": [never], "success": [put]})
@@ -154,7 +155,7 @@ class EtcdCarrier(SlotCarrier):
         pairs = found.get("kvs", ())
         value = base64.b64decode(pairs[0].get("value", "")) if pairs else b""
         if len(value) > self.slot_bytes:
-            value = b"?" * self.slot_bytes  # whatever it is, it is no slot
+            value = b"?" * self.slot_bytes  # too long for a slot: treat it as foreign content
         writes = int(pairs[0]["version"]) if pairs else 0
         if self._memory.misses(writes) and self._was_deleted():
             self._memory.was_deleted()
@@ -166,11 +167,11 @@ class EtcdCarrier(SlotCarrier):
 
     def _was_deleted(self) -> bool:
         """Tell whether the key was deleted since our last read, in the same etcd."""
-        # People tidy up behind a node that is gone. Another etcd never had that key at that revision.
+        # Operators delete the key of a node that is gone. Another etcd never had that key at that revision.
         looked_at, revision = self._memory.last_look
         try:
             found = self._ask("kv/range", {"key": self._key, "revision": str(looked_at)})
-        except RefusedError:  # it has not come so far, or has forgotten
+        except RefusedError:  # that revision is in the future, or compacted
             return False
         pairs = found.get("kvs", ())
         return bool(pairs) and int(pairs[0]["mod_revision"]) == revision

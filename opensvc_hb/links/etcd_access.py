@@ -41,14 +41,14 @@ _KEYWORDS = ("ca", "certificate", "key", "user", "password_file", "password_scri
 class Access:
     """The certificates and credentials for etcd; each field may be ""."""
 
-    # file with the certificates that its own must be signed by; else those that the system trusts
+    # file with the CA certificates that must have signed etcd's; "" for the system's
     ca: str = ""
-    # certificate, key: files of ours, where it asks clients for one
+    # certificate, key: our files, if etcd requires a client certificate
     certificate: str = ""
     key: str = ""
     user: str = ""
-    password_file: str = ""  # its first line is the password
-    password_script: str = ""  # a program that prints it
+    password_file: str = ""  # a file whose first line is the password
+    password_script: str = ""  # a program that prints the password
 
     def context(self) -> ssl.SSLContext:
         """Return the TLS context; raises AccessError, which names the unusable file."""
@@ -119,7 +119,7 @@ def _password_of(data: bytes, otherwise: str) -> str:
 
 def read_access(file: Configuration) -> Tuple[Access, List[ConfigurationError], List[ConfigurationError]]:
     """Return the settings of the section, its errors, and which files cannot be used now."""
-    # Those may only be late: a daemon begins without them, and the link is DOWN.
+    # Unusable files may appear later: a daemon starts without them, and the link is DOWN.
     errors: List[ConfigurationError] = []
     unusable: List[ConfigurationError] = []
     entries: Dict[str, Entry] = {entry.key: entry for entry in file.entries(SECTION)}
@@ -176,7 +176,7 @@ def _trouble(path: str, keyword: str) -> Optional[str]:
     try:
         status = Path(path).stat()
     except PermissionError:
-        return None  # the daemon may look there
+        return None  # the daemon may have the permission that this command lacks
     except OSError as error:
         return f"{path}: {os.strerror(error.errno or errno.ENOENT)}"
     if not stat.S_ISREG(status.st_mode):

@@ -29,11 +29,11 @@ ANSWER_LIMIT_S = 3.0
 KEPT_MAX_S = 6 * 3600.0  # an etcd that compacts keeps minutes or an hour of history
 ENDS_SOON_S = 30 * 86400.0
 _BEGINS = b"-----BEGIN CERTIFICATE-----"
-SLOW_SHARE = 0.02  # a write takes three answers, and there are nine in a timeout
+SLOW_SHARE = 0.02  # a write takes three round trips, and a timeout has nine writes
 _LOOPBACK = ("127.", "::1")
 
 Ask = Callable[[str, Mapping[str, Any]], Dict[str, Any]]
-Slots = Mapping[Link, Mapping[str, Any]]  # what etcd answers of each line's key
+Slots = Mapping[Link, Mapping[str, Any]]  # etcd's reply for each link's key
 
 
 @dataclass
@@ -127,10 +127,10 @@ def _end_of_file(path: str) -> float:
     from cryptography import x509
 
     ends = []
-    with contextlib.suppress(OSError, ValueError):  # said elsewhere
+    with contextlib.suppress(OSError, ValueError):  # reported by `read_access`
         for part in Path(path).read_bytes().split(_BEGINS)[1:]:
             known = x509.load_pem_x509_certificate(_BEGINS + part)
-            at = getattr(known, "not_valid_after_utc", None)  # since 42, and the other one is a warning then
+            at = getattr(known, "not_valid_after_utc", None)  # cryptography 42 deprecates the other one
             ends.append(at or known.not_valid_after.replace(tzinfo=timezone.utc))
     return min((at.timestamp() for at in ends), default=math.inf)
 
@@ -165,7 +165,7 @@ def _unwritten(url: str, slots: Slots, node: str, found: EtcdFindings) -> None:
 def _check_room(url: str, ask: Ask, slots: Slots, found: EtcdFindings) -> None:
     """Report an etcd whose database is full, or will be, because old revisions are never removed."""
     status: Mapping[str, Any] = {}
-    with contextlib.suppress(RefusedError):  # not every release tells it to every user
+    with contextlib.suppress(RefusedError):  # some releases refuse this to ordinary users
         status = ask("maintenance/status", {})
     if any("NOSPACE" in str(error) for error in status.get("errors", ())):
         found.obstacles.append(

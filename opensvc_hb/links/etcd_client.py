@@ -30,11 +30,11 @@ from opensvc_hb.links.etcd_access import Access, AccessError
 from opensvc_hb.links.etcd_memory import Memory
 from opensvc_hb.linux.limited import LimitedStream, TooLongError
 
-ROUND_PAUSE_S = 0.2  # between two rounds of all URLs, where none answers
-ANSWER_BYTES_MAX = 4 << 20  # twice what an etcd takes in one request, as it is usually set
+ROUND_PAUSE_S = 0.2  # the pause after all URLs have failed
+ANSWER_BYTES_MAX = 4 << 20  # twice etcd's usual limit for one request
 _UNAVAILABLE = (4, 14)
-# gRPC's codes for what another member may do better, or the same one in a moment; and words that have other
-# codes from etcd 3.6 on: a member that is being added, or that has just started.
+# `_UNAVAILABLE`: gRPC codes after which another member, or a retry, may succeed. These texts mean the same,
+# but have other codes from etcd 3.6 on: the member is being added, or has just started.
 _NOT_THIS_ONE = ("not supported for learner", "not capable")
 _AUTH_TOKEN = ("invalid auth token", "auth store is old", "user name is empty")
 _IN_WORDS = (
@@ -58,7 +58,7 @@ LATE = "does not answer in time"
 class RefusedError(OSError):
     """Etcd has refused the request, and any other member would refuse it as well."""
 
-    # `said`: its own words.
+    # `server_message`: etcd's own error text.
     def __init__(self, words: str, said: str = "") -> None:
         super().__init__(errno.EACCES, words)
         self.said = said
@@ -73,14 +73,14 @@ class EtcdClient:
 
     def __init__(
         self,
-        urls: Sequence[str],  # of its members, all of which are as good
-        access: Access,  # how it lets us in
-        within_s: float,  # an answer takes so long, at most, whatever fails but the name service
-        # of the hosts, as they were found last: names are looked up where these fail
+        urls: Sequence[str],  # the members, in no order of preference
+        access: Access,  # certificates and credentials
+        within_s: float,  # time limit of a request with all retries; name resolution may exceed it
+        # cached addresses by host name; a name is resolved again if its addresses fail
         addresses: Optional[Dict[str, List[str]]] = None,
         named: Sequence[str] = (),  # URLs that must be members of the same etcd; () for `urls`
-        memory: Optional[Memory] = None,  # of the etcd that answered before
-        distrust_s: float = math.inf,  # another one is refused for so long
+        memory: Optional[Memory] = None,  # what is known about the etcd that answered before
+        distrust_s: float = math.inf,  # how long a replaced etcd is refused
         clock: Callable[[], float] = time.monotonic,  # monotonic seconds
     ) -> None:
         self._urls = tuple(urls)
@@ -92,7 +92,7 @@ class EtcdClient:
         self._connection: Optional[http.client.HTTPConnection] = None
         self._context: Optional[ssl.SSLContext] = None
         self._addresses = {} if addresses is None else addresses
-        self._token: Optional[str] = None  # none: not asked for yet; "": etcd asks nobody who he is
+        self._token: Optional[str] = None  # None: not requested yet; "": etcd needs no login
         self._memory = memory or Memory()
         self._distrust_s = distrust_s
 
@@ -123,7 +123,8 @@ class EtcdClient:
         strays: Dict[str, StrayError] = {}
         while True:
             is_kept = self._connection is not None
-            # A new connection may have to log in, which takes long on a busy etcd: another would begin again.
+            # A new connection may have to log in, which takes long on a busy etcd: a retry would start all
+            # over.
             limit = deadline if is_alone and not is_kept else min(deadline, self._clock() + attempt_s)
             try:
                 return self._ask_here(path, question, limit)
@@ -194,7 +195,7 @@ class EtcdClient:
             answer = self._ask_as_user("cluster/member/list", {}, deadline)
         except RefusedError as error:
             if "permission denied" in error.said:
-                return  # releases 3.4.42, 3.5.28 and 3.6.9 tell nobody but root
+                return  # releases 3.4.42, 3.5.28 and 3.6.9 list members only for root
             raise
         count = len(answer.get("members", ()))
         if count < len(self._named) and not self._leads_most(answer["header"]["cluster_id"], deadline):
@@ -209,7 +210,7 @@ class EtcdClient:
         for place, url in enumerate(others):
             if 2 * agree > len(self._named):
                 break
-            # one may hang, and we are to ask yet
+            # share the time: a URL may hang, and the real request is still to come
             limit_s = self._left_s(deadline) / (len(others) - place + 1)
             other = EtcdClient([url], self._access, limit_s, clock=self._clock)
             with contextlib.suppress(OSError), contextlib.closing(other):
@@ -252,7 +253,7 @@ class EtcdClient:
         if self._token:
             headers["Authorization"] = self._token
         if connection.sock is None:
-            raise http.client.NotConnected  # the answer before has ended it
+            raise http.client.NotConnected  # the previous response closed the connection
         connection.sock.settimeout(self._left_s(deadline))
         kind = functools.partial(_Response, lambda: self._left_s(deadline))
         connection.response_class = kind  # type: ignore[assignment]  # it is called as the class is
@@ -286,7 +287,7 @@ class EtcdClient:
     def _compare(self, header: Mapping[str, Any]) -> None:
         """Raise RefusedError if the etcd cluster was recently replaced, or its revision went back."""
         if self._memory.saw(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
-            self._addresses.clear()  # its name may lead elsewhere by now
+            self._addresses.clear()  # the host name may resolve differently by now
         self.must_be_known()
 
     def must_be_known(self) -> None:
@@ -318,7 +319,7 @@ def _in_words(error: Exception, scheme: str) -> str:
     if isinstance(error, ssl.SSLError):
         if error.reason == "WRONG_VERSION_NUMBER":
             return "does not speak TLS: write http:// in the monitor file, or have it speak TLS"
-        # without a reason: a write has found the connection closed, as with a broken pipe
+        # no reason: a write has found the connection closed, as with a broken pipe
         if not error.reason or "CERTIFICATE" in error.reason or "UNKNOWN_CA" in error.reason:
             return _HUNG_UP["https"]
         if "EOF" in error.reason:

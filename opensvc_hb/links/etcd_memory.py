@@ -35,10 +35,10 @@ ANEW = "its key was replaced there"
 class Place:
     """The URLs of one etcd."""
 
-    # `is_doubted`: another one has answered there, and no other node was seen at it. `keep`: called when
-    # that changes.
+    # `is_doubted`: the etcd at these URLs was replaced, and no peer has been seen at the new one. `save`:
+    # called when that changes.
     def __init__(self, is_doubted: bool = False, keep: Callable[[], None] = lambda: None) -> None:
-        self.changes = 0  # how often another one has answered there
+        self.changes = 0  # how often the etcd at these URLs was replaced
         self.is_doubted = is_doubted
         self._keep = keep
 
@@ -52,7 +52,7 @@ class Place:
 class Memory:
     """What a link remembers about its etcd."""
 
-    # `place`: shared with the other lines of the same URLs. `clock`: monotonic seconds.
+    # `endpoint`: shared with the other links that have the same URLs. `clock`: monotonic seconds.
     def __init__(self, place: Optional[Place] = None, clock: Callable[[], float] = time.monotonic) -> None:
         self._place = place or Place()
         self._clock = clock
@@ -64,25 +64,25 @@ class Memory:
 
     def _forget(self) -> None:
         self._cluster = ""
-        self._revision = 0  # of all that etcd holds: it only grows
-        self._writes = 0  # of the line's key, since it was made: two etcds may count their revisions alike
-        # The revision at which the line's key was seen or written last, and that of the key then.
+        self._revision = 0  # the revision of the whole etcd, which only grows
+        self._writes = 0  # the version of this link's key: two etcds may have equal revisions
+        # etcd's revision when this link's key was last read or written, and the key's own revision then.
         self.last_look = (0, 0)
         self._is_new = True
-        # The revision of what stood in the key when this etcd was believed, and had replaced another one.
+        # The revision that the key had when this etcd, replacing another one, was first trusted.
         self._left: Optional[int] = None
         # The etcd was replaced, and not all other nodes are known to write to the new one.
         self.is_alone = True
-        # Revisions of the other nodes' keys when ours was first written there.
+        # Revisions of the other nodes' keys when ours was first written to this etcd.
         self._others: Tuple[int, ...] = ()
 
     def saw(self, cluster: str, revision: int) -> bool:
         """Record the header of an answer; tell whether the etcd has changed since the last answer."""
-        # `revision`: 0 where the answer has none.
+        # `revision`: 0 if the reply has none.
         before = self._changes
         if before != self._place.changes:
             self._note(ANOTHER, is_first=False)
-            return True  # this answer may be of the old one, by a connection that lives on
+            return True  # this reply may come from the old etcd, over a connection that is still open
         if self._cluster not in ("", cluster):
             self._note(ANOTHER)
         elif revision and revision < self._revision:
@@ -100,7 +100,7 @@ class Memory:
 
     def has_looked(self, revision: int, writes: int = 0) -> None:
         """Record the revision at which the link's key was last read or written."""
-        # `writes`: made by this line just now.
+        # `writes`: how many this link has just made.
         self.last_look = (self._revision, revision)
         self._writes += writes
 
@@ -129,7 +129,7 @@ class Memory:
     def _note(self, change: str, is_first: bool = True) -> None:
         self._forget()
         self._change, self._changed_at = change, self._clock()
-        if is_first:  # a line that learns of it late says nothing new
+        if is_first:  # a link that learns of the replacement from another one does not count it again
             self._place.changes += 1
             self._place.doubt(True)
         self._changes = self._place.changes

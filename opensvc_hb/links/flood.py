@@ -1,7 +1,8 @@
 """When should the kernel drop datagrams? After many that were not our heartbeats.
 
-For a quarter of a timeout similar ones are refused unread. Strangers that matter (another key, the C program)
-are refused only if they were reported lately, so that no alarm and no sign of life is lost.
+For a quarter of a timeout, similar datagrams are then dropped unread. Foreign datagrams that matter (another
+key, the C program) are dropped only if they were reported recently, so that no alarm and no sign of life is
+lost.
 
 Runs in: the listening thread of one link.
 """
@@ -14,7 +15,7 @@ from typing import Callable, Optional
 from opensvc_hb.links.carrier import Stranger
 from opensvc_hb.links.codec_native import RejectReason
 
-REFUSED_MAX = 100  # so many in a quarter of a timeout are read and counted by their reasons
+REFUSED_MAX = 100  # rejected datagrams in a quarter of a timeout, after which the filter is set
 
 # Reasons for which the kernel can refuse a datagram as well.
 _STOPPED = frozenset(
@@ -31,21 +32,21 @@ _STOPPED = frozenset(
 class FloodGate:
     """Closed while there is a flood on one line."""
 
-    # `refuse`: has the kernel refuse junk and these strangers from now on; None lets everything in again.
-    # Returns how many were refused since it was called before. `every_s`: a quarter of the line's timeout.
+    # `set_filter`: makes the kernel drop junk and these kinds of datagrams; None removes the filter. It
+    # returns how many were dropped since its previous call. `window_s`: a quarter of the link's timeout.
     def __init__(self, refuse: Callable[[Optional[Stranger]], int], every_s: float) -> None:
         self._refuse = refuse
         self._every_s = every_s
         self._since = -math.inf
         self._count = 0
-        self.opens_at: Optional[float] = None  # when everything is let in again; None while it is
+        self.opens_at: Optional[float] = None  # when the filter is removed; None without a filter
 
     def refused(
         self, reason: RejectReason, now: float, namesake_at: float, structure_at: Optional[float]
     ) -> None:
         """Count a rejected datagram; after too many, let the kernel drop such datagrams for a while."""
-        # `namesake_at`: when a beat that our key does not open was told of last. `structure_at`: when
-        # OpenHA's structure was seen last where it is not understood.
+        # `other_key_at`: when a beat with another key was last reported. `openha_at`: when an OpenHA packet
+        # was last seen on a link that does not accept it.
         if reason not in _STOPPED or self.opens_at is not None:
             return
         if now >= self._since + self._every_s:

@@ -17,7 +17,7 @@ from typing import Dict, List, Sequence, Tuple
 from opensvc_hb.core.messages import Beat, Hearing
 from opensvc_hb.links.beat_bytes import hearing_bytes
 
-WAITS_MAX = 2  # what is new waits behind who was not named in so many beats
+WAITS_MAX = 2  # a peer that was left out of more beats than this is as urgent as one with news
 
 _News = Tuple[object, ...]
 

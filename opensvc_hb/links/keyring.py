@@ -117,7 +117,7 @@ class Keyring:
 
 def opened_by(said: bytes, marks: Mapping[int, bytes]) -> Optional[Tuple[int, ...]]:
     """Return the ids of our keys that a peer accepts, in the peer's order; None if it reports none."""
-    # `said`: its marks, as its beats say them (`Beat.opens`); `marks`: ours, by id.
+    # `reported`: the peer's `Beat.key_fingerprints`. `fingerprints`: ours, by id.
     ids = {mark: key_id for key_id, mark in marks.items()}
     places = (said[at : at + MARK_BYTES] for at in range(0, len(said), MARK_BYTES))
     return tuple(ids[mark] for mark in places if mark in ids) if said else None
@@ -147,7 +147,7 @@ def render(keyring: Keyring) -> str:
 
 
 def parse(text: str, path: str) -> Keyring:
-    # Raises ConfigurationError: the first wrong line, or what is missing; secrets are not repeated.
+    # Raises ConfigurationError for the first invalid or missing line; the message never contains a secret.
     version: Optional[int] = None
     cluster_id: Optional[bytes] = None
     keys: List[ClusterKey] = []
@@ -182,12 +182,12 @@ def parse(text: str, path: str) -> Keyring:
 
 def read(path: Path) -> Keyring:
     """Return the keyring of a key file."""
-    # Raises ConfigurationError: it is missing, unreadable, readable by others, not ours, or wrong.
+    # Raises ConfigurationError if the file is missing, unreadable, readable by others, not ours, or invalid.
     try:
-        # A pipe in its place must not hold us.
+        # O_NONBLOCK: a FIFO at this path must not block us.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            # The open file is judged, not the path: nobody may swap it in between.
+            # Check the open file, not the path, so that nobody can swap it in between.
             _refuse_strangers(path, os.fstat(descriptor))
             content = os.read(descriptor, MAX_BYTES + 1)
         finally:
@@ -217,8 +217,8 @@ def _refuse_strangers(path: Path, facts: os.stat_result) -> None:
 
 def write(path: Path, keyring: Keyring, *, replace: bool = False) -> None:
     """Write the key file atomically with mode 0600; a missing directory is created."""
-    # `replace`: False refuses to touch a file that is there. Raises KeyFileExistsError: there is one, and
-    # `replace` is False. Raises WriteError: the file could not be written.
+    # Raises KeyFileExistsError if the file exists and `replace` is False, and WriteError if it could not be
+    # written.
     if not replace and os.path.lexists(path):
         raise KeyFileExistsError(path)
     try:

@@ -1,25 +1,20 @@
-"""The lease block: 512 bytes in a slot that describe the lease of the slot's node.
+"""The lease block: the 512 bytes of a slot by which its node proves that it is alive.
 
-Answers: which bytes say this lease, and what do these bytes say? Any bytes give a
-`LeaseBlock` or a `NoLease` with one line. The block is in every write of a slot (block 1, see
-`slot`), and it is sealed together with the datagram of the same write: a block of one write
-beside a datagram of another never looks whole. Whether a lease still runs is core's question.
+A node renews its lease by writing its slot, and every write has a new lease block (block 1, see `slot`). A
+peer reads the block to see who wrote the slot, in which incarnation, and with which timeout. This module
+encodes and verifies blocks; the core decides whether a lease has expired. Any bytes decode to a `LeaseBlock`,
+or to a `NoLease` with the reason.
 
-Layout, version 1, numbers big-endian:
+Layout, version 1, numbers big-endian: magic (8 bytes), version (1), flags (1), key id (2), cluster tag (8),
+link tag (4), incarnation (8), sequence (8), write count (8), longest timeout in seconds (8, a double),
+lengths of the node's name (1) and of the claimed node's name (1), both names, zeros, and the seal (last 16).
+Flag 1 is `LeaseBlock.counts_from_beat`; older releases write 0 and ignore it.
 
-    magic (8 bytes), version (1), flags (1), key id (2), cluster tag (8), link tag (4),
-    incarnation (8), sequence (8), writes (8), longest timeout in seconds (8, a double),
-    length of the node's name (1), length of the claimed node's name (1), both names;
-    zeros; in the last 16 bytes the seal
+The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
+verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
+and is not encrypted: `hbmgr decode` can show it without a key, but cannot verify it then.
 
-Flag 1: the lease counts from before the beat of that sequence left on any link (`LeaseBlock.is_of_beat`).
-Releases before that flag leave 0 there, and do not read it.
-
-The seal is a keyed BLAKE2b of all before it and of the digest of the datagram. Its key is
-derived from the cluster's key for one cluster, node and link. Nothing in the block is secret,
-so it stands in clear, and a captured slot can be read without a key: as a claim, not a proof.
-
-Pure; a `LeaseSeal` belongs to the thread of one link. `hbmgr decode` calls it, too.
+Pure; a `LeaseSeal` belongs to the thread of one link.
 """
 
 from __future__ import annotations
@@ -68,7 +63,7 @@ class ClearLease:
 class LeaseSeal:
     """Makes the lease blocks of one node's slot on one link, and checks them."""
 
-    # `node`: whose slot it is. `link_tag`: `messages.link_tag` of the link's id.
+    # `node`: the slot's owner. `link_tag`: `messages.link_tag` of the link's id.
     def __init__(self, keyring: Keyring, node: str, link_tag: int) -> None:
         self._keyring = keyring
         self._node = node
@@ -105,7 +100,7 @@ class LeaseSeal:
         if clear.cluster_tag != self._keyring.cluster_tag:
             return NoLease(f"its lease is of the cluster with tag {clear.cluster_tag.hex()}")
         if clear.block.node != self._node:
-            # The name is only claimed, and by anybody: shown quoted, never used.
+            # The name is unauthenticated: it is shown quoted, and never used.
             return NoLease(f"the line is {self._node}'s, its lease says {clear.block.node!a}")
         if clear.link_tag != self._link_tag:
             return NoLease(f"its lease is of another link (tag {clear.link_tag:08x})")

@@ -1,10 +1,10 @@
 """Which thread, carrier and codec does a line of the monitor file get?
 
-Three formats (`Protocol`) times two kinds of path make six pairs of ends; the protocol is asked only here. If
-a disk's slots are too close for a native slot behind the C program's structure, `both` means the structure
-alone on that line.
+Three formats (`Protocol`) and two kinds of link make six pairs of sender and listener; only this module looks
+at the protocol. If a disk's slots are too close for a native slot after the OpenHA packet, `both` sends only
+the packet on that line.
 
-Pure but for the threads, which are made and not started; called by `base`.
+Pure, except that threads are created (not started); called by `base`.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ class LinkContext(NamedTuple):
     links: Sequence[Link]  # the monitor file
     keyring: Keyring
     floors: Mapping[str, int]  # the highest incarnation accepted from each node so far
-    host: Host  # this node as structures describe it
+    host: Host  # this node as OpenHA packets describe it
     order: ServiceOrder  # names of our services, in file order
     put: PutEvent
     clock: Clock
-    encoder: TableEncoder  # of our tables
-    decoders: Mapping[str, TableDecoder]  # of each other node's
+    encoder: TableEncoder  # encodes our tables
+    decoders: Mapping[str, TableDecoder]  # decode each peer's tables
     documents: Optional[Documents] = None
 
 

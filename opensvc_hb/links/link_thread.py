@@ -32,7 +32,7 @@ _DEFECT_PAUSE_S = 0.5
 
 Clock = Callable[[], float]  # seconds of CLOCK_BOOTTIME
 
-PutEvent = Callable[[Event], None]  # the monitor's inbox; never blocks
+PutEvent = Callable[[Event], None]  # puts an event into the event loop's inbox; never blocks
 
 
 @dataclass(frozen=True)
@@ -46,14 +46,13 @@ class LinkCounters:
     # datagrams, or changes of a slot, that were refused, by reason
     rejected: Mapping[RejectReason, int] = field(default_factory=lambda: MappingProxyType({}))
     errors: int = 0  # how often the path failed
-    failing: bool = False  # whether it fails now
+    failing: bool = False  # whether the link is failing now
     last_error: str = ""  # the last failure's reason, also after it is over; "" for none
-    last_rejection: str = ""  # why the last bytes were refused; "" for none
+    last_rejection: str = ""  # why the last datagram was rejected; "" for none
     last_at: Optional[float] = None  # clock seconds of the last beat sent or accepted; None for none yet
-    note: str = ""  # what is particular about the path now, "" for nothing
+    note: str = ""  # a remark on the link's present state, for the status; "" for none
     key_id: int = 0  # the key that sealed the last beat accepted; 0 for none yet
-    # clock seconds of the last structure of OpenHA's that came where native beats alone are understood;
-    # None for none
+    # when the last OpenHA packet arrived on a link that accepts only native beats; None for never
     structure_at: Optional[float] = None
 
 
@@ -67,8 +66,8 @@ class LinkThread(ABC):
         link = carrier.link
         end = "send" if role is LinkRole.SENDER else "listen"
         self.link = link
-        self.counters = LinkCounters(link.id, role)  # as published; any thread may read them
-        self._counted = self.counters  # as they are now; only the link's thread reads them
+        self.counters = LinkCounters(link.id, role)  # the published copy, for any thread
+        self._counted = self.counters  # the working copy, for the link's thread only
         self._carrier = carrier
         self._role = role
         self._put = put
@@ -115,7 +114,7 @@ class LinkThread(ABC):
             try:
                 self._loop()
                 break
-            except Exception as error:  # the top of a thread
+            except Exception as error:  # last resort: the thread must survive a bug
                 LOG.exception("%s: the thread failed and begins again", self.link.id)
                 self._fail(f"internal error: {error!r}")
                 if self._stopped.wait(_DEFECT_PAUSE_S):
@@ -135,15 +134,16 @@ class LinkThread(ABC):
                 self._open_carrier()
                 self._is_open = True
             except OSError as error:
-                # What is missing cannot bring anything; a whole path may, though nobody can listen to it.
+                # Nothing arrives over a missing interface or disk. Otherwise beats may arrive that we cannot
+                # receive.
                 is_whole = not self.link.type.is_slot and error.errno != errno.ENODEV
                 self._fail(reason_of(error), is_whole and self._role is LinkRole.LISTENER)
         return self._is_open
 
     def _fail(self, reason: str, is_deaf: bool = False) -> None:
         """Close the carrier and count the failure; report the failure if its reason is new."""
-        # The first retry comes with the next beat or look, later ones after up to a quarter of the timeout:
-        # a path that comes back must be heard well before it is missed.
+        # The first retry comes with the next beat or poll, later ones after up to a quarter of the timeout: a
+        # link that recovers must be heard well before it times out.
         self._close_carrier()
         self._count(errors=self._counted.errors + 1, last_error=reason)
         longest_s = min(RETRY_MAX_S, self.link.timeout_s / 4)

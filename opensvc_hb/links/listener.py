@@ -1,16 +1,16 @@
 """The listener loop: what arrives on one line of another node becomes events for the core.
 
-It sleeps until the network has something, a slot is due, or somebody asks; it hands over beats and counts the
-rest.
+It sleeps until the network has data, a slot is due, or a drain is requested. It delivers beats, and counts
+everything else.
 
-After `ask(token)` it reads everything that had arrived before, then puts `LinkDrained(token)`. On a network
+After `drain(token)` it reads everything that had arrived before, then puts `LinkDrained(token)`. On a network
 the receive buffer limits that, so that a flood does not postpone the answer; a slot is read once. A failed
-path answers at once; a path that hangs may never answer.
+link answers at once; a link that hangs may never answer.
 
 A node writes its slot when it sends its beats. So after a beat from a network the slots of its sender are
 read early, and the silence of a node that dies counts from its last beat.
 
-Runs in: the listening thread of one link, except `ask` and `expect` (any thread).
+Runs in: the listening thread of one link, except `drain` and `expect` (any thread).
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from opensvc_hb.links.slot_watch import SlotWatch
 from opensvc_hb.links.structure_watch import StructureWatch
 from opensvc_hb.linux.wakeup import PolledBell, TimedQueue
 
-# After the expected news of a slot the next look waits for the time of so many. Its node writes again with
-# its next beat, mostly before that: a network brings it, and has the slot looked at at once. If none does,
-# the look comes right behind it.
+# After an expected write, the next poll is postponed by this many intervals. The node's next write usually
+# comes earlier, and its beat on a network triggers a read at once. If no network brings that beat, the poll
+# comes right after the write.
 REST_LOOKS = 5
 
 _KEY_DIFFERS = frozenset({RejectReason.FOREIGN_CLUSTER, RejectReason.UNKNOWN_KEY, RejectReason.NOT_AUTHENTIC})
@@ -57,9 +57,9 @@ class Listener(LinkThread):
         self._reader = reader
         self._tokens: TimedQueue[int] = TimedQueue()
         self._bell = PolledBell()
-        self._listens = False  # core was told that this link is listened to, and it did not fail since
+        self._listens = False  # `LinkWorks` was reported, and the link has not failed since
         self._refused_at = -math.inf
-        self._rests = False  # the thread has handed over all that it has read, and reads nothing
+        self._rests = False  # the thread has delivered all that it has read, and is sleeping
 
     def ask(self, token: int) -> None:
         """Deliver everything that has arrived, then report `LinkDrained`."""
@@ -77,7 +77,7 @@ class Listener(LinkThread):
     @abstractmethod
     def _hand_over(self, is_asked: bool) -> None:
         """Read the waiting data and turn its heartbeats into events; raises OSError."""
-        # `is_asked`: all that had arrived is wanted, however much it is.
+        # `is_drain`: read everything that had arrived, however much it is.
 
     def _has_handed_over(self) -> bool:
         """Tell whether everything received was delivered; False if only the link's thread can know.
@@ -227,10 +227,10 @@ class SlotListener(Listener):
         self,
         carrier: SlotCarrier,
         reader: Reader,
-        watch: Optional[SlotWatch],  # of the native slot; None where there is none
+        watch: Optional[SlotWatch],  # evaluates the native slot; None if there is none
         put: PutEvent,
         clock: Clock,
-        # makes beats of the structure that the C program writes before the native slot; None: it writes none
+        # evaluates the OpenHA packet that precedes the native slot; None if there is none
         structures: Optional[StructureWatch] = None,
     ) -> None:
         super().__init__(carrier, reader, put, clock)
@@ -238,11 +238,11 @@ class SlotListener(Listener):
         self._structures = structures
         self._path = carrier
         self._expected = Event()
-        # Until when an expected write that was not there yet is looked for.
+        # Until when to poll fast for an expected write that has not appeared yet.
         self._late_until: Optional[float] = None
         self._late_pause_s = carrier.written_in_s
-        self._newest = (0, 0)  # incarnation and sequence of the newest beat found there
-        self._rests_until = 0.0  # until when nothing new is there unless it is expected
+        self._newest = (0, 0)  # incarnation and sequence of the newest beat in the slot
+        self._rests_until = 0.0  # no poll before this time, unless a write is expected
 
     def expect(self, beat: Beat) -> None:
         """Schedule an early read of the slot, because this heartbeat has just arrived on a network."""
@@ -297,7 +297,7 @@ class SlotListener(Listener):
         if isinstance(structure, Rejected):
             self._refuse(structure)
         results = () if self._watch is None else self._read_native(self._watch, content, read_at, seen_at)
-        # A structure that came with a native beat says nothing more.
+        # An OpenHA packet adds nothing to a readable native beat.
         if isinstance(structure, ev.LegacyBeat) and all(is_disbelieved(result) for result in results):
             self._count(received=self._counted.received + 1)
             self._hear(structure, seen_at)

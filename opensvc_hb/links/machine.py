@@ -46,8 +46,8 @@ class DeviceFacts:
     is_image: bool
     size_bytes: int
     sector_bytes: int
-    in_use_by: str = ""  # who else uses the device, in words; "" for nobody
-    lasting_name: str = ""  # where its path may lead to another disk after a boot, one that does not
+    in_use_by: str = ""  # what else uses the device, as text; "" for nothing
+    lasting_name: str = ""  # a name that survives a boot, if the given path may not; else ""
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ class MachineFacts:
     """What a check looks at."""
 
     interfaces: Mapping[str, Tuple[str, ...]]  # IP addresses, without masks and scopes, by interface name
-    # facts of a path, or one line that says why there are none
+    # returns the facts of a device, or one line that says why there are none
     device: Callable[[str], Union[DeviceFacts, str]]
 
 
@@ -187,12 +187,12 @@ class _Check:
         if text:
             self._error(link, "offset", text)
             start = next_offset(slot, settled, facts.sector_bytes)
-        # where it will be: the advice for the next line counts with it
+        # record the suggested offset, so that the advice for the next line allows for it
         settled.append(Extent(start, start + self.blocks[link]))
 
     def _beside(self, link: Link, facts: DeviceFacts) -> bool:
         """Compare the slot with earlier slots on the same device, under any of the device's names."""
-        # Returns whether it overlaps none.
+        # Returns True if the slot overlaps no other.
         overlaps = False
         for before, before_facts in self._slots:
             if before_facts.identity != facts.identity:
@@ -200,7 +200,7 @@ class _Check:
             first, second = sorted((link, before), key=lambda one: int(one.address))
             if int(second.address) - int(first.address) < self.blocks[first]:
                 overlaps = True
-                # Under one name, the reading of the file has said so already.
+                # If both lines use the same name, `read_monitor` has reported the overlap already.
                 if link.device != before.device:
                     self.errors.append(overlap_error(self.path, link, before, self.blocks[first]))
             elif LinkType.DISK in (link.type, before.type) and self._share_page(first, second):
@@ -274,7 +274,7 @@ def _sizes_of(path: str) -> Tuple[int, int]:
 
 def lasting_name(path: str, number: int, folders: Sequence[Path] = LASTING) -> str:
     """Return a name of a device that does not depend on the order in which disks appear."""
-    # `path`: its name now; "" is returned where that is such a one.
+    # `path`: the device's present name; "" is returned if that name is stable already.
     if not _IN_ORDER.match(path):
         return ""
     for folder in folders:

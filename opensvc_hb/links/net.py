@@ -45,12 +45,12 @@ class NetCarrier(DatagramCarrier):
 
     def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
         """Bind to the group and join it on the interface."""
-        # While it joins again later a link is deaf for a moment: each has its own place in the minute.
+        # A link is deaf for a moment while it joins the group again, so each link does that at another time.
         assert self.refresh_every_s is not None, "set by the constructor"
         self._refreshes = link_tag(self.link.id) % int(REFRESH_MAX_S / self.refresh_every_s)
         self.bind_to_device(made)
         if not self.is_ipv6:
-            # Hear what was joined by this socket, not by any socket of the machine.
+            # Receive only the groups that this socket joined, not those of every socket on the machine.
             made.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
         made.bind(self.address())
         self._join(made, interface_index)
@@ -61,7 +61,8 @@ class NetCarrier(DatagramCarrier):
         No receiver requires that, so a failure only sets the link's note.
         """
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        # Nobody reads here: hear no group, and keep next to nothing of what else is sent to the port.
+        # This socket is never read: receive no group, and buffer almost nothing else that is sent to the
+        # port.
         made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
         if not self.is_ipv6:
             made.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
@@ -97,9 +98,9 @@ class NetCarrier(DatagramCarrier):
 
 def _set_while_others_run(made: socket.socket, option: int, value: bytes) -> None:
     """Set a socket option like `setsockopt`, but release the GIL during the call."""
-    # For a group the kernel takes the lock under which all interfaces of the machine are changed. Its
-    # holder may have lost its processor on a busy machine, and `socket.setsockopt` would keep every
-    # thread of this daemon waiting with it, those that beat too.
+    # For a multicast group the kernel takes the lock that protects all interfaces of the machine. On a busy
+    # machine the lock's holder may be descheduled, and `socket.setsockopt` would then block every thread of
+    # this daemon, including the senders.
     import ctypes
 
     level = socket.IPPROTO_IPV6 if made.family == socket.AF_INET6 else socket.IPPROTO_IP

@@ -1,4 +1,4 @@
-"""What the C program's structure contains about its machine: name, hostid, clock, process.
+"""What an OpenHA packet contains about its machine: name, hostid, clock, process.
 
 The hostid may need a slow name server, so a thread of its own finds it; until then beats say 0, as C's do.
 Receivers never use it.
@@ -25,16 +25,16 @@ _HOSTID_BYTES = 4
 
 @dataclass(eq=False)
 class Host:
-    """The machine of this node, as its structures describe it."""
+    """The machine of this node, as its OpenHA packets describe it."""
 
     name: str  # the node's name, as `uname -n` spells it
     pid: int  # the process that sends
-    # returns the hostid; may take as long as a name server's silence
+    # returns the hostid; may block until a name server times out
     find_hostid: Callable[[], int] = lambda: 0
     wall_s: Callable[[], float] = time.time  # seconds since 1970
 
     def __post_init__(self) -> None:
-        self.hostid = 0  # 0 until it was found; set once, by the thread that looks for it
+        self.hostid = 0  # 0 until the lookup thread has set it, once
 
     def start(self) -> None:
         threading.Thread(target=self._find, name="hostid", daemon=True).start()
@@ -57,7 +57,7 @@ def this_host(node: str) -> Host:
 
 def hostid(name: str, path: Path = HOSTID_FILE, resolve: Callable[[str], str] = socket.gethostbyname) -> int:
     """Return what glibc's gethostid() would, as an unsigned 32-bit number; 0 if it is unknown."""
-    # `path`: what `sethostid` wrote, if anybody did.
+    # `path`: the file that `sethostid` writes; it need not exist.
     stored = bytes_of(path)[:_HOSTID_BYTES]
     if len(stored) == _HOSTID_BYTES:
         return int.from_bytes(stored, sys.byteorder)

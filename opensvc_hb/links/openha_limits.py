@@ -61,7 +61,7 @@ def check_links(
     links: Sequence[Link], protocol: Protocol, path: str
 ) -> Tuple[Tuple[ConfigurationError, ...], Tuple[str, ...]]:
     """Return errors for lines of the monitor file that OpenHA does not support, and notes."""
-    # `protocol`: the one in force; NATIVE asks nothing.
+    # `protocol`: the configured one; NATIVE has no limits.
     if protocol is Protocol.NATIVE:
         return (), ()
     because = f"with protocol = {protocol.value} in hb.conf"
@@ -78,7 +78,7 @@ def check_links(
 
 def check_services(names: Iterable[str], protocol: Protocol, path: str) -> Tuple[ConfigurationError, ...]:
     """Return errors if the services are too many for an OpenHA packet, or their names too long."""
-    # `protocol`: the one in force; NATIVE asks nothing.
+    # `protocol`: the configured one; NATIVE has no limits.
     if protocol is Protocol.NATIVE:
         return ()
     known = list(names)
@@ -125,7 +125,7 @@ def _spacing(link: Link, before: Sequence[Link], because: str) -> Iterator[str]:
         if not other.type.is_disk or other.device != link.device:
             continue
         apart = abs(int(link.address) - int(other.address))
-        # Nearer ones overlap in every format: the reading of the file has said so.
+        # Closer slots overlap in every format, which `read_monitor` has reported already.
         if slot.SLOT_BLOCKS <= apart < openha_packet.SLOT_BLOCKS:
             yield (
                 f"{link.address} overlaps the slot of line {other.line} at {other.address}: {because} a slot "

@@ -33,17 +33,17 @@ from opensvc_hb.links.slot import BLOCK_BYTES
 
 STRUCTURE_BYTES = 9384
 SLOT_BLOCKS = 19
-# What a slot takes; C's own limit is that slots are further apart than a structure.
+# The size of a slot; C itself only requires slots to be further apart than one packet.
 SLOT_BYTES = SLOT_BLOCKS * BLOCK_BYTES
 
 SERVICES_MAX = 128
 SERVICE_NAME_MAX_BYTES = 63
 NODE_NAME_MAX_BYTES = 127
 
-# C clears the first so many states to STOPPED and the others to UNKNOWN, whatever it meant.
+# C's initialisation sets only this many states to STOPPED, and the others to UNKNOWN.
 _ZEROED_STATES = 16
 
-# By the sender's wall clock: no structure is older than the program.
+# The range of a plausible wall clock in a packet: none is older than the C program.
 _WRITTEN_FROM, _WRITTEN_UNTIL = 1_000_000_000, 0xF0000000
 
 _HEAD = struct.Struct("<128sii5s15s")
@@ -63,7 +63,7 @@ class Structure:
     """The content of one OpenHA packet."""
 
     node: str  # the sender's name, as `uname -n` prints it there
-    # its services and their states there, in the order of its services file
+    # the sender's services and their states, in the order of its services file
     services: Tuple[Tuple[str, State], ...]
     elapsed: int  # the sender's wall clock, seconds since 1970, 32 bits
     pid: int  # the sending process
@@ -72,13 +72,13 @@ class Structure:
     port: str = ""
     address: str = ""
     up: int = 1  # 0 in a slot whose sender never had a service, else 1
-    # False when the sender had never read a services file: the states that mean nothing are then all zero
+    # False if the sender had never read a services file: the unused states are then all zero
     is_cleared: bool = True
 
 
 def encode(structure: Structure) -> bytes:
-    # Names and their number must be within the limits above, and states must be OpenHA's: the configuration
-    # is refused before (`openha_limits`), so that what is too much here is a defect.
+    # Names and their number must be within the limits above, and states must be OpenHA's. `openha_limits` has
+    # refused any other configuration, so a violation here is a bug.
     services = structure.services
     assert len(services) <= SERVICES_MAX, "the structure has 128 places"
     data = bytearray(STRUCTURE_BYTES)
@@ -145,7 +145,7 @@ def decode(data: bytes) -> Union[Structure, Rejected]:
 
 def is_no_accident(data: bytes, node: str) -> bool:
     """Tell whether this is a real OpenHA packet; file system blocks may decode as one by accident."""
-    # `node`: one whose structure may be there; it has said nothing of `up` if it never had a service.
+    # `node`: the expected writer, whose packet has `up` 0 if it never had a service.
     found = decode(data)
     if isinstance(found, Rejected) or found.pid <= 0 or not _WRITTEN_FROM < found.elapsed < _WRITTEN_UNTIL:
         return False
@@ -160,7 +160,7 @@ def is_never_written(data: bytes) -> bool:
 
 def split(data: bytes) -> Tuple[bytes, Optional[bytes]]:
     """Split a datagram into its OpenHA packet and the native heartbeat after it (None if absent)."""
-    # Bytes behind a structure that do not begin like a native beat stay with it: it is too long.
+    # Trailing bytes that do not begin like a native beat stay with the packet, which is then too long.
     if data[STRUCTURE_BYTES : STRUCTURE_BYTES + len(MAGIC)] == MAGIC:
         return data[:STRUCTURE_BYTES], data[STRUCTURE_BYTES:]
     return data, None

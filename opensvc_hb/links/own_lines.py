@@ -23,7 +23,7 @@ from opensvc_hb.links.net import NetCarrier
 from opensvc_hb.links.packets import PacketCarrier
 from opensvc_hb.links.slot import SLOT_BYTES, SlotBeat, decode_slot
 
-READS_MAX = 100  # then it is seen whether this thread should end
+READS_MAX = 100  # after this many reads the thread checks whether it should stop
 
 
 def own_listener(
@@ -55,7 +55,7 @@ def _telling(put: PutEvent, promise_s: Callable[[], float]) -> PutEvent:
 class OwnNetworkListener(Listener):
     """Listens to a multicast line of ours."""
 
-    # `sessions`: those of this daemon's own senders.
+    # `sessions`: the session ids of this daemon's own senders.
     def __init__(
         self, carrier: PacketCarrier, reader: Reader, sessions: FrozenSet[bytes], put: PutEvent, clock: Clock
     ) -> None:
@@ -103,7 +103,7 @@ class OwnSlotListener(Listener):
     def _hand_over(self, is_asked: bool) -> None:
         content = self._path.read()
         if self._stopped.is_set():
-            return  # this daemon may have written it by now
+            return  # this daemon may have written the slot by now
         if self._seen is None:
             self._promise_s = self._promised_s(content)
         elif content != self._seen:

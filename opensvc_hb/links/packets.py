@@ -22,14 +22,14 @@ from opensvc_hb.links.datagram import READ_BYTES, SocketCarrier
 from opensvc_hb.links.net import NetCarrier
 from opensvc_hb.links.socket_filter import Instruction, attach
 
-LOOK_SHARE = 0.1  # after such a share of the timeout a cable that was pulled is noticed
+LOOK_SHARE = 0.1  # share of the timeout within which a pulled cable is noticed
 
 # From linux/if_ether.h, linux/sockios.h and linux/if.h.
 _ETH_P_IP, _ETH_P_IPV6 = 0x0800, 0x86DD
 _SIOCGIFFLAGS = 0x8913
 _IFF_RUNNING = 0x40
 
-# Instructions of the filter: load at a place, load behind the IPv4 header, compare, test bits, give back.
+# BPF instructions: load at an offset, load after the IPv4 header, compare, test bits, return.
 _LOAD_BYTE, _LOAD_HALF, _LOAD_WORD = 0x30, 0x28, 0x20
 _LOAD_HALF_BEHIND, _LENGTH_OF_HEADER = 0x48, 0xB1
 _IS, _HAS, _RETURN = 0x15, 0x45, 0x06
@@ -94,7 +94,7 @@ class PacketCarrier(SocketCarrier):
 def line_filter(address: str, port: int) -> List[Instruction]:
     """Return the filter that passes whole UDP datagrams to one address and port."""
     group = ipaddress.ip_address(address)
-    checks: List[Tuple[Instruction, int]] = []  # what is loaded, and what it must be
+    checks: List[Tuple[Instruction, int]] = []  # (load instruction, required value)
     if group.version == 4:
         checks = [((_LOAD_BYTE, 0, 0, 9), _UDP), ((_LOAD_WORD, 0, 0, 16), int(group))]
     else:
@@ -104,7 +104,7 @@ def line_filter(address: str, port: int) -> List[Instruction]:
         checks += [((_LOAD_HALF, 0, 0, _IPV6_HEADER_BYTES + 2), port)]
     made = [step for load, value in checks for step in (load, (_IS, 0, 0, value))]
     if group.version == 4:
-        made += [(_LOAD_HALF, 0, 0, 6), (_HAS, 0, 0, 0x3FFF)]  # a piece of a longer one
+        made += [(_LOAD_HALF, 0, 0, 6), (_HAS, 0, 0, 0x3FFF)]  # reject fragments
         made += [(_LENGTH_OF_HEADER, 0, 0, 0), (_LOAD_HALF_BEHIND, 0, 0, 2), (_IS, 0, 0, port)]
     refused = len(made) + 1
     jumps = {_IS: (0, 1), _HAS: (1, 0)}

@@ -23,9 +23,9 @@ from opensvc_hb.linux.wakeup import Bell
 
 LAST_WORD_WITHIN_S = 1.0
 
-# A link rests so long, for each service, after a table: a peer with thousands of services must have done
-# with one before the next comes, and a thousand that start one after another are no reason to write as many
-# slots. What is offered meanwhile goes out together.
+# After a table a link pauses this long for each service. A peer with thousands of services must finish one
+# table before the next comes, and a thousand starts in a row should not write a thousand slots. Beats that
+# are queued meanwhile are merged.
 TABLE_REST_S = 25e-6
 
 TABLE_REST_MAX_S = 0.1
@@ -36,12 +36,12 @@ class Offer:
     """A beat to be sent."""
 
     beat: Beat
-    with_table: bool  # its table is to go with it
-    at: float  # clock seconds, from before it was offered on any link
+    with_table: bool  # whether the beat's table is sent too
+    at: float  # clock seconds, from before the beat was queued on any link
 
 
 class Mailbox:
-    """Holds one offer; a newer offer replaces the waiting one. One thread takes, other threads put."""
+    """Holds one outgoing beat; a newer beat replaces the waiting one. One thread takes, other threads put."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -50,8 +50,8 @@ class Mailbox:
         self._is_closed = False
 
     def put(self, offer: Offer) -> None:
-        """Replace the waiting offer. Never blocks for longer than a moment."""
-        # A table asked for by an offer that never left is still asked for.
+        """Replace the waiting beat. Never blocks for longer than a moment."""
+        # If the replaced beat was to carry the table, the new one carries it.
         with self._lock:
             replaced = self._waiting
             if replaced is not None and replaced.with_table and not offer.with_table:
@@ -60,11 +60,11 @@ class Mailbox:
                     table = replaced.beat.table
                 offer = Offer(replace(offer.beat, table=table), table is not None, offer.at)
             self._waiting = offer
-        if replaced is None:  # else it rang before; nobody may hear it for days where a disk hangs
+        if replaced is None:  # else the wakeup is pending already, perhaps for days if a disk hangs
             self._bell.ring()
 
     def take(self, timeout_s: Optional[float]) -> Optional[Offer]:
-        """Return the newest offer, waiting for one; None after `timeout_s`, or when closed and empty."""
+        """Return the newest beat, waiting for one; None after `timeout_s`, or when closed and empty."""
         until = None if timeout_s is None else time.monotonic() + timeout_s
         while self._waiting is None and not self._is_closed:
             if not self._bell.wait(None if until is None else until - time.monotonic()):
@@ -93,15 +93,15 @@ class Sender(LinkThread):
 
     @abstractmethod
     def _write(self, offer: Offer, began_at: float) -> bool:
-        """Send the offer; tell whether it was sent. Raises OSError or BeatTooLargeError."""
+        """Send the beat; tell whether it was sent. Raises OSError or BeatTooLargeError."""
         # `began_at`: clock seconds, from before anything that may have blocked.
 
     def _sends_again_in_s(self) -> Optional[float]:
-        """Return the seconds until `_overdue` is to be called if no offer comes; None for never."""
+        """Return the seconds until `_due_beat` is to be called if no beat is queued; None for never."""
         return None
 
     def _overdue(self) -> Optional[Offer]:
-        """Return an offer that must be sent although no new one has come; None if there is none."""
+        """Return a beat that must be sent although no new one was queued; None if there is none."""
         return None
 
     def _wake(self) -> None:
@@ -121,7 +121,7 @@ class Sender(LinkThread):
 
     def _say_last(self, offer: Optional[Offer]) -> None:
         """Send the heartbeat offered just before `stop`, because it may be the daemon's last one."""
-        # Not when the thread hung meanwhile: by then it is no word of the present any more.
+        # Not if the thread hung meanwhile: the beat would be stale by now.
         if offer is not None and self._clock() - self._stop_at < LAST_WORD_WITHIN_S:
             self._send(offer)
 

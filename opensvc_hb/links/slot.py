@@ -51,14 +51,14 @@ class SlotProblem(enum.Enum):
     FOREIGN = "foreign content"
     VERSION = "written by another version"
     OTHER_CLUSTER = "of another cluster"
-    TORN = "torn"  # header and data are not of one write: a write is under way, or was cut
+    TORN = "torn"  # header and data are from different writes: a write is running, or was interrupted
 
 
 @dataclass(frozen=True)
 class SlotBeat:
     """A whole slot."""
 
-    datagram: bytes  # to be opened like one that came from a network
+    datagram: bytes  # a sealed datagram, as on a network
     cluster_tag: bytes
     lease: bytes  # the lease block, any `BLOCK_BYTES` bytes
 
@@ -84,7 +84,7 @@ def decode_slot(data: bytes, cluster_tag: Optional[bytes]) -> Union[SlotBeat, Sl
     _, version, tag, length, data_digest, header_digest = _HEADER.unpack_from(data)
     block = data[:BLOCK_BYTES]
     if _digest(block[:_DIGEST_AT] + bytes(_DIGEST_BYTES) + block[_HEADER.size :]) != header_digest:
-        # Another version may place its digest elsewhere: its number is all we may trust.
+        # Another version may place its digest elsewhere, so only the version number can be trusted.
         return SlotProblem.TORN if version == SLOT_VERSION else SlotProblem.VERSION
     if version != SLOT_VERSION:
         return SlotProblem.VERSION

@@ -38,13 +38,13 @@ _WRITES_PER_S = 1_000_000
 class _Piece:
     """The piece of a table that is in the slot now, or is the first to be written."""
 
-    # table, digest: the table, which later beats stand for as long as they have its digest
+    # table, digest: the table being written; later beats with the same digest continue it
     table: Table
     digest: bytes
     start: int = 0  # where the piece starts
-    next_start: int = 0  # where the next one starts; 0 after the last, and before this one was written
-    since: Optional[float] = None  # clock seconds of its first write; None before it
-    is_wanted_again: bool = False  # the table was asked for once more while it was on its way
+    next_start: int = 0  # where the next piece starts; 0 for the last, and until this one is written
+    since: Optional[float] = None  # when the piece was first written; None until then
+    is_wanted_again: bool = False  # the table was requested again while its pieces were being written
 
 
 def write_and_read_back(path: SlotCarrier, content: bytes) -> None:
@@ -68,7 +68,7 @@ class SlotSender(Sender):
         seal: LeaseSeal,
         put: PutEvent,
         clock: Clock,
-        # returns what stands before the native slot, in the same write: whole blocks
+        # returns the whole blocks that precede the native slot in the same write
         before: Callable[[Beat], bytes] = lambda _beat: b"",
     ) -> None:
         super().__init__(carrier, put, clock)
@@ -79,12 +79,12 @@ class SlotSender(Sender):
         self._writes = 0
         self._newest: Optional[Offer] = None
         self._piece: Optional[_Piece] = None
-        # Incarnation and sequence in the slot as it was opened, (0, 0) for none; None: not read yet.
+        # Incarnation and sequence found in the slot when it was opened, (0, 0) for none; None: not read yet.
         self._found: Optional[Tuple[int, int]] = None
         self._held = ""
         self._is_given_up = False
         self._wrote: Optional[bytes] = None
-        # Our newest write that was read back, and incarnation and sequence of its beat.
+        # Incarnation and sequence of our newest write that was read back.
         self._number = (0, 0)
 
     def give_up(self) -> None:
@@ -122,7 +122,7 @@ class SlotSender(Sender):
 
     def _is_below(self, beat: Beat) -> bool:
         """Tell whether the slot held a newer heartbeat of ours when opened; if so, notify the core."""
-        # Raises OSError where it is another disk than this thread wrote to.
+        # Raises OSError if this is another disk than the one this thread wrote to.
         if self._found is None:
             content = self._path.read()
             if self.link.type.is_disk and self._number > (0, 0) and not content.strip(b"\0"):
@@ -138,13 +138,13 @@ class SlotSender(Sender):
 
     def _look_for_others(self) -> None:
         """Report a duplicate node name if another writer left a heartbeat at least as new as ours."""
-        # An older one is a write of ours that was under way for long.
+        # An older beat is one of our own writes that was delayed.
         if self._wrote is None:
             return
         try:
             content = self._path.read()
         except OSError:
-            return  # so will be the reading back
+            return  # the read-back will fail too, and report the error
         if content != self._wrote and self._number_in(content) >= self._number:
             self._put(NamesakeHeard(self.link.id))
 
@@ -175,8 +175,8 @@ class SlotSender(Sender):
 
     def _piece_due(self, offer: Offer, now: float) -> Optional[_Piece]:
         """Return the piece of the table to write with this heartbeat; None if there is none."""
-        # Once begun, a table is written to its end although later beats ask for no table: its pieces go on
-        # with their heads as long as these stand for the same table.
+        # Once begun, a table is written to its end even if later beats need no table: its pieces go out with
+        # their heads, as long as these have the same table digest.
         beat, piece = offer.beat, self._piece
         wanted = beat.table if offer.with_table else None
         if piece is None or piece.digest != beat.table_digest:
@@ -216,7 +216,7 @@ class SlotSender(Sender):
 class StructureSlotSender(Sender):
     """Writes one of our slots that holds only an OpenHA packet: no lease, no acknowledgement."""
 
-    # `content`: makes a beat's slot, whole.
+    # `content`: makes the whole slot for a beat.
     def __init__(
         self, carrier: SlotCarrier, content: Callable[[Beat], bytes], put: PutEvent, clock: Clock
     ) -> None:

@@ -37,8 +37,8 @@ _DIGEST_BYTES = 16
 class SlotWatch:
     """The reads of one slot, one after the other."""
 
-    # `seal`: opens the lease blocks of the slot's node. `cluster_tag`: the tag of our cluster. `floor`: the
-    # highest incarnation accepted from the node so far; lower ones are older lives.
+    # `seal`: verifies the lease blocks of the slot's node. `cluster_tag`: the tag of our cluster. `floor`:
+    # the highest incarnation accepted from the node so far; lower ones are outdated.
     def __init__(self, seal: LeaseSeal, cluster_tag: bytes, floor: int) -> None:
         self._seal = seal
         self._cluster_tag = cluster_tag
@@ -48,11 +48,11 @@ class SlotWatch:
         self._content: Optional[SlotView] = None
         self._accepted: Optional[Tuple[int, int, int]] = None
         self._accepted_digest = b""
-        # What was accepted last was there when it was first looked at: nothing was seen above it.
+        # The last accepted block is still the one of the first read: no newer block has been seen.
         self._is_first_sight = True
-        # As of the newest read; None when it failed, or there was none yet.
+        # The result of the newest read; None if it failed, or before the first.
         self.view: Optional[SlotView] = None
-        # The newest read showed what a node of another cluster had written since the one before.
+        # A node of another cluster has written the slot between the last two reads.
         self.is_strangers = False
 
     @property

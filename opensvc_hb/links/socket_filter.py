@@ -1,11 +1,11 @@
-"""Which datagrams need not even wake us? A program of the kernel's (classic BPF) refuses them on arrival.
+"""Which datagrams need not even wake us? A kernel filter (classic BPF) drops them on arrival.
 
 The filter is attached only during a flood. Otherwise every datagram is read, counted and reported by reason,
 since a stray datagram is a hint: of a wrong line, another version, another cluster on the same port.
 
-A beat that names our cluster is never refused here, in whichever release it was made, nor is any datagram
-with a structure of OpenHA's where those are understood. Two kinds of strangers are evidence that the other
-node lives (`Stranger`): they are refused only for a moment after one of them was reported.
+The filter never drops a beat that names our cluster, from whichever release, nor an OpenHA packet on a link
+that accepts those. Two kinds of foreign datagrams show that the other node is alive (`ForeignKind`): they are
+dropped only for a moment after one of them was reported.
 
 Source: linux/filter.h; for a UDP socket the program sees the datagram from its UDP header on.
 """
@@ -32,7 +32,7 @@ from opensvc_hb.links.openha_packet import STRUCTURE_BYTES
 
 # From asm-generic/socket.h; the socket module does not name them.
 _SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
-# From linux/sock_diag.h; the last is how many datagrams the socket was not given.
+# From linux/sock_diag.h; the last number counts the socket's dropped datagrams.
 _MEMINFO = struct.Struct("9I")
 
 _LOAD_LENGTH, _LOAD_WORD, _LOAD_HALF, _LOAD_BYTE = 0x80, 0x20, 0x28, 0x30
@@ -50,7 +50,7 @@ def program(
     cluster_tag: bytes, link_tag: int, node: str, refused: Stranger, has_structures: bool
 ) -> List[Instruction]:
     """Return the BPF filter for one link of another node."""
-    # `refused`: what is not let in beside plain junk.
+    # `dropped`: the kinds of datagrams to drop in addition to plain junk.
     structure = 0 if Stranger.STRUCTURE in refused and not has_structures else _WHOLE
     namesake = 0 if Stranger.NAMESAKE in refused else _WHOLE
     longest = _UDP_HEADER_BYTES + STRUCTURE_BYTES
@@ -105,7 +105,7 @@ def attach(made: socket.socket, instructions: List[Instruction]) -> None:
 
 def detach(made: socket.socket) -> None:
     """Accept all datagrams again."""
-    with contextlib.suppress(FileNotFoundError):  # there was none
+    with contextlib.suppress(FileNotFoundError):  # no filter was attached
         made.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
 

@@ -1,18 +1,17 @@
 """Evaluates the reads of a slot that holds an OpenHA packet.
 
-Answers: does this read show a sign of life? Only `elapsed`, the writer's clock, tells one write from
-the next, so that a structure counts when `elapsed` is another than at the read before. The first
-content read is a baseline, which may be the last word of a node that died a year ago; so is what
-is read after a failed read, or after no read for the link's timeout. Zeros in its place are nothing.
+Does a read show a sign of life? Only `elapsed`, the writer's clock, distinguishes one write from the next, so
+a packet counts if `elapsed` differs from the previous read. The first content is a baseline: it may be the
+final beat of a node that died a year ago. So is the content after a failed read, or after no read for the
+link's timeout. Zeros mean that the slot was never written.
 
-C's listeners look once in a timeout. Ours look as often as at native slots, several times a second:
-C writes once a second, so each of its beats is seen soon after it was written, and a change of
-state within a second instead of a timeout. That is no stricter a judge of silence: silence is
-counted from the last change, and a writer that is a second late is not missed.
+C's listeners read once in a timeout. Ours read several times a second, as for native slots. C writes once a
+second, so a change of state is seen within a second instead of a timeout. Silence is judged no more strictly:
+it counts from the last change, and a writer that is a second late does not time out.
 
 Pure; belongs to the thread of one listener.
-Source: OpenHA's disk listener takes a slot never written, and any slot at its first look, for a
-node that lives.
+
+Source: OpenHA's disk listener takes a slot never written, and any slot at its first read, for a living node.
 """
 
 from __future__ import annotations
@@ -30,18 +29,18 @@ NEVER_WRITTEN = "never written"
 class StructureWatch:
     """The reads of one slot, one after the other."""
 
-    # `reader`: knows whose structure it must be. `timeout_s`: of the link.
+    # `reader`: knows which node must have written the packet. `timeout_s`: the link's timeout.
     def __init__(self, reader: StructureReader, timeout_s: float) -> None:
         self._reader = reader
         self._timeout_s = timeout_s
         self._read_at: Optional[float] = None
         self._data = b""
         self._elapsed = 0
-        self.note = ""  # what is particular about the content; "" for nothing
+        self.note = ""  # a remark on the slot's content, for the status; "" for none
 
     def saw(self, content: bytes, read_at: float) -> Union[LegacyBeat, Rejected, None]:
         """Process a read; return its beat, or why the new content is not a beat."""
-        # `content`: the slot's blocks; what is behind the structure is not looked at.
+        # `content`: the slot's blocks; bytes after the packet are ignored.
         is_baseline = self._read_at is None or read_at - self._read_at > self._timeout_s
         self._read_at = read_at
         data = content[:STRUCTURE_BYTES]

@@ -17,8 +17,8 @@ from opensvc_hb.links.table_bytes import TABLE_COMPRESSED_MAX_BYTES
 class TableAssembly:
     """The pieces of one table, by where they start."""
 
-    # `key`: what the pieces of one table have in common. `total`: the table's compressed length, as every
-    # piece says.
+    # `key`: the values that all pieces of one table share. `total`: the table's compressed length, which
+    # every piece states.
     def __init__(self, key: Tuple[bytes, bytes, int], total: int) -> None:
         if not 1 <= total <= TABLE_COMPRESSED_MAX_BYTES:
             raise MalformedError(f"a table of {total} bytes is not allowed")
@@ -30,8 +30,8 @@ class TableAssembly:
 
     def add(self, start: int, piece: bytes) -> bool:
         """Store a piece; tell whether it contained bytes that were missing."""
-        # Pieces may overlap: heads of different lengths were in front of them.
-        # Raises MalformedError: the piece lies outside of the table.
+        # Pieces may overlap, because the heads before them differ in length. Raises MalformedError if the
+        # piece lies outside of the table.
         end = start + len(piece)
         if not piece or end > self._total:
             raise MalformedError("a piece of the table lies outside of it")

@@ -44,7 +44,7 @@ TABLE_MAX_BYTES = 4 << 20  # limit of a table before compression; some 40,000 se
 TABLE_COMPRESSED_MAX_BYTES = 1 << 20
 SERVICE_NAME_MAX_BYTES = 63
 
-COMPRESSION_LEVEL = 1  # the cheapest: a tenth longer than the best, in a fifth of its time
+COMPRESSION_LEVEL = 1  # the fastest level: a tenth larger than the best, in a fifth of its time
 
 _STATE_MASK = 0x0F
 _RESOURCES_UP = 0x10
@@ -62,7 +62,7 @@ class TableEncoder:
     """
 
     def __init__(self) -> None:
-        # by the kind of datagrams: all links with datagrams of one kind take turns together
+        # by kind of datagram: all links with datagrams of one kind share one rotation
         self.turns: Dict[int, HearingTurns] = {}
         self._lock = threading.Lock()
         self._table: Table = ()
@@ -92,7 +92,7 @@ class TableDecoder:
 
     def decode(self, data: bytes) -> Table:
         """Decode a table; the data is never decompressed beyond `TABLE_MAX_BYTES`."""
-        # Raises MalformedError: they say none.
+        # Raises MalformedError if the bytes are no table.
         with self._lock:
             if data != self._data:
                 read = _entries(decompressed(data), self._known, self._notes)

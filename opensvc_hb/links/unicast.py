@@ -33,5 +33,5 @@ class UnicastCarrier(DatagramCarrier):
         else:
             made.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
         made.bind(self.address())
-        # Of two sockets that share a unicast port, the kernel gives all to the one that came last.
+        # If two sockets shared a unicast port, the kernel would give all datagrams to the newer one.
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)

@@ -25,11 +25,11 @@ from opensvc_hb.links.number_bytes import number, number_at
 
 NOTE = 0x80  # the flag that marks a note
 
-_NAME = b"\x01"  # how a note's name begins; behind it stands the text
+_NAME = b"\x01"  # the first byte of a note's name; the text follows it
 _NAME_MAX_BYTES = 63
 _FIELDS = 5
 _NO_MARK = "." * FILE_MARK_CHARS
-_LINE_MAX = 20  # a place and a time of ten digits
+_LINE_MAX = 20  # a position and a time of ten digits
 _WORDS = {word.value: word for word in TargetState}
 
 
@@ -69,7 +69,7 @@ class NotesDecoder:
 
     def decode(self, data: bytes, count: int) -> Mapping[int, bytes]:
         """Return the notes by the position of their service, for `wish_of`."""
-        # Raises MalformedError, IndexError: the bytes are no such notes.
+        # Raises MalformedError or IndexError if the bytes are not valid notes.
         if data != self._data:
             self._said = _read(data, count)
             self._data = data
@@ -92,7 +92,7 @@ def wish_of(said: bytes) -> Optional[TargetOrder]:
 
 def marks_of(said: bytes, count: int) -> List[str]:
     """Return the file digests of `count` services; "" for each unknown digest."""
-    text = said[1:].decode("utf-8", "replace")  # behind the count, 0
+    text = said[1:].decode("utf-8", "replace")  # skip the count, which is 0
     if len(text) != count * FILE_MARK_CHARS:
         return [""] * count
     marks = [text[at : at + FILE_MARK_CHARS] for at in range(0, len(text), FILE_MARK_CHARS)]
@@ -135,7 +135,7 @@ def _pieces(place: int, count: int, text: bytes) -> List[bytes]:
     notes = []
     while text:
         end = min(len(text), _NAME_MAX_BYTES - len(_NAME))
-        while end < len(text) and text[end] & 0xC0 == 0x80:  # in the middle of a character
+        while end < len(text) and text[end] & 0xC0 == 0x80:  # do not split a UTF-8 character
             end -= 1
         notes.append(bytes([0, len(_NAME) + end]) + _NAME + text[:end] + behind)
         text = text[end:]

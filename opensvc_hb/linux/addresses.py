@@ -1,6 +1,6 @@
-"""Which addresses does this node have, on which interfaces, and which of them were taken for a service?
+"""Which addresses does this node have, on which interfaces, and which of them were added for a service?
 
-The kernel lists the addresses. Each resource writes a note in the runtime directory before it adds one, so
+The kernel lists the addresses. Each resource writes a record in the runtime directory before it adds one, so
 that a crash loses none: a name, or the service's file, may mean another address by now.
 """
 
@@ -27,7 +27,7 @@ ARPHRD_ETHER = 1
 IFA_F_SECONDARY = 0x01
 IFA_F_PERMANENT = 0x80
 
-# Of a service SVC, in the runtime directory: SVC.addresses, with a file for each resource.
+# The suffix of the folder SVC.addresses in the runtime directory, which has a record for each resource.
 _NOTES = ".addresses"
 
 
@@ -37,12 +37,12 @@ class Interface:
 
     index: int
     name: str
-    is_up: bool  # set up by the administrator; says nothing about its cable
+    is_up: bool  # administratively up; says nothing about the cable
     is_loopback: bool
     has_arp: bool  # an Ethernet interface that resolves addresses
     mac: bytes
-    has_carrier: bool = True  # its cable, or what it stands on, is there
-    is_port: bool = False  # of a bridge or a bond, which answers in its place
+    has_carrier: bool = True  # the cable, or the underlying interface, has a link
+    is_port: bool = False  # a port of a bridge or a bond, which answers ARP instead of the port
 
 
 @dataclass(frozen=True)
@@ -52,9 +52,9 @@ class InterfaceAddress:
     interface: str
     address: Address
     prefix_length: int
-    is_secondary: bool  # it goes away with another one of its subnet, which was there before it
-    label: str = ""  # IPv4's; the interface's name unless somebody gave another
-    expires: bool = False  # it was given for a time, by DHCP or a router
+    is_secondary: bool  # the kernel removes the address together with the subnet's primary address
+    label: str = ""  # the IPv4 label; by default the interface's name
+    expires: bool = False  # the address has a lifetime, from DHCP or a router
 
     def __str__(self) -> str:
         return f"{self.address} on {self.interface}"
@@ -145,13 +145,13 @@ def _held(body: bytes, interface: str) -> Optional[InterfaceAddress]:
 
 @dataclass(frozen=True)
 class TakenAddress:
-    """The note of an address that was taken for a resource."""
+    """The record of an address that was added for a resource."""
 
-    name: str  # as the service's file had it then: the address itself, or a name that led to it
+    name: str  # as written in the service's file then: an address or a host name
     address: Address
     interface: str
-    is_here: bool = True  # False once it was given back
-    at: float = 0.0  # when the neighbours were told, clock seconds
+    is_here: bool = True  # False once the address was released
+    at: float = 0.0  # when the address was announced, in clock seconds
 
     def __str__(self) -> str:
         return f"{self.address} on {self.interface}"

@@ -67,12 +67,12 @@ def unit_list(text: str) -> Tuple[str, ...]:
 class Application(NamedTuple):
     """What a service declares of one application."""
 
-    units: Tuple[str, ...] = ()  # its unit, and the unit that this one triggers
-    command: Tuple[str, ...] = ()  # or else the command of its start
+    units: Tuple[str, ...] = ()  # the application's unit, and the unit that it triggers
+    command: Tuple[str, ...] = ()  # the start command, if there is no unit
     containers: Tuple[Holding, ...] = ()
     node_units: Tuple[str, ...] = ()
-    untracked: Tuple[str, ...] = ()  # programs whose work the application's own stop is trusted to end
-    # False if no section can have these keywords: then comments in its script or unit have them
+    untracked: Tuple[str, ...] = ()  # programs whose work the application's own stop is trusted to stop
+    # False if no section can have these keywords: they are then read from comments in the script or unit
     has_section: bool = True
 
 
@@ -86,7 +86,7 @@ class Belongings:
         self._runtime = runtime
         self._run = run
 
-    # -- what belongs to it ----------------------------------------------------------------------
+    # -- declared units and containers -----------------------------------------------------------
 
     @functools.cached_property
     def _declared(self) -> Application:
@@ -98,7 +98,7 @@ class Belongings:
         for keyword, value in _COMMENT.findall(text):
             lines[keyword] = f"{lines.get(keyword, '')} {value}"
         words = lines.get("containers", "").replace(",", " ").split()
-        return given._replace(  # a faulty word declares nothing, so its alarm remains
+        return given._replace(  # an invalid name declares nothing, so its alarm remains
             containers=container_list(" ".join(filter(_is_container, words))),
             node_units=unit_list(lines.get("node_units", "")),
             untracked=tuple(lines.get("untracked", "").replace(",", " ").split()),
@@ -168,7 +168,7 @@ class Belongings:
     def _all_containers(self) -> Containers:
         return Containers([thing for thing in self.holdings if thing.kind in CONTAINER_KINDS], self._run)
 
-    # -- what patterns find ----------------------------------------------------------------------
+    # -- hand-offs found by patterns -------------------------------------------------------------
 
     @functools.cached_property
     def hand_offs(self) -> Tuple[HandOff, ...]:
@@ -190,7 +190,7 @@ class Belongings:
         known = set(map(identity_of, (*self.holdings, *of_service(), *node_units))) if found else set()
 
         def is_covered(each: HandOff) -> bool:
-            # If the command hides a container's name, the keyword is believed.
+            # If the command does not show the container's name, trust the keyword `containers`.
             is_hidden = each.thing is None or each.thing.name.startswith("?")
             is_believed = is_hidden and each.remedy.startswith("containers") and self._declared.containers
             return bool(is_believed) or (each.thing is not None and identity_of(each.thing) in known)
@@ -233,7 +233,7 @@ class Belongings:
                 found += starts_by_itself(each)
         return tuple(found)
 
-    # -- while it runs ---------------------------------------------------------------------------
+    # -- while the application runs --------------------------------------------------------------
 
     def prepare(self, svcname: str, found: Mapping[str, str], is_guarded: bool) -> None:
         """Permit a start of the unit that `found` describes; with `is_guarded`, write missing drop-ins."""
@@ -261,7 +261,7 @@ class Belongings:
             new = [unit for unit in wanted if not self._is_permitted(unit)] if runs() else []
             for unit in new:
                 unit_groups.permit(self._runtime, unit, svcname)
-            if new and not runs():  # a stop or the guardian was at work: a `Restart=` must find no permit
+            if new and not runs():  # a stop or the guardian came between: `Restart=` must find no permit
                 unit_groups.withdraw(self._runtime, new)
 
     def protect(self, svcname: str) -> None:
@@ -316,7 +316,7 @@ class Belongings:
         )
 
     def stop(self, until: float, say: Say) -> None:
-        """After the application's own stop, stop all that belongs to it; at `until` it is killed."""
+        """After the application's own stop, stop all that belongs to it; kill what remains at `deadline`."""
         units = self.withdraw()
         try:
             self._stop_containers(self.own_containers, until, say)
@@ -324,7 +324,7 @@ class Belongings:
                 if unit_groups.processes_of(unit):
                     say(f"stop {unit}, which {self.units[0]} pulls in")
                 thing = Unit(unit, self._run)
-                with contextlib.suppress(HbError):  # cancels a start that is queued; the stop tries again
+                with contextlib.suppress(HbError):  # cancels a queued start; the stop below retries
                     thing.order_stop()
                 external_manager.stop(thing, until, say)
                 self._stop_containers(self.containers_of([unit]), until, say)

@@ -24,7 +24,7 @@ _OWN = Path("/proc/self/cgroup")
 _MEMBERS = "cgroup.procs"
 _VERSION_2 = "0::/"
 _TRIES = 5
-_MYSELF = b"0"  # as the kernel has it in `cgroup.procs`: the process that writes
+_MYSELF = b"0"  # in `cgroup.procs`, pid 0 means the writing process
 
 
 class ServiceGroups:
@@ -47,11 +47,11 @@ class ServiceGroups:
             try:
                 self._make(group)
                 self._move(group)
-            except OSError as error:  # the last process to leave it may have just removed it
+            except OSError as error:  # the group's last process may have just removed it
                 problem = f"no control group for {svcname}: {error}"
             else:
                 return ""
-        self.leave()  # what is started now must not pass for the service's that was here before
+        self.leave()  # new processes must not land in the previous service's group
         return problem
 
     def leave(self) -> bool:

@@ -21,10 +21,10 @@ from opensvc_hb.linux.wakeup import PolledBell
 
 log = logging.getLogger("daemon")
 
-# The working directory of our programs: -m looks there first, so that this very package is found.
+# The working directory of our programs: -m searches it first, so the child imports this same package.
 HOME = str(Path(opensvc_hb.__file__).parent.parent)
 
-# `start_program`; a test has another.
+# The signature of `start_program`; tests pass a substitute.
 Start = Callable[[Sequence[str], Sequence[int], Mapping[str, str]], "subprocess.Popen[bytes]"]
 
 
@@ -56,12 +56,12 @@ class Child:
     name: str
     argv: Sequence[str]
     environment: Mapping[str, str]
-    # returns the lines that it is told now, None where it is not needed, and ends when it has done what
-    # it was told. Asked when the process is to begin, and after each `wake`.
+    # returns the lines to send now, or None if the process is not needed; it then exits after its pending
+    # work. Called before the process is started, and after each `wake`.
     says: Callable[[], Optional[bytes]]
     heard: Callable[[bytes], None]
-    ended: Callable[[str], None]  # gets the reason why a needed process is gone, to follow its name
-    again_s: float  # the pause
+    ended: Callable[[str], None]  # called if a needed process is gone, with a reason to append to its name
+    again_s: float  # the pause before a restart
     _bell: Optional[PolledBell] = None
     _is_closed = False
 
@@ -121,7 +121,7 @@ class Child:
             channel.flush()
             if lines is None and not channel.waiting_bytes:
                 channel.say_no_more()
-                # It may take its time, or hang in the kernel.
+                # The process may be slow to exit, or hang in the kernel.
                 threading.Thread(target=_see_off, args=(channel, process), daemon=True).start()
                 return ""
             poll = select.poll()

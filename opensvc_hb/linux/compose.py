@@ -26,7 +26,7 @@ from opensvc_hb.linux.systemd_unit import Run
 LIMIT_S = 30.0
 NONE = "none"  # in `overrides`: no further file
 _OVERRIDES = [f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml")]
-# In the YAML that compose 1 prints: a service with its lines, and the profiles among them.
+# Patterns for the YAML that compose 1 prints: a service with its lines, and a service's profiles.
 _SERVICE = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILINE)
 _PROFILES = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
 

@@ -118,7 +118,7 @@ def _project(options: Mapping[str, List[str]], folder: str, variables: Mapping[s
     in_files = _PROJECT_NAME.findall("\n".join(map(text_of, (*read, *overrides))))
     written = variables.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:])
     name = "?" if "$" in written else re.sub(r"[^a-z0-9_-]", "", (written or home.name).lower()).lstrip("_-")
-    # A name that was written holds for each release of the folder.
+    # An explicit name stays the same if the project's folder changes with a release.
     return name if written and not files and name != "?" else f"{name} from {files[0] if files else home}"
 
 

@@ -28,7 +28,7 @@ from opensvc_hb.ownership import Holding, HoldingKind
 SYSTEM_SOCKET = "/var/run/docker.sock"
 _RUNNING = "/run/docker/runtime-runc/moby"  # has a folder for each container that the system's docker runs
 _SETTINGS = "/etc/docker/daemon.json"
-PROJECT = "com.docker.compose.project"  # a label, and the beginning of others
+PROJECT = "com.docker.compose.project"  # a label, and the prefix of related labels
 STOPS_WITHIN_S = 10  # for a container that sets no stop timeout, as in docker and podman
 _SIGNAL_AGAIN_S = 2.0
 _ID = re.compile(r"[0-9a-f]{64}")
@@ -56,7 +56,7 @@ def is_one_off(container: Container) -> bool:
 
 
 def _needs(one: Container, other: Container) -> bool:
-    """Tell whether compose stops `one` before `other`. For compose 1, only the start order tells."""
+    """Tell whether compose stops `container` before `other`. For compose 1, only the start order tells."""
     if one.labels.get(PROJECT) != other.labels.get(PROJECT):
         return False
     if one.labels.get("com.docker.compose.version", "").startswith("1."):
@@ -79,16 +79,16 @@ class Containers(ExternallyManaged):
     """Declared containers. If an engine cannot tell, `ask` reports that; other methods raise ActionError."""
 
     has_parts = True
-    order_again_s = 0.1  # the next containers may have their turn
+    order_again_s = 0.1  # soon, because other containers may be due next
 
     def __init__(self, declared: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET) -> None:
         self.name = ", ".join(map(str, declared))
         self._declared = declared
         self._run = run
         self._docker = Engine(socket)
-        self.was_stopped = False  # at the last query: no container has crashed, or docker is gone
-        self._without = ""  # why the docker daemon was not asked
-        self.has_failed = False  # at the last query
+        self.was_stopped = False  # at the last query: no crash, or docker is gone
+        self._without = ""  # why the docker daemon could not be queried
+        self.has_failed = False  # at the last query: a container had failed
         self.begin_stop(0.0)
 
     def found(self) -> List[Container]:
@@ -122,8 +122,8 @@ class Containers(ExternallyManaged):
                 found = [
                     replace(container_of(each), engine="podman") for each in json.loads(told.stdout or "[]")
                 ]
-            for each in (each for each in found if each.name == name):  # podman also takes a name as an id
-                # Podman has no daemon, and calls a killed container "running" for ever.
+            for each in (each for each in found if each.name == name):  # podman also matches ids
+                # Podman has no daemon, and keeps reporting a killed container as "running".
                 is_killed = each.is_alive and not processes_of({each.id})
                 yield replace(each, state="dead") if is_killed else each
 
@@ -153,13 +153,13 @@ class Containers(ExternallyManaged):
             if each.engine == "docker":
                 with contextlib.suppress(EngineDownError):  # the next start or stop removes it
                     self._docker.take_policy(each)
-            elif each.restart_policy != "no":  # before 5.1 podman refuses, and an alarm remains
+            elif each.restart_policy != "no":  # podman before 5.1 refuses, and an alarm remains
                 self._run(["podman", "update", "--restart=no", each.id], LOOK_LIMIT_S)
 
     def begin_stop(self, until: float) -> None:
         self._half_time = (boottime() + until) / 2
-        self._signalled_at: Dict[str, float] = {}  # by id
-        self._awaited_until: Dict[str, float] = {}  # by id: the end of its grace period
+        self._signalled_at: Dict[str, float] = {}  # by container id
+        self._awaited_until: Dict[str, float] = {}  # by container id: the end of its grace period
 
     def order_stop(self) -> None:
         """Send each container its stop signal, in compose's order; `docker stop` would kill it after 10 s.

@@ -1,7 +1,7 @@
 """How does an action leave a small process behind that is not part of its service?
 
-Such a process, an errand, outlives its action by seconds and holds nothing. So that it is not ended with the
-service, its environment has the marks of a stop action, and of a service that cannot exist.
+Such a process outlives its action by seconds and holds nothing. So that it is not killed with the service,
+its environment has the tags of a stop action, and of a service that cannot exist.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Sequence
 
 from opensvc_hb.ownership import ROOT_MARK, marks_of
 
-_NOBODY = "(errand)"  # no service has such a name
+_NOBODY = "(errand)"  # not a valid service name
 
 
 def begin_errand(code: str, arguments: Sequence[str]) -> int:

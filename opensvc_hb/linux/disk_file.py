@@ -9,7 +9,7 @@ in: the thread of one link, or of the process.
 
 from __future__ import annotations
 
-import _socket  # what `socket` puts around it takes a third of the process's memory
+import _socket  # the wrapper `socket` would take a third of this process's memory
 import _thread
 import errno
 import mmap
@@ -22,8 +22,8 @@ QUESTION = struct.Struct("=BQQ")
 ANSWER = struct.Struct("=i")
 MESSAGE_BYTES_MAX = (128 << 10) + QUESTION.size
 
-_PRIORITY = 10  # as of the daemon's threads that carry beats: `priority`
-# MCL_CURRENT, MCL_FUTURE and MCL_ONFAULT: on a machine that swaps, a beat that is late looks like death.
+_PRIORITY = 10  # the same as the daemon's heartbeat threads (`priority`)
+# MCL_CURRENT, MCL_FUTURE and MCL_ONFAULT: on a machine that swaps, a late heartbeat looks like a dead node.
 _ALL_THAT_IS_TOUCHED = 1 | 2 | 4
 
 
@@ -72,7 +72,7 @@ class DiskFile:
 
 def main() -> None:
     """Serve the files requested on the socket whose descriptor is argv[1], until it is closed."""
-    if os.geteuid() == 0:  # for others a limit might make a later allocation fail
+    if os.geteuid() == 0:  # for other users a limit might make a later allocation fail
         import ctypes
 
         ctypes.CDLL(None).mlockall(_ALL_THAT_IS_TOUCHED)
@@ -80,7 +80,7 @@ def main() -> None:
     while True:
         word, sent, _flags, _address = control.recvmsg(1, _socket.CMSG_SPACE(4))
         if not word:
-            os._exit(0)  # what hangs is waited for by nobody
+            os._exit(0)  # do not wait for hung threads
         for _level, _type, number in sent:
             _thread.start_new_thread(_serve, (int.from_bytes(number[:4], sys.byteorder),))
 
@@ -90,14 +90,14 @@ def _serve(descriptor: int) -> None:
     try:  # noqa: SIM105  # contextlib would be imported for this alone
         os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_PRIORITY))
     except OSError:
-        pass  # the daemon has told that it may not
+        pass  # the daemon reports a missing permission
     end, file = _socket.socket(fileno=descriptor), DiskFile()
     message = memoryview(bytearray(MESSAGE_BYTES_MAX))
     try:
         while size := end.recv_into(message):
             end.send(_answer(file, message[:size]))
     except OSError:
-        pass  # nobody waits for that any more
+        pass  # the client has closed its socket
     end.close()
     file.close()
 

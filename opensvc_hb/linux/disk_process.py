@@ -20,7 +20,7 @@ from opensvc_hb.linux.child import Start, start_program
 from opensvc_hb.linux.disk_file import ANSWER, FORGET, OPEN, QUESTION, READ, SYNC, WRITE, DiskFile
 
 _END_WITHIN_S = 0.1
-_READ_BYTES_MAX = 128 << 10  # at once, which every slot is; one message has room for that
+_READ_BYTES_MAX = 128 << 10  # per request: enough for any slot, and fits in one message
 
 
 class FarDisks:
@@ -61,7 +61,7 @@ class FarDisks:
         self._end()
         ours, theirs = socket.socketpair()
         with theirs:
-            # Nothing is imported that it does not name; and all its threads share one heap.
+            # The options avoid needless imports; the variable makes all threads share one heap.
             words = [sys.executable, "-I", "-S", disk_file.__file__, str(theirs.fileno())]
             variables = {**self._environment, "MALLOC_ARENA_MAX": "1"}
             try:
@@ -78,7 +78,7 @@ class FarDisks:
             control.close()
         if process is not None:
             process.kill()
-            with contextlib.suppress(subprocess.TimeoutExpired):  # it hangs in the kernel
+            with contextlib.suppress(subprocess.TimeoutExpired):  # the process hangs in the kernel
                 process.wait(_END_WITHIN_S)
 
 
@@ -105,7 +105,7 @@ class FarFile(DiskFile):
             end.close()
 
     def read(self, at: int, size: int) -> bytes:
-        """Read `size` bytes at `at`; fewer at the end of the file."""
+        """Read `size` bytes at `offset`; fewer at the end of the file."""
         found = b""
         while len(found) < size:
             wanted = min(size - len(found), _READ_BYTES_MAX)

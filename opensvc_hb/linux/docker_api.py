@@ -18,9 +18,9 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.limited import LimitedStream, TooLongError
 from opensvc_hb.linux.processes import boottime
 
-SOCKET_PATH_BYTES_MAX = 107  # Source: unix(7), sun_path, less the byte that ends it
+SOCKET_PATH_BYTES_MAX = 107  # Source: unix(7), sun_path, without the terminating zero
 CONNECT_LIMIT_S = 2.0
-ANSWER_BYTES_MAX = 16 << 20  # a list of some thousands of containers
+ANSWER_BYTES_MAX = 16 << 20  # enough for a list of thousands of containers
 _STATUS = re.compile(rb"HTTP/1\.[01] (\d{3})")
 _VERSION = re.compile(rb"^api-version: *([0-9.]+)\r?$", re.IGNORECASE | re.MULTILINE)
 _BAD_REQUEST = 400
@@ -47,7 +47,7 @@ class Conversation:
 
     def __init__(self, path: str, limit_s: Optional[float], clock: Callable[[], float] = boottime) -> None:
         self._path = path
-        self._limit_s = limit_s  # for all of them together; None for no limit
+        self._limit_s = limit_s  # for all requests together; None for no limit
         self._clock = clock
         self._deadline = None if limit_s is None else clock() + limit_s
         status, head, body = self._exchange("GET", "/_ping")
@@ -85,7 +85,7 @@ class Conversation:
             except (BlockingIOError, socket.timeout):
                 raise EngineSilentError(f"docker daemon does not answer within {self._limit_s:g} s") from None
             except OSError as error:
-                # a connection breaks under a daemon that ends; one that still listens lives
+                # the connection breaks if the daemon exits; a daemon that still listens is alive
                 if not is_listening(self._path):
                     raise EngineDownError("docker daemon is not running") from None
                 raise _unknown(error) from error

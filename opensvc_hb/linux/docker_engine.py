@@ -1,6 +1,6 @@
 """What does a docker daemon run, and how is it told to start or stop something?
 
-Every request has a time limit; all requests of one `look` share one deadline. Source: Docker Engine API.
+Every request has a time limit; all requests of one `query` share one deadline. Source: Docker Engine API.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from urllib.parse import quote
 
 from opensvc_hb.linux.docker_api import Conversation, EngineSilentError, answers_of_docker
 
-LOOK_LIMIT_S = 10.0  # how long a whole look may take: a status has a bounded time
+LOOK_LIMIT_S = 10.0  # time limit of a whole query, because a status must take a bounded time
 # The limit of each order but a start, beyond the grace of a stop: one that hangs holds up no switch.
 ACT_LIMIT_S = 60.0
 SHORT_ID_DIGITS = 12
 _KIND = "sha256:"
-_VOLUME_OF_ONE = re.compile("[0-9a-f]{64}")  # the name of a volume that nobody named
+_VOLUME_OF_ONE = re.compile("[0-9a-f]{64}")  # the name of an anonymous volume
 
 
 @dataclass(frozen=True)
@@ -27,24 +27,24 @@ class Container:
     """A container as its daemon knows it."""
 
     id: str  # 64 hexadecimal digits
-    name: str  # without the slash before it
-    image_id: str  # of the image it was made from, without the kind of checksum
+    name: str  # without the leading slash
+    image_id: str  # the id of its image, without the prefix `sha256:`
     state: str  # created, running, paused, restarting, removing, exited or dead
     restart_policy: str = "no"
     exit_code: int = 0
-    # what a stop waits before it kills: negative for ever, None as the daemon thinks fit
+    # seconds that a stop waits before it kills: negative for no limit, None for the daemon's default
     stop_grace_s: Optional[int] = None
-    labels: Mapping[str, str] = field(default_factory=dict)  # as people and `docker` gave them
-    # {place in it: name} of volumes that were made for it alone
+    labels: Mapping[str, str] = field(default_factory=dict)  # set by the user and by `docker`
+    # the container's anonymous volumes: {path in the container: volume name}
     own_volumes: Mapping[str, str] = field(default_factory=dict)
     written: Mapping[str, str] = field(
         default_factory=dict
-    )  # {place in it: path on the node} of writable mounts
+    )  # writable mounts: {path in the container: path on the node}
     command: Tuple[str, ...] = ()  # the arguments after the image, or the image's own
     stop_signal: str = "SIGTERM"
-    finished_at: float = 0.0  # when it last ended, by the wall clock
+    finished_at: float = 0.0  # when the container last exited, by the wall clock
     started_at: float = 0.0
-    mounts: Mapping[str, str] = field(default_factory=dict)  # {place in it: volume's name or node's path}
+    mounts: Mapping[str, str] = field(default_factory=dict)  # {container path: volume or node path}
     engine: str = "docker"  # or podman, which describes a container in the same format
     image: str = ""  # the name of the image, as it was given
 
@@ -62,7 +62,7 @@ class Container:
 
     @property
     def may_have_been_told(self) -> bool:
-        """Whether the exit code fits an clean stop: 0 or SIGTERM. SIGKILL may be for lack of memory."""
+        """Whether the exit code fits a clean stop: 0 or SIGTERM. SIGKILL may be for lack of memory."""
         return self.exit_code in (0, 128 + signal.SIGTERM)
 
 

@@ -22,12 +22,12 @@ from opensvc_hb.linux.processes import (
     with_descendants,
 )
 
-TOLD_GRACE_S = 10.0  # who watches a stop is told of a longer wait
+TOLD_GRACE_S = 10.0  # a grace period of at least this length is mentioned in the log
 KILLED_WITHIN_S = 5.0
 PROGRAM_CHARS = 100
 _OUR_COMMANDS = frozenset({"hbmgr", "svcmgr", "svcmon"})
 _INTERPRETERS = frozenset({"sh", "bash", "dash", "ksh", "python3", "perl"})
-POLL_MAX_MS = (1 << 31) - 1  # the kernel counts no further, 24 days; no action lasts so long
+POLL_MAX_MS = (1 << 31) - 1  # the limit of poll(2), 24 days; no action lasts that long
 
 
 def end_with_descendants(pid: int, grace_s: float) -> None:
@@ -43,7 +43,7 @@ def end_with_descendants(pid: int, grace_s: float) -> None:
 
 def send(descriptors: Iterable[int], number: int) -> None:
     for descriptor in descriptors:
-        with contextlib.suppress(ProcessLookupError):  # it ended by itself meanwhile
+        with contextlib.suppress(ProcessLookupError):  # the process has just exited
             signal.pidfd_send_signal(descriptor, number)
 
 

@@ -22,8 +22,8 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.ending import KILLED_WITHIN_S, command_of, end_those, wait_for_ends
 from opensvc_hb.linux.processes import Process, boottime, signal_process
 
-MOMENTS_S = 5.0  # what is to end at once may take so long; then it is killed
-# Between two looks; the rests grow. The end of a process is noticed at once.
+MOMENTS_S = 5.0  # the time that an urgent stop allows before it kills
+# The first and the longest pause between polls. The exit of a process is noticed at once.
 _PAUSE_S, _PAUSE_MAX_S = 0.02, 0.5
 _SETTLES_IN_S = (0.2, 0.8, 1.5)
 SHOWN_MAX = 4
@@ -48,7 +48,7 @@ class ReportedState(enum.Enum):
 
 
 class ManagerReply(NamedTuple):
-    """A daemon's answer; `why` is for people, and `is_ending` means running but already stopping."""
+    """A daemon's reply; `reason` is for people, and `is_stopping` means running but already stopping."""
 
     says: ReportedState
     why: str = ""
@@ -56,11 +56,12 @@ class ManagerReply(NamedTuple):
 
 
 class ExternallyManaged:
-    """Something that another daemon runs; each question has a time limit of its own."""
+    """Something that another daemon runs; each query has a time limit of its own."""
 
-    name = ""  # as the daemon calls it
-    order_again_s: ClassVar[float] = 2.0  # what still runs then, and has not begun to end, is told again
-    # True when it is down while one part of it is: a start completes it, and what runs is no leftover.
+    name = ""  # its name in the managing daemon
+    order_again_s: ClassVar[float] = 2.0  # repeat an ignored stop order after this long
+    # True if it is down as soon as one part is down. A start then completes it, and running parts are no
+    # leftovers.
     has_parts: ClassVar[bool] = False
 
     def ask(self) -> ManagerReply:
@@ -170,7 +171,7 @@ def _rest(processes: Sequence[Process], limit_s: float) -> None:
     if processes:
         wait_for_ends(processes, limit_s)
     else:
-        time.sleep(limit_s)  # between the steps of its end it has no process, and nobody tells of the next
+        time.sleep(limit_s)  # no process to wait for, and no event for the stop's next step
 
 
 def _kill(thing: ExternallyManaged, left: Sequence[Process], say: Say) -> None:

@@ -1,7 +1,7 @@
 """What has a unit, or an installed agent's service, declared since its start? A deployment may change that.
 
-What was declared then may still run, so it stays the service's until the next stop. The note only adds to the
-current declarations: if it is lost, nothing else changes. Runs in: the process of an action.
+An object that was declared earlier may still run, so it stays the service's until the next stop. The record
+only adds to the current declarations: if it is lost, nothing else changes. Runs in: the process of an action.
 """
 
 from __future__ import annotations

@@ -15,10 +15,11 @@ from opensvc_hb.linux.container_commands import container_command, variables_in
 from opensvc_hb.linux.unit_graph import is_of_node_by_name
 from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
 
-_START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # the latter: a launcher's own argument
+_START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # or a script's own argument
 _OPTIONS = r"(?:-\S+ )*"
 _UNIT = "a section [app#N] with  unit = {0}  and  start = 0  (for a unit of the node's own: node_units = {0})"
-# By program: its arguments when it starts something, with the name of that; its kind; what declares it.
+# By program: the pattern of the arguments that start something, capturing its name; the kind of holding; the
+# remedy.
 _MANAGERS: Dict[str, Tuple[str, Optional[HoldingKind], str]] = {
     "systemctl": (rf"{_OPTIONS}(?:{_START}|enable(?=.* --now)) {_OPTIONS}([^-].*)", HoldingKind.UNIT, _UNIT),
     "service": (rf"(\S+) {_START}", HoldingKind.UNIT, _UNIT),
@@ -57,7 +58,7 @@ _TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*
 _QUOTED = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
 _CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
 _VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
-# The scripts of packages know when systemd runs them, and their other branches would only mislead.
+# Scripts of packages detect that systemd runs them, so their other branches would be misleading.
 _OF_PACKAGES = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
 _SCRIPT_BYTES_MAX = 1 << 18
 _DEPTH_MAX = 5
@@ -68,7 +69,7 @@ class HandOff(NamedTuple):
 
     source: str  # the script or unit that has the command
     program: str
-    thing: Optional[Holding] = None  # what it starts, if the command names that literally
+    thing: Optional[Holding] = None  # the started object, if the command names it literally
     remedy: str = ""  # what to write so that the service owns it; "" if nothing can be declared
 
 
@@ -179,7 +180,7 @@ def _commands_in(text: str) -> Tuple[Tuple[str, ...], ...]:
 def script_text(path: str) -> str:
     """Return the text of a script; "" for any other file."""
     with contextlib.suppress(OSError):
-        if Path(path).is_file():  # to open a pipe would block
+        if Path(path).is_file():  # opening a pipe would block
             with Path(path).open(encoding="utf-8", errors="replace") as file:
                 return file.read(_SCRIPT_BYTES_MAX) if file.read(2) == "#!" else ""
     return ""

@@ -37,7 +37,7 @@ def users_of(places: Sequence[str]) -> Tuple[Process, ...]:
 def _has_open(pid: int, places: Tuple[str, ...]) -> bool:
     for link, target in open_files(pid):
         if target.startswith(places):
-            with contextlib.suppress(OSError):  # in a container the path may mean another file
+            with contextlib.suppress(OSError):  # in a container the same path may be another file
                 if os.path.samestat(os.stat(link), os.stat(target)):  # noqa: PTH116  # text
                     return True
     return False

@@ -21,11 +21,11 @@ from opensvc_hb.linux.mounts import unescaped
 from opensvc_hb.linux.unit_groups import units_of, units_with_processes
 from opensvc_hb.ownership import UNIT_HOLDINGS, Holding, HoldingKind
 
-# What the node holds of one kind, as comparable texts; None when that cannot be read.
+# The node's holdings of one kind, as comparable texts; None if they cannot be read.
 Names = Optional[FrozenSet[str]]
 
 _ANSWER_S = 0.1
-SHOWN_MAX = 6  # more things than these are counted, not named
+SHOWN_MAX = 6  # further holdings are only counted
 
 _ARRAY = "md-uuid-"
 
@@ -35,10 +35,10 @@ class NodeHoldings:
 
     def __init__(
         self,
-        # proc, sys, dev: where these are mounted
+        # proc, sys, dev: the mount points of these file systems
         proc: str = "/proc",
         sys: str = "/sys",
-        runtime: str = "",  # where the agent notes which addresses it took, "" for nowhere
+        runtime: str = "",  # the folder of the agent's address records; "" for none
         # returns the node's addresses; raises OSError
         network: Callable[[], Snapshot] = lambda: read_network(_ANSWER_S),
         dev: str = "/dev",
@@ -99,7 +99,7 @@ class NodeHoldings:
         try:
             return frozenset(pool.name for pool in (self._proc / "spl/kstat/zfs").iterdir())
         except FileNotFoundError:
-            return frozenset()  # without ZFS there is none
+            return frozenset()  # ZFS is not loaded
 
     def _arrays(self) -> Names:
         """Return the UUIDs of the assembled md arrays; None if udev has no link for one of them."""

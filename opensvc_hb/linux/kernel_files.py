@@ -45,7 +45,7 @@ def open_files(pid: int) -> Iterator[Tuple[str, str]]:
     """Yield the link in /proc and the target of each file that a process has open."""
     for name in names_in(f"/proc/{pid}/fd"):
         link = f"/proc/{pid}/fd/{name}"
-        with contextlib.suppress(OSError):  # it is closed by now
+        with contextlib.suppress(OSError):  # the descriptor was closed since
             yield link, os.readlink(link)  # noqa: PTH115  # text
 
 

@@ -1,14 +1,17 @@
 """Which service does a process belong to, given that anybody can start one that looks like a service's?
 
-An action puts marks into the environment of what it starts (`ownership`), with a random token for each start,
-so that another user cannot forge them.
-`su -`, `runuser -l` and `env -i` clear the environment. So an action sets one more mark, which every process
-inherits and almost none looks at: its timer slack, by which the kernel may wake a process late, 50,000 ns or
+An action tags the environment of the programs that it starts (`ownership`), with a random token for each
+start, so that another user cannot forge the tags.
+
+`su -`, `runuser -l` and `env -i` clear the environment. So an action sets one more tag, which every process
+inherits and almost none reads: its timer slack, by which the kernel may wake a process late, 50,000 ns or
 less. A folder that only root can read maps these numbers to resources. The numbers are few and could be
 guessed, so a process counts only if it has the same login session as the action, or like the action has none.
 The session is inherited and cannot be changed.
-A process has no such mark if another daemon (systemd, dockerd, libvirtd) started it, if it sets its own timer
+
+A process has no such tag if another daemon (systemd, dockerd, libvirtd) started it, if it sets its own timer
 slack, or if it has real-time priority.
+
 Source: proc(5), /proc/PID/timerslack_ns, /proc/PID/sessionid; PR_SET_TIMERSLACK(2const).
 """
 
@@ -34,20 +37,20 @@ from opensvc_hb.ownership import (
     marks_of,
 )
 
-# In the runtime directory: for each number that is taken a link, which leads to `SERVICE RESOURCE`; and one
-# of the name `=SERVICE RESOURCE`, which leads to what was drawn for it (`_Drawn`).
+# A folder in the runtime directory. It has a link to `SERVICE RESOURCE` for each allocated number, and a link
+# named `=SERVICE RESOURCE` to that resource's `_Allocation`.
 FOLDER = "marks"
-_OWNER = "="  # So begins that name. Alone it leads to the moment since when all is drawn.
-# Of each pair the even number is for what a start began, the next one for what a stop began.
+_OWNER = "="  # the link named only "=" holds the time since which tokens are required
+# In each pair, the even number tags the processes of a start, and the odd number those of a stop.
 _FIRST, _PAIRS = 10_000, 20_000
 _TRIES = 200
-REAPED_WITHIN_S = 0.5  # a process 1 that does its work takes moments
+REAPED_WITHIN_S = 0.5  # a working process 1 reaps a zombie well within this time
 _USUAL = 50_000
-_NODE_HELPERS = ("aardvark-dns", "tmux: server", "rpc.statd")  # started by their first user, used by all
+_NODE_HELPERS = ("aardvark-dns", "tmux: server", "rpc.statd")  # shared by the whole node
 
 
 class Mark(NamedTuple):
-    """What a mark means."""
+    """The service, resource and action that a process is tagged with."""
 
     svcname: str
     rid: str
@@ -55,20 +58,20 @@ class Mark(NamedTuple):
 
 
 class _Drawn(NamedTuple):
-    """A resource's random mark: the even number of a pair, a token, and the login sessions using it."""
+    """A resource's random tag: the even number of a pair, a token, and the login sessions using it."""
 
     number: int
     word: str
     sessions: FrozenSet[str]
 
 
-_own = 0  # the number of what this process starts, 0 for none
-# What this action has drawn itself, by the path of its link: nothing was started with it before.
+_own = 0  # the tag number that this process's children get; 0 for none
+# The allocations that this action has created, by the path of their link. No earlier process has these tags.
 _just_drawn: Dict[str, _Drawn] = {}
 
 
 def put(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
-    """Mark the processes that this thread starts from now on; return their secret token, or ""."""
+    """Tag the processes that this thread starts from now on; return their secret token, or ""."""
     global _own  # noqa: PLW0603  # as the environment is: of the whole process
     folder, owner = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
     path = f"{folder}/{_OWNER}{owner}"
@@ -86,7 +89,7 @@ def put(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
 
 
 def variables(runtime: str, svcname: str, rid: str) -> Dict[str, str]:
-    """Return the environment variables that mark a program as started for a resource."""
+    """Return the environment variables that tag a program as started for a resource."""
     return {**marks_of(_top_of(runtime), svcname, "start"), RESOURCE_MARK: rid}
 
 
@@ -96,7 +99,7 @@ def _top_of(runtime: str) -> Path:
 
 
 def take_off() -> None:
-    """Stop marking the programs that this process starts."""
+    """Stop tagging the programs that this process starts."""
     global _own  # noqa: PLW0603  # said above
     _own = 0
     _just_drawn.clear()
@@ -104,18 +107,18 @@ def take_off() -> None:
 
 
 def wash() -> None:
-    """Reset this process's timer slack to the default, which removes any inherited mark."""
+    """Reset this process's timer slack to the default, which removes any inherited tag."""
     _write("self", _USUAL)
 
 
 def hand_down(pid: int) -> None:
-    """Mark a new child explicitly if this process is real-time, and so has no timer slack to inherit."""
+    """Tag a new child explicitly if this process is real-time, and so has no timer slack to inherit."""
     if _own and os.sched_getscheduler(0) not in (os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE):
         _write(str(pid), _own)
 
 
 def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[], bool] = bool) -> None:
-    """Forget a service's old marks, so that its next start gets new ones; not if `unless` returns True."""
+    """Forget a service's old tags, so that its next start gets new ones; not if `unless` returns True."""
     folder = f"{runtime}/{FOLDER}"
     paths = [f"{folder}/{_OWNER}{svcname} {rid}" for rid in ("", *rids)]
     old = {path: drawn for path in paths if path not in _just_drawn and (drawn := _read_drawn(path))}
@@ -127,7 +130,7 @@ def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[],
 
 
 def _drawn_for(folder: str, owner: str, found: Optional[_Drawn]) -> Optional[_Drawn]:
-    """Return the mark that was `found` for a resource, or a new one; None if that is impossible."""
+    """Return a resource's existing allocation `entry`, or a new one; None if that is impossible."""
     path, session = f"{folder}/{_OWNER}{owner}", _own_session()
     try:
         if found is None:
@@ -140,7 +143,7 @@ def _drawn_for(folder: str, owner: str, found: Optional[_Drawn]) -> Optional[_Dr
             found = found._replace(sessions=found.sessions | {session})
             os.symlink(_text_of(found), f"{path}.{os.getpid()}")  # noqa: PTH211
             os.rename(f"{path}.{os.getpid()}", path)  # noqa: PTH104
-    except FileExistsError:  # somebody else has drawn for it meanwhile
+    except FileExistsError:  # another process has just allocated a tag
         return _read_drawn(path)
     except OSError:
         return None
@@ -152,7 +155,7 @@ def _text_of(drawn: _Drawn) -> str:
 
 
 def _begin(folder: str) -> None:
-    """Create the folder of marks for root only, and record from when on processes need a token."""
+    """Create the folder of tags for root only, and record from when on processes need a token."""
     if _link(f"{folder}/{_OWNER}") is None:
         is_new = not os.path.isdir(folder)  # noqa: PTH112
         os.makedirs(folder, exist_ok=True)  # noqa: PTH103
@@ -195,12 +198,12 @@ def _own_session() -> str:
 
 
 def _write(pid: str, number: int) -> None:
-    with contextlib.suppress(OSError):  # an ordinary user's daemon, or a process that has ended
+    with contextlib.suppress(OSError):  # no permission without root, or the process has exited
         write_to(f"/proc/{pid}/timerslack_ns", b"%d" % number)
 
 
 class Marks:
-    """Reads the marks of processes."""
+    """Reads the tags of processes."""
 
     def __init__(self, runtime: str) -> None:
         self._folder = f"{runtime}/{FOLDER}" if runtime else ""
@@ -210,7 +213,7 @@ class Marks:
         self._since_ticks = 0
 
     def learn(self) -> bool:
-        """Reload the marks from their folder; tell whether there are any."""
+        """Reload the tags from their folder; tell whether there are any."""
         names = names_in(self._folder) if self._folder else []
         self._drawn = {
             name[1:]: drawn
@@ -228,11 +231,11 @@ class Marks:
         return bool(self._known)
 
     def of(self, pid: int) -> Optional[Mark]:
-        """Return the mark in a process's timer slack, None if it has none; call `learn` first."""
+        """Return the tag in a process's timer slack, None if it has none; call `reload` first."""
         try:
             mark = self._known.get(int(Path(f"/proc/{pid}/timerslack_ns").read_bytes()))
         except (OSError, ValueError):
-            return None  # it has ended, or we may not ask
+            return None  # the process has exited, or access is denied
         if mark is None:
             return None
         drawn = self._drawn.get(f"{mark.svcname} {mark.rid}")
@@ -240,7 +243,7 @@ class Marks:
         return mark if is_of_login or self._is_believed(pid) else None
 
     def told(self, pid: int, environment: Sequence[bytes], top: str = "") -> Optional[Mark]:
-        """Return the mark in the environment of a process; call `learn` first."""
+        """Return the tag in the environment of a process; call `reload` first."""
         if f"{ROOT_MARK}={top or self._root}".encode() not in environment:
             return None
         values = dict(line.split(b"=", 1) for line in environment if b"=" in line)
@@ -255,15 +258,15 @@ class Marks:
         return Mark(svcname, rid, verb == STOP_ACTION)
 
     def is_of(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
-        """Tell whether either mark shows that the service's start created a process; `learn` first."""
+        """Tell whether either tag shows that the service's start created a process; `reload` first."""
         if _is_started(self.of(pid), svcname, rid):
             return True
-        environment = bytes_of(f"/proc/{pid}/environ")  # empty if it has ended
+        environment = bytes_of(f"/proc/{pid}/environ")  # empty if the process has exited
         is_named = f"{SERVICE_MARK}={svcname}\0".encode(errors="surrogateescape") in environment
         return is_named and _is_started(self.told(pid, environment.split(b"\0")), svcname, rid)
 
     def _is_believed(self, pid: int) -> bool:
-        """Tell whether a mark needs no proof: its process runs as root or as us, or predates tokens."""
+        """Tell whether a tag needs no proof: its process runs as root or as us, or predates tokens."""
         process = look_at(pid)
         if process is None or process.started_ticks < self._since_ticks:
             return True
@@ -288,7 +291,7 @@ def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> Tuple[P
 def node_helpers(processes: Processes) -> FrozenSet[int]:
     """Return the helpers that serve the whole node, with their descendants; they inherit any tag."""
     found = [pid for pid, each in processes.items() if each.name in _NODE_HELPERS]
-    for parent in found:  # it grows
+    for parent in found:  # the list grows during the loop
         found += [pid for pid, each in processes.items() if each.parent == parent and pid not in found]
     return frozenset(found)
 
@@ -310,7 +313,7 @@ def is_unreaped(runtime: str, svcname: str, rid: str) -> bool:
 
 def _is_ours(pid: int) -> bool:
     words = command_line(pid)
-    return not words or is_ours(words)  # without any it has ended
+    return not words or is_ours(words)  # no command line: the process has exited
 
 
 def began_by(runtime: str) -> Dict[str, Set[str]]:

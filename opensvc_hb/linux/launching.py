@@ -13,7 +13,7 @@ from typing import Dict, Mapping, Optional, Sequence
 from opensvc_hb.linux.lasting_mark import hand_down
 from opensvc_hb.linux.libc import libc
 
-_IGNORED = (signal.SIGPIPE, signal.SIGXFSZ)  # by Python
+_IGNORED = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these; children get the default
 _CLOSE_RANGE_CLOEXEC = 4  # close_range(2): the descriptors stay open until a program is executed
 
 
@@ -27,7 +27,7 @@ def own_environment(*added: Mapping[str, str]) -> Dict[str, str]:
 def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str, str]) -> int:
     """Start a program without input, with output to the descriptor `output` or none; return its pid."""
     if (output is None or output > 2) and _is_ready_to_spawn():
-        # takes half of the time: that counts where a thousand services start
+        # posix_spawn takes half the time, which matters if a thousand services start
         actions = (
             (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDWR, 0),
             (os.POSIX_SPAWN_DUP2, output or 0, 1),
@@ -35,13 +35,13 @@ def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str,
         )
         pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=_IGNORED)
     else:
-        import subprocess  # a status starts no program
+        import subprocess  # imported late, because a status starts no program
 
         written = subprocess.DEVNULL if output is None else output
         process = subprocess.Popen(
             list(argv), stdin=subprocess.DEVNULL, stdout=written, stderr=written, cwd="/", env=environment
         )
-        process.returncode = 0  # `exit_code` waits for it
+        process.returncode = 0  # keeps Popen from reaping the child: `exit_code` does
         pid = process.pid
     hand_down(pid)
     return pid

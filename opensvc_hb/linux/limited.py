@@ -17,12 +17,12 @@ from opensvc_hb.linux.processes import boottime
 
 if TYPE_CHECKING:
     import socket
-    import subprocess  # a status runs no tool
+    import subprocess  # imported late, because a status runs no tool
 
     from _typeshed import WriteableBuffer
 
-OUTPUT_BYTES_MAX = 4 << 20  # what is kept of each output of a program
-# How long output is still read once the program itself has ended: what it left behind may hold the pipe.
+OUTPUT_BYTES_MAX = 4 << 20  # how much of a program's stdout, and of its stderr, is kept
+# How long output is still read after the program has exited: a process that it left behind may hold the pipe.
 LEFT_PIPE_S = 1.0
 _READ_BYTES = 65536
 
@@ -101,12 +101,12 @@ class _Kept:
 
 
 def hear_out(
-    process: subprocess.Popen[bytes],  # with pipes, which are closed when it has ended
+    process: subprocess.Popen[bytes],  # its pipes are closed when it has exited
     limit_s: float,
     words: str = "",
-    most_bytes: int = OUTPUT_BYTES_MAX,  # of each output the beginning and the end are kept
-    is_cut: bool = True,  # else a longer output is a TooLongError
-    undecoded: str = "replace",  # what becomes of bytes that are not UTF-8, as `bytes.decode` has it
+    most_bytes: int = OUTPUT_BYTES_MAX,  # the beginning and the end of each output are kept
+    is_cut: bool = True,  # if False, longer output raises TooLongError
+    undecoded: str = "replace",  # the `errors` argument of `bytes.decode`
 ) -> Tuple[str, str]:
     """Send `words` to a program's input, and return its stdout and stderr when it has ended.
 
@@ -140,7 +140,7 @@ def _heard_out(
         poll.register(process.stdin, select.POLLOUT)
     try:
         life = os.pidfd_open(process.pid)
-    except ProcessLookupError:  # another thread has seen its end
+    except ProcessLookupError:  # another thread has reaped the process
         life = -1
         deadline = boottime() + LEFT_PIPE_S
     else:
@@ -152,7 +152,7 @@ def _heard_out(
             if left_s <= 0:
                 if process.poll() is None:
                     raise subprocess.TimeoutExpired(process.args, limit_s)
-                break  # what it left behind has its pipe
+                break  # a leftover process holds the pipe
             for descriptor, _ in poll.poll(1000 * left_s + 1):
                 if descriptor == life:
                     deadline = min(deadline, boottime() + LEFT_PIPE_S)
@@ -197,7 +197,7 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
     """Kill the program, with its process group if it leads one, and wait only briefly for its end."""
     import subprocess
 
-    if process.poll() is None:  # else its number may be another's
+    if process.poll() is None:  # a reaped process's pid may have been reused
         is_leader = os.getpgid(process.pid) == process.pid
         (os.killpg if is_leader else os.kill)(process.pid, signal.SIGKILL)
     with contextlib.suppress(subprocess.TimeoutExpired):

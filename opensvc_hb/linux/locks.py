@@ -48,7 +48,7 @@ def open_existing(path: Union[str, Path]) -> Optional[int]:
 def keep_others_out(descriptor: int) -> None:
     """Make a file unreadable for everybody but its owner."""
     if stat.S_IMODE(os.fstat(descriptor).st_mode) != OWNER_ONLY:
-        with contextlib.suppress(OSError):  # another user's, or on a disk that cannot be written
+        with contextlib.suppress(OSError):  # another user's file, or a read-only disk
             os.fchmod(descriptor, OWNER_ONLY)
 
 
@@ -103,7 +103,7 @@ def _take_shown(path: Path, take: Callable[[int], bool]) -> Optional[int]:
 def is_held_by_ours(descriptor: int) -> bool:
     """Tell whether a process of this user holds a file's lock; other users' locks are not waited for."""
     wanted = os.fstat(descriptor)
-    # proc(5): it has a line for each lock that was taken by this very descriptor
+    # proc(5): fdinfo has a line for each lock that was taken through this descriptor
     facts = (f"/proc/{pid}/fdinfo/{it}" for pid in _own_processes() for it in _descriptors_of(pid, wanted))
     return any("\nlock:" in text_of(path) for path in facts)
 

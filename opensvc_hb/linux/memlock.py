@@ -27,7 +27,7 @@ def give_back() -> None:
     Call this before locking memory: afterwards only large blocks can go. Source: mallopt(3), malloc_trim(3).
     """
     library = libc()
-    with contextlib.suppress(AttributeError):  # another C library has other ways
+    with contextlib.suppress(AttributeError):  # these functions exist only in glibc
         library.mallopt(_M_MMAP_THRESHOLD, _LARGE_BYTES)
         library.mallopt(_M_ARENA_MAX, 1)
         library.malloc_trim(0)
@@ -35,7 +35,7 @@ def give_back() -> None:
 
 def lock_all() -> None:
     """Lock the memory in use now, and other pages when first touched (mlockall with MCL_ONFAULT)."""
-    import ctypes  # nobody else needs it
+    import ctypes  # imported late: only this function needs it
 
     library = ctypes.CDLL(None, use_errno=True)
     give_back()
@@ -50,7 +50,7 @@ def lock_all() -> None:
         for start, end in _files():
             call(library.madvise, start, end - start, _MADV_POPULATE_READ)
         is_there = not _is_swapped()
-    except OSError:  # a kernel before 5.14 cannot
+    except OSError:  # not supported before Linux 5.14
         is_there = False
     if not is_there:
         call(library.mlockall, _MCL_CURRENT)

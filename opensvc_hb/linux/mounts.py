@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Dict, FrozenSet, List, NamedTuple, Optional, Sequence, Tuple
 
 LINKS_MAX = 40  # as many symbolic links as the kernel follows in one path
-# Options that the kernel shows on a file system that takes no writes since an error.
+# Mount options by which the kernel shows that a file system refuses writes after an error.
 GIVEN_UP_WORDS = frozenset({"shutdown", "emergency_ro"})
-# Those that nobody can write to, whatever their mount says.
+# File system types that are never writable, whatever their mount options.
 READ_ONLY_TYPES = frozenset({"cramfs", "erofs", "iso9660", "romfs", "squashfs", "udf"})
 
 
@@ -30,8 +30,8 @@ class Mount(NamedTuple):
     options: FrozenSet[str]  # of this mount and of the file system together
     fs_type: str
     source: str
-    # the kernel takes no more writes since an error. A deliberate remount as read-only would also apply to
-    # the mount.
+    # the kernel refuses writes after an error. A deliberate read-only remount differs: it also applies to the
+    # mount.
     is_given_up: bool = False
 
 
@@ -41,7 +41,7 @@ def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
     mounts = []
     options: Dict[
         Tuple[str, str], Tuple[FrozenSet[str], bool]
-    ] = {}  # a node's mounts have few different ones
+    ] = {}  # a cache: a node's mounts have few distinct options
     for line in text.splitlines():
         head, separator, tail = line.partition(" - ")
         fields = head.split(" ")
@@ -109,7 +109,7 @@ def real_path(path: str, mount_points: FrozenSet[str], on_root_only: bool = Fals
             return "/".join([place, *left[::-1]]).rstrip("/")
         target = None
         if place not in mount_points and links < LINKS_MAX:
-            with contextlib.suppress(OSError):  # no link, or not there
+            with contextlib.suppress(OSError):  # not a link, or missing
                 target = os.readlink(place)  # noqa: PTH115 - text
         if target is None:
             done = place
@@ -132,7 +132,7 @@ def on_top_first(mounts: Sequence[Mount], roots: Sequence[Mount]) -> Tuple[Mount
         mount = waiting[-1]
         above = [other for other in on.get(mount.mount_id, ()) if other.mount_id not in found]
         if above:
-            # what is mounted over all of it hides the others: it goes first
+            # a mount that covers the whole parent hides the others, so it is unmounted first
             waiting.extend(sorted(above, key=lambda other: -len(other.mount_point)))
         else:
             found[mount.mount_id] = waiting.pop()
@@ -176,5 +176,5 @@ def mount_points_of(proc_path: Path, _pid: int) -> FrozenSet[str]:
 def unescaped(field: str) -> str:
     """Replace the kernel's octal escapes, such as the one for a space."""
     if "\\" not in field:
-        return field  # almost all, and a node may have thousands
+        return field  # the fast path: a node may have thousands of mounts
     return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found.group(1), 8)), field)

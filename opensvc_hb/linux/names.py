@@ -12,7 +12,7 @@ import threading
 from typing import Any, Callable, Dict, Tuple
 
 WAIT_S = 0.5
-HURRIED_S = 0.05  # while another question hangs: what is in this machine's own files is known by then
+HURRIED_S = 0.05  # the wait while another lookup hangs: enough for an answer from local files
 
 
 class NotToldError(Exception):
@@ -23,7 +23,7 @@ class NotToldError(Exception):
 
 
 class _Question(threading.Thread):
-    """One question, and the thread that asks it."""
+    """One lookup, and the thread that runs it."""
 
     def __init__(self, ask: Callable[[], Any]) -> None:
         super().__init__(name="names", daemon=True)

@@ -25,13 +25,13 @@ _ADDRESS = struct.Struct("=BBBBI")  # struct ifaddrmsg: family, prefix length, f
 _ATTRIBUTE = struct.Struct("=HH")
 _CODE = struct.Struct("=i")
 _FLAGS = struct.Struct("=I")
-# struct ifa_cacheinfo: preferred, valid, and two moments that the kernel sets.
+# struct ifa_cacheinfo: preferred and valid lifetimes, and two timestamps that the kernel sets.
 _LIFETIMES = struct.Struct("=IIII")
 _FOR_EVER = 0xFFFFFFFF
 _RECEIVE_BYTES = 1 << 16  # more than the kernel puts into one datagram of a listing
 _TYPE_MASK = 0x3FFF  # without the bits that say how an attribute is nested
-ANSWER_WITHIN_S = 10.0  # the kernel answers at once; this bounds what cannot happen
-_ATTEMPTS = 10  # a listing during which something changed is taken again
+ANSWER_WITHIN_S = 10.0  # only a safeguard: the kernel replies at once
+_ATTEMPTS = 10  # a listing is repeated if something changed during it
 
 Attributes = Dict[int, bytes]
 

@@ -27,7 +27,7 @@ def at_work() -> str:
 
 def _is_locked(path: str) -> bool:
     """Tell whether somebody has an exclusive lock on a file."""
-    with contextlib.suppress(OSError), Path(path).open("rb") as file:  # it may be another distribution's
+    with contextlib.suppress(OSError), Path(path).open("rb") as file:  # missing on other distributions
         asked = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
         kind = struct.unpack(_FLOCK, fcntl.fcntl(file, fcntl.F_GETLK, asked))[0]
         return bool(kind != fcntl.F_UNLCK)

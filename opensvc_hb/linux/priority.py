@@ -1,12 +1,12 @@
 """How does a daemon keep its time on a machine that swaps and is overloaded?
 
-Beats that are late look like death. So threads that send, read or decide run with real-time priority, the
-process's memory is locked, and the kernel's memory killer takes others first. Each of these may be refused
-(no root, a container, a limit): that is told, never raised, since a daemon without them still works.
+Late heartbeats look like a dead node. So threads that send, read or decide run with real-time priority, the
+process's memory is locked, and the OOM killer takes others first. Each of these may be refused (no root, a
+container, a limit). A refusal is returned, never raised, since a daemon without them still works.
 
 Priority belongs to a thread, and is given up on fork and in new threads (SCHED_RESET_ON_FORK), so that no
-action of a service ever runs with it; protection from the memory killer is inherited, and `become_ordinary`
-gives it back in a child. Runs in: any thread.
+action of a service ever runs with it. Protection from the OOM killer is inherited, and `drop_priority`
+removes it in a child. Runs in: any thread.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Callable, Sequence, Tuple
 from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.memlock import lock_all
 
-# Above ordinary real-time users' lowest, far below the kernel's own threads (50) and watchdogs (99).
+# Above the lowest real-time priorities, far below the kernel's own threads (50) and watchdogs (99).
 PRIORITY = 10
 NICE = -15  # of the threads that are not real-time
 OOM_PROTECTED = -1000
@@ -32,7 +32,7 @@ _CAP_IPC_LOCK = 14
 
 @dataclass(frozen=True)
 class Grant:
-    """One thing asked of the system: whether it was granted, and how or why not (one line)."""
+    """The result of one request to the system: whether it was granted, and how or why not (one line)."""
 
     what: str
     granted: bool

@@ -11,9 +11,9 @@ import signal
 import time
 from typing import FrozenSet, Iterable, List, Mapping, NamedTuple, Optional
 
-# Where programs are: the variable PATH of cron, systemd or a user may lack some of these.
+# The system's program directories. The PATH of cron, systemd or a user may lack some of them.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_STAT_BYTES_MAX = 4096  # more than a line of /proc/PID/stat can have; the kernel gives it whole
+_STAT_BYTES_MAX = 4096  # enough for /proc/PID/stat, which one read returns completely
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
@@ -28,7 +28,7 @@ def ticks_now() -> int:
 
 
 class Process(NamedTuple):
-    """One line of the list of processes; a zombie no longer `lives`, and `name` has 15 characters."""
+    """One entry of the process table; `is_alive` is False for a zombie, and `name` has 15 characters."""
 
     pid: int
     session: int
@@ -57,7 +57,7 @@ def look_at(pid: int) -> Optional[Process]:
     end = text.rfind(b")")
     fields = text[end + 2 :].split()
     name = text[text.find(b"(") + 1 : end].decode(errors="replace")
-    # a zombie with another thread is one whose first thread alone has ended
+    # a zombie with several threads is alive: only its main thread has exited
     lives = fields[0] not in (b"Z", b"X") or int(fields[17]) > 1
     return Process(pid, int(fields[3]), int(fields[19]), lives, int(fields[1]), name)
 
@@ -80,7 +80,7 @@ def with_ancestors(pid: int) -> FrozenSet[int]:
 def with_descendants(pids: Iterable[int], processes: Processes) -> List[int]:
     """Return these pids and those of all their descendants, parents first."""
     tree = list(pids)
-    for known in tree:  # grows while we go through it
+    for known in tree:  # the list grows during the loop
         tree += [each.pid for each in processes.values() if each.parent == known and each.pid not in tree]
     return tree
 
@@ -95,6 +95,6 @@ def signal_process(process: Process, number: int) -> None:
         if now is not None and now.started_ticks == process.started_ticks:
             signal.pidfd_send_signal(handle, number)
     except OSError:
-        pass  # it ended between the look and the signal
+        pass  # the process exited between the check and the signal
     finally:
         os.close(handle)

@@ -7,7 +7,7 @@ import os
 import shutil
 from typing import Sequence
 
-_ASKED_BYTES = 1 << 17  # of more that is asked for at once the kernel reads the beginning only
+_ASKED_BYTES = 1 << 17  # per request: the kernel reads only the beginning of a larger range
 
 
 def read_ahead(programs: Sequence[str]) -> None:

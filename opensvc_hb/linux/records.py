@@ -1,8 +1,8 @@
-"""Records as JSON, and back, checked by the types of their fields: what two processes of ours say.
+"""Records as JSON, and back, checked by the types of their fields: the messages between two of our processes.
 
 A dataclass is an object, a named tuple or a pair a list, an enum its member's name. The reader may be of
-another release: it ignores an unknown field, a missing field has its default, and any other
-mistake is refused with its place.
+another release: it ignores an unknown field, a missing field has its default, and any other mistake is
+refused with its location.
 """
 
 from __future__ import annotations

@@ -17,11 +17,11 @@ def put(path: str, content: bytes, mode: int = 0o644) -> None:
     new = f"{path}.new"
     try:
         add(new, content, mode)
-    except FileExistsError:  # of a process that was killed
+    except FileExistsError:  # left by a process that was killed
         remove(new)
         add(new, content, mode)
     try:
-        remove(path)  # to rename over it would wait for the disk
+        remove(path)  # a rename over an existing file would wait for the disk
         os.rename(new, path)  # noqa: PTH104  # text
     except OSError:
         remove(new)
@@ -36,7 +36,7 @@ def add(path: str, content: bytes, mode: int = 0o644) -> None:
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(path, _NEW_FILE, mode)
     try:
-        while content:  # where there is room for a part only, the next write says so
+        while content:  # after a short write on a full disk, the next write raises the error
             content = content[os.write(descriptor, content) :]
     except OSError:
         remove(path)

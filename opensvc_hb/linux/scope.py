@@ -16,7 +16,7 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.ownership import scope_part
 
 _SCOPE_WITHIN_S = 2.0
-_ANY_NUMBER = 2**64 - 1  # systemd's word for a limit that there is not
+_ANY_NUMBER = 2**64 - 1  # systemd's value for "no limit"
 
 
 def under_systemd() -> bool:

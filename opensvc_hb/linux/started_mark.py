@@ -1,8 +1,8 @@
-"""Was this service started here, during this life of the node, and not stopped since?
+"""Was this service started here, during this boot of the node, and not stopped since?
 
 Some services cannot tell whether they are up: their launchers have no check. For those, and only for those,
-the last whole start or stop decides. The mark is a file in `run/opensvc` that names the boot in which it was
-made. The guardian replaces the mark with one that says that it has ended the service.
+the last complete start or stop decides. The flag is a file in `run/opensvc` that names the boot in which it
+was made. The guardian replaces the flag with one that says that it has killed the service.
 """
 
 from __future__ import annotations

@@ -32,16 +32,16 @@ from opensvc_hb.linux.processes import Process
 from opensvc_hb.ownership import UNIT_KINDS
 
 OUR_UNIT = "opensvc-hb.service"
-# Is stopped first at a halt, and waits until our daemon has handed the services over.
+# The unit that is stopped first at a halt, and waits until our daemon has handed the services over.
 HANDOVER = "opensvc-handover.service"
 ASK_LIMIT_S = 3.0
-ORDER_LIMIT_S = 10.0  # for an order that is not waited for; systemd reads all its files again for moments
-# A unit that systemd calls starting for longer is down: its own limit may be none at all.
+ORDER_LIMIT_S = 10.0  # for a request that does not wait for its job; a daemon-reload may delay it
+# A unit that has been starting for longer counts as down: the unit may have no limit of its own.
 STARTING_LIMIT_S = 120.0
-# Of a service whose type says only that its program was called: one that ends at once is no start.
+# The wait after starting a unit of Type=simple, to notice a program that exits at once.
 SETTLED_S = 0.1
-_ASK_AGAIN_S = (0.2, 0.8)  # systemd has re-executed itself: that is over in moments
-ASK_ALL_S = 15.0  # four questions, and the pauses between them (`external_manager.settled`)
+_ASK_AGAIN_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
+ASK_ALL_S = 15.0  # four queries, and the pauses between them (`external_manager.settled_state`)
 
 _OTHER_KINDS = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
 _ASKED = (
@@ -67,7 +67,7 @@ _ASKED = (
     *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
     *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
 )
-# Where files of units are; the first one found counts.
+# The directories of unit files, in order of precedence.
 _FOLDERS = (
     *("/etc/systemd/system", "/run/systemd/system", "/run/systemd/generator", "/run/systemd/generator.late"),
     *("/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"),
@@ -107,7 +107,7 @@ def unit_name(text: str) -> str:
     if name == OUR_UNIT:
         raise ValueError(f"'{text}' starts the services, and is none")
     if (
-        not _NAME.fullmatch(name)  # such as a pattern, by which systemctl would stop many
+        not _NAME.fullmatch(name)  # such as a glob, which would make systemctl stop many units
         or name.startswith((".", "-"))
         or name.partition(".")[0].endswith("@")
     ):
@@ -155,7 +155,7 @@ def _names_of_files(name: str) -> Tuple[str, ...]:
 
 def _files_of(name: str, folders: Sequence[str]) -> List[str]:
     paths = (f"{folder}/{each}" for each in _names_of_files(name) for folder in folders)
-    return [path for path in paths if os.path.lexists(path)]  # a link to nothing is one, too
+    return [path for path in paths if os.path.lexists(path)]  # a dangling link counts too
 
 
 class Unit(ExternallyManaged):
@@ -165,9 +165,9 @@ class Unit(ExternallyManaged):
         self.name = name
         self._run = run
         self._type = ""
-        self.is_active = False  # as it was last asked: it is active, or starting or stopping
-        self.was_stopped = False  # as it was last asked: somebody has had it stopped, and it has not failed
-        self.names = names_of(self.name)  # its own, and that of what it starts
+        self.is_active = False  # at the last query: active, starting or stopping
+        self.was_stopped = False  # at the last query: stopped on request, and not failed
+        self.names = names_of(self.name)  # this unit, and the unit that it triggers
 
     def ask(self) -> ManagerReply:
         try:

@@ -41,7 +41,7 @@ _OF_SERVICE = {
     HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\n",
     HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\n",
 }
-# Left by `hbmgr remove`, until a service has the unit again.
+# The drop-in that `hbmgr remove` leaves, until a service has the unit again.
 _NEEDS_MOUNTS = """\
 # Made by hbmgr remove: the data of this unit are on a shared disk. Without that disk the unit would start
 # on an empty or outdated directory. Delete this file if you have put the data on the node's own disk.
@@ -103,7 +103,7 @@ class DropIns:
             runs = is_named and unit_groups.is_permitted(self._runtime, unit)
             if unit not in names and not runs and is_known(svcname):
                 self.path_of(unit).unlink()
-                with contextlib.suppress(OSError):  # others have lines there, too
+                with contextlib.suppress(OSError):  # the folder may have other drop-ins
                     self.path_of(unit).parent.rmdir()
                 has_changed.append(True)
         if any(has_changed):

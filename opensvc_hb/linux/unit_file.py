@@ -54,5 +54,5 @@ class UnitFile:
 def _words(line: str) -> List[str]:
     try:
         return shlex.split(line)
-    except ValueError:  # systemd refuses the file
+    except ValueError:  # systemd refuses such a file anyway
         return line.split()

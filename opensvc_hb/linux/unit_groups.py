@@ -18,9 +18,9 @@ from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.processes import Process, look_at
 from opensvc_hb.ownership import UNIT_HOLDINGS, Holding
 
-TREE = "/sys/fs/cgroup"  # where control groups are; with version 1 systemd has its own below that
+TREE = "/sys/fs/cgroup"  # the root of the control groups; with version 1, systemd's tree is below it
 _MEMBERS = "cgroup.procs"
-# How the group of a unit ends; what is below it is no unit of the system's.
+# The suffixes of a unit's control group. Groups below such a group are not units of the system.
 _ONES_OWN = (".service", ".scope", ".socket", ".mount", ".swap")
 
 
@@ -43,7 +43,7 @@ def is_permitted(runtime: str, unit: str) -> bool:
 
 def withdraw(runtime: str, units: Iterable[str]) -> None:
     for unit in units:
-        with contextlib.suppress(OSError):  # a stop goes on, and finds a unit that starts again
+        with contextlib.suppress(OSError):  # the stop continues, and notices a unit that restarts
             run_file.remove(permit_path(runtime, unit))
 
 
@@ -89,7 +89,7 @@ def units_with_processes(units: Iterable[str], tree: str = TREE) -> Optional[Fro
 def _groups_of(unit: str, tree: str) -> List[str]:
     """Return the control groups of a unit, searching the root and its slices at any depth."""
     waiting, found = [tree], []
-    for folder in waiting:  # it grows
+    for folder in waiting:  # the list grows during the loop
         for each in names_in(folder):
             if each.endswith(".slice"):
                 waiting.append(f"{folder}/{each}")
@@ -99,6 +99,6 @@ def _groups_of(unit: str, tree: str) -> List[str]:
 
 
 def _pids_below(folder: str) -> List[int]:
-    # A group may have gone, or the group above tells its members.
+    # A group may have vanished, or its members may be listed in its parent.
     words = (word for place, _, _ in os.walk(folder) for word in text_of(f"{place}/{_MEMBERS}").split())
     return [pid for pid in map(int, words) if pid]

@@ -26,7 +26,7 @@ def circle(run: Run) -> str:
 def _circle_of(unit: str, orders: Dict[str, List[str]]) -> Tuple[str, ...]:
     ways: List[Tuple[str, ...]] = [(unit,)]
     known = {unit}
-    for way in ways:  # it grows
+    for way in ways:  # the list grows during the loop
         for other in orders.get(way[-1], ()):
             if other == unit:
                 return way

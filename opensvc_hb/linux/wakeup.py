@@ -1,7 +1,7 @@
-"""How does a thread wait for another one, or for a moment, whichever comes first?
+"""How does a thread wait for another one, or for a timeout, whichever comes first?
 
-`queue.SimpleQueue.get(timeout=...)` of Python 3.9 to 3.12 may wait for ever where the time is over before it
-has begun to wait. A lock has no such fault, and a signal handler may ring as well.
+`queue.SimpleQueue.get(timeout=...)` of Python 3.9 to 3.12 may wait for ever if the time is over before it has
+begun to wait. A lock has no such fault, and a signal handler may release it too.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ Item = TypeVar("Item")
 
 
 class Bell:
-    """A wake-up signal from any thread to one waiting thread; several rings before a wait count as one."""
+    """A wake-up signal from any thread to one waiting thread; several signals before a wait count as one."""
 
     def __init__(self) -> None:
         self._is_silent = threading.Lock()
         self._is_silent.acquire()
 
     def ring(self) -> None:
-        with contextlib.suppress(RuntimeError):  # it has rung, and nobody has heard it yet
+        with contextlib.suppress(RuntimeError):  # already notified, and not yet consumed
             self._is_silent.release()
 
     def wait(self, timeout_s: Optional[float] = None) -> bool:
-        """Wait until the bell rings, or return at once if it has rung; tell whether it did."""
+        """Wait for a notification, or return at once if one is pending; tell whether there was one."""
         return self._is_silent.acquire(timeout=-1 if timeout_s is None else max(0.0, timeout_s))
 
 
 class PolledBell:
-    """A wake-up signal for a thread that polls descriptors: it is readable once it has rung."""
+    """A wake-up signal for a thread that polls descriptors: it is readable after `notify`."""
 
     def __init__(self) -> None:
         # An eventfd would do, but Python 3.9 has none.
@@ -47,11 +47,11 @@ class PolledBell:
 
     def ring(self) -> None:
         """Wake the waiting thread; never blocks, and may be called in a signal handler."""
-        with contextlib.suppress(OSError):  # it has rung often, or is closed
+        with contextlib.suppress(OSError):  # the buffer is full of notifications, or closed
             self._bell.send(b"!")
 
     def hush(self) -> None:
-        """Reset the bell; call this before handling the work that it announced."""
+        """Reset the signal; call this before handling the work that it announced."""
         with contextlib.suppress(BlockingIOError):
             while self._ear.recv(4096):
                 pass

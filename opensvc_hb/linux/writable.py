@@ -13,12 +13,12 @@ from typing import Callable, Iterable, Set
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, parse_mountinfo
 
-ROOM_BYTES = 1 << 20  # with less than this a program that writes when it starts may fail
+ROOM_BYTES = 1 << 20  # with less free space, a program that writes at its start may fail
 
 
 def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
     """Return a message on the first folder that cannot be written; "" if all can."""
-    whole: Set[int] = set()  # devices that take writes: folders mostly lie on the same one
+    whole: Set[int] = set()  # devices that were checked: most folders share one
     for folder in folders:
         try:
             place = next((each for each in (folder, *folder.parents) if each.exists()), folder)
@@ -29,7 +29,7 @@ def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_resu
             return f"{folder}: {error.strerror}"
         if facts.f_flag & os.ST_RDONLY or is_refused:
             return f"{folder} is read-only: fix its file system, and mount it again; look: dmesg | tail -20"
-        if facts.f_bavail * facts.f_frsize < ROOM_BYTES:  # what is root's alone helps no database
+        if facts.f_bavail * facts.f_frsize < ROOM_BYTES:  # root's reserve is no use to a database
             return f"{folder} is full; look: df -h {folder}"
         if facts.f_files and not facts.f_ffree:
             return f"{folder} has no inode left; look: df -i {folder}"

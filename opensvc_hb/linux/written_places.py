@@ -35,8 +35,8 @@ _OF_THE_NODE = re.compile(
 class Place(NamedTuple):
     """A directory or file with data."""
 
-    path: str  # on the node; without such a name, the path in the container
-    what: str  # what it is to the application, for people
+    path: str  # the path on the node; if there is none, the path in the container
+    what: str  # how the application uses the path, for people
     obstacle: str = ""  # why a shared disk cannot be mounted there
     is_empty: bool = False  # set only together with an obstacle
 
@@ -106,7 +106,7 @@ class Places:
         """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
         if not sources or _NO_DATA.match(inner) or any(is_below(path, self._covered) for path in sources):
             return
-        # If a directory is mounted on an engine's own, the engine uses the later path.
+        # If a directory is mounted over an engine's volume directory, the engine uses the later path.
         path = next((path for path in reversed(sources) if volume_of(path)), sources[0])
         volume = volume_of(path)
         if _NAMELESS.fullmatch(volume):

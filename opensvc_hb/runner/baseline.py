@@ -26,7 +26,7 @@ from typing import Any, Dict, Tuple
 from opensvc_hb.linux.priority import set_priority
 from opensvc_hb.runner.leftovers import Leftovers
 
-# A thread that has said its last word needs a moment to end; one that does not hangs.
+# A thread that has finished its work needs a moment to exit. A thread that takes longer counts as hung.
 _THREAD_ENDS_WITHIN_S = 0.05
 _NAMESPACES = ("mnt", "net", "uts", "ipc", "user", "pid_for_children")
 _LIMITS = tuple(sorted({getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}))
@@ -52,7 +52,7 @@ class Baseline:
 
     def leave(self, svcname: str, nice: int) -> None:
         if nice != self._nice:
-            with contextlib.suppress(OSError):  # an unprivileged daemon's autogroup is changed seldom
+            with contextlib.suppress(OSError):  # the kernel rate-limits this for unprivileged users
                 self._nice = nice
                 set_priority(nice)
         self._births.begin(svcname)
@@ -95,7 +95,7 @@ class Baseline:
             return True
         for number, handler in zip(_SIGNALS, self._handlers):
             if signal.getsignal(number) is not handler:
-                if handler is None:  # a library's, of which the interpreter knows nothing
+                if handler is None:  # installed by a C library, so Python cannot restore it
                     return False
                 signal.signal(number, handler)
         return _signals_and_rights() == self._signals_and_rights
@@ -108,7 +108,7 @@ def _is_alone() -> bool:
     for thread in threading.enumerate():
         if thread is not threading.current_thread():
             thread.join(max(0.0, give_up_at - time.monotonic()))
-    # The interpreter lets go of a thread a little before the kernel does, and nothing tells of that.
+    # Python forgets a thread slightly before the kernel does, and there is no event to wait for.
     while len(os.listdir("/proc/self/task")) > 1 and time.monotonic() < give_up_at:  # noqa: PTH208
         time.sleep(0.0002)
     return threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1  # noqa: PTH208

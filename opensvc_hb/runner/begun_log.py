@@ -16,7 +16,7 @@ from typing import Dict, Optional
 
 from opensvc_hb.runner.sessions import Session
 
-# The request; pid, start and begin of its session, or zeros: it was a start, and has ended well.
+# Request ID, then pid, start time and action start of its session; three zeros mean a successful start.
 _ENTRY = struct.Struct("=4q")
 _LONG_BYTES = 1 << 20
 

@@ -1,22 +1,23 @@
-"""Who does what in the action runner? Gives what was asked for to workers, and takes them back.
+"""The runner's dispatcher: hands requests to workers, and collects the results.
 
-One slow action holds nobody: each has a process of its own (`runner/workers`), and as many are begun at once
-as are useful (`runner/pace`).
+A slow action delays no other: each has its own process (`runner/workers`), and as many run at once as are
+useful (`runner/pace`).
 
-Rules it keeps:
-- One start or stop of a service at a time; a second is refused. A verify waits for its end by the service's
-  lock, an announcement and questions run beside it.
-- A start has two halves, and one time limit: the look at what became of it waits while other starts wait,
-  for a while (`runner/waiting`), and is done again until all is ready or the time for that is over.
-- `Finished` is said once, when the worker says that it is free or has ended and, if it was ended or died by
-  a signal, when nothing of its session runs any more (within a bound). A worker stays a zombie until then,
-  so that its number names no other session.
-- Output of an action is read before its end is said. When its worker ends, the pipe is closed: a daemon that
-  the action started may hold it open for ever.
-- What passes its time limit is ended step by step (`runner/sessions`). A worker that has done everything, and
-  says that a thread of it hangs in the kernel, is reaped when it can be.
+A service has one start or stop at a time; a second is refused. A verify waits for that action on the
+service's lock; announcements and queries run alongside.
 
-Called by the loop.
+A start has two halves with one time limit. The second half, the check of the result, yields to waiting starts
+for a while (`runner/waiting`), and is repeated until all resources are ready or their time is over.
+
+`Finished` is sent once, when the worker is free or has exited. If the worker was terminated or died of a
+signal, its whole session must be gone first (within a bound). The worker stays a zombie until then, so that
+its pid names no other session.
+
+An action's output is read before its end is reported. The pipe is closed when the worker exits, because a
+daemon that the action started may hold it open for ever.
+
+A job that exceeds its time limit is terminated in steps (`runner/sessions`). A worker that has finished, but
+has a thread hung in the kernel, is reaped when possible.
 """
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ from opensvc_hb.runner.worker_settings import WorkerSettings
 from opensvc_hb.runner.workers import ORDER_BYTES_MAX, Worker, WorkerExit, Workers, most_workers
 
 _BEGINS_PER_TURN = 8
-# So many more workers are kept for a moment than are busy at once: some wait for a start to come.
+# Free workers that are kept briefly on top of the busy ones: some of them wait for an expected start.
 _WAITING = 4
-_HANGING_EXIT_S = 1.0  # how long a worker that says that a thread of it hangs is still waited for
+_HANGING_EXIT_S = 1.0  # how long to wait for the exit of a worker that reports a hung thread
 _NEVER = float("inf")
 
 
@@ -62,14 +63,14 @@ class Dispatcher:
     ) -> None:
         self._channel = channel
         self._max_parallel = max_parallel
-        self._taken: Set[int] = set()  # numbers of the actions that have not ended
-        self._changing: Set[str] = set()  # services that something changes, or is about to
+        self._taken: Set[int] = set()  # request IDs of the unfinished actions
+        self._changing: Set[str] = set()  # services with a queued or running change
         self._clock = clock
         self._jobs: Dict[int, Job] = {}
-        self._at_work: Dict[int, Job] = {}  # by number of the worker: what it does now
+        self._at_work: Dict[int, Job] = {}  # each worker's current job
         self._waiting = Waiting(clock)
         self._output = Output(channel, self._jobs, clock)
-        self._due_at = _NEVER  # when `_keep_deadlines` has something to do
+        self._due_at = _NEVER  # when `_check_deadlines` next has work
         self._places = most_workers()
         self._pace = Pace(clock)
         hears = (self._output.take, self._take_reports, self._has_exited)
@@ -99,7 +100,7 @@ class Dispatcher:
         later_at = self._waiting.later_at()
         moments.extend(at for at in (hears_more_at, later_at) if at is not None)
         if not self._waiting.is_empty(self._may_act()):
-            if self._has_place():  # else the end of a worker wakes us
+            if self._has_place():  # otherwise a finishing worker wakes the loop
                 moments.append(0.0 if self._pace.has_room() else self._pace.changes_at())
         elif not self._draining:
             moments.append(self._workers.retires_at())
@@ -214,7 +215,7 @@ class Dispatcher:
         else:
             self._finish_unbegun(job.request, ActionResult.FAILED, f"cannot begin: {error}")
 
-    # --- what a worker says ----------------------------------------------------------------
+    # --- reports of workers ----------------------------------------------------------------
 
     def _take_reports(self, worker: Worker, lines: Sequence[bytes]) -> None:
         for line in lines:
@@ -224,7 +225,7 @@ class Dispatcher:
             try:
                 told = read_report(line)
             except (ValueError, TypeError) as error:
-                job.unreadable = f"unreadable report: {error}"  # its end is judged by that
+                job.unreadable = f"unreadable report: {error}"  # the job will fail with this text
                 continue
             if told.svcname is None:
                 self._take_report(worker, job, told)
@@ -249,14 +250,14 @@ class Dispatcher:
         if job is None:
             self._bury(worker)
         elif job.ending is not None:
-            job.ending.look_at_s = self._clock()  # the session may hold others: look, then finish
+            job.ending.look_at_s = self._clock()  # other processes may remain in the session
             self._look_at(job.ending.look_at_s)
         elif how.signal_number and job.request.request_id in unbegun:
             self._begin_again(job, worker)
         elif how.signal_number:
             name = signal.Signals(how.signal_number).name
             if self._draining:
-                self._waiting.notices.end(0.0)  # the node is halted: nothing may delay that
+                self._waiting.notices.end(0.0)  # the node is shutting down: do not delay that
             self._end(job, ActionResult.FAILED, f"the action's process was killed by {name}")
         else:
             self._done(job)
@@ -343,11 +344,11 @@ class Dispatcher:
             self._bury(worker)
         elif job.hangs:
             self._listener.close(worker)
-            worker.orders.end()  # its handle tells when it has ended
+            worker.orders.end()  # the worker's pidfd reports its exit
         elif job.request.verb is ActionVerb.AHEAD:
             self._workers.set_free(worker, has_read=(job.request.svcname, *job.request.others))
         else:
-            # Statuses are asked now and then, all day long: the next question has a process of its own.
+            # Status queries come now and then, all day long, so their worker is not kept for the next one.
             self._workers.set_free(worker, job.request.verb is not ActionVerb.STATUS)
 
     def _finish(self, job: Job) -> None:

@@ -1,14 +1,12 @@
-"""Has an action left a process behind? Which processes were born since it began, and whose are they?
+"""Finds out whether an action has left a process behind.
 
-A worker of the runner takes another action only where nothing of the one before lives on, in whatever
-session: a daemon that a launcher left must never be taken for part of a later action. It is not made a child
-of the worker (as a "child subreaper" would): a launcher that ends its own daemon, and waits until the number
-is gone, would wait for us to reap it.
+A worker takes another action only if no process of the previous one lives on, in any session: a daemon that a
+start script left must never count as part of a later action. The worker is no "child subreaper", because a
+script that kills its own daemon and waits for the pid to vanish would then wait for us to reap it.
 
-So the numbers are looked at that the kernel gave out since the action began. A process among them is none of
-ours when its session is older than the action and not the worker's, when a line of parents leads from it to
-somebody who lived before, or when it is marked as another service's. When it cannot be told, something may
-be left: that costs a fork.
+So the worker examines the pids that the kernel has allocated since the action began. Such a process is not
+ours if its session is older than the action and not the worker's, if it descends from an older process, or if
+it is tagged as another service's. In doubt, something may be left: that only costs a fork.
 
 Runs in: a worker of the runner.
 """
@@ -23,18 +21,18 @@ from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.processes import Process, boottime, look_at
 from opensvc_hb.ownership import SERVICE_MARK
 
-_LONGEST_S = 2.0  # after that the numbers may have wrapped around
+_LONGEST_S = 2.0  # after this long the pids may have wrapped around
 _MOST_NUMBERS = 500
-# A look is repeated until no process was born meanwhile, which might be a child of one just ended.
+# The scan is repeated until no new pid appears, because a process that has just exited may have forked.
 _ROUNDS_MAX = 8
 _LINE_MAX = 20
 _LAST_NUMBER = "/proc/sys/kernel/ns_last_pid"
 
 
 class LastNumber:
-    """Tells the number that was given out last in this PID namespace, None when the kernel does not tell.
+    """Returns the last pid allocated in this PID namespace, or None if the kernel does not report it.
 
-    It is asked three times for an action, so its file stays open.
+    The file stays open, because each action reads it three times.
 
     Source: proc(5), /proc/sys/kernel/ns_last_pid.
     """
@@ -66,7 +64,7 @@ class Leftovers:
 
     pid: int
     ancestors: FrozenSet[int]
-    # see `LastNumber`; session, look, clock: of a test
+    # Tests replace these four functions.
     last: Callable[[], Optional[int]] = field(default_factory=LastNumber)
     session: Callable[[int], Optional[int]] = session_of
     look: Callable[[int], Optional[Process]] = look_at
@@ -99,7 +97,7 @@ class Leftovers:
         return True
 
     def _may_be_ours(self, pid: int, since: int, last: int) -> bool:
-        # A process has the session that it was born into, ours, or begins a new one, with its own number.
+        # A process either inherits its session, which is the worker's, or begins a new one with its own pid.
         session = self.session(pid)
         if session is None or (session != self.pid and session <= since):
             return False
@@ -110,7 +108,7 @@ class Leftovers:
             return True
         elder: Optional[Process] = process
         for _ in range(_LINE_MAX):
-            if elder is None:  # it ended while we looked, and what it had has another parent now
+            if elder is None:  # exited during the scan, so its children have a new parent
                 elder = process = self.look(pid)
                 if process is None or not process.lives:
                     return False
@@ -126,7 +124,7 @@ class Leftovers:
     def _may_be_this_services(self, pid: int) -> bool:
         """Tell whether an orphan may have been started by this action."""
         if b"\nTgid:\t%d\n" % pid not in bytes_of(f"/proc/{pid}/status"):
-            return False  # a thread: its process has a number of its own
+            return False  # a thread: its process is checked under its own pid
         environment = bytes_of(f"/proc/{pid}/environ")
         mark = f"{SERVICE_MARK}=".encode()
         names = [entry[len(mark) :] for entry in environment.split(b"\0") if entry.startswith(mark)]

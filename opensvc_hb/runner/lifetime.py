@@ -16,13 +16,13 @@ from opensvc_hb.runner.begun_log import Book
 from opensvc_hb.runner.start_permit import LeavePage
 from opensvc_hb.runner.wire import Channel, Ping
 
-_NICE = -10  # of the runner process, which must not queue behind the workers that it feeds; they go back to 0
+_NICE = -10  # the runner must not queue behind the workers that it feeds; workers go back to 0
 _PING_EVERY_S = 10.0
 _PONG_WITHIN_S = 30.0
 
 
 class RunnerProcess:
-    """A runner process by its command; `reason` is what it said before it ended. Raises OSError."""
+    """A started runner process; `reason` is the error that it reported before it exited. Raises OSError."""
 
     def __init__(
         self, start: Start, argv: Sequence[str], environment: Mapping[str, str], now: float, leave: LeavePage
@@ -37,14 +37,14 @@ class RunnerProcess:
             self._program = start(arguments, ends, environment)
             undone.pop_all()
         with contextlib.suppress(OSError):
-            set_priority(_NICE, self._program.pid)  # from outside, since its imports come first
+            set_priority(_NICE, self._program.pid)  # set from here, so that its imports profit too
         self.channel = Channel(ours)
         self.pid = self._program.pid
         self.born_at = self._asked_at = self._heard_at = now
         self.is_ready = False
         self.reason = ""
         self._pings = 0
-        self._owes_a_word = True  # it has not said that it is ready, or not answered the last ping
+        self._owes_a_word = True  # `Ready`, or the reply to the last ping, is outstanding
 
     def ready(self) -> None:
         self.is_ready = True

@@ -1,11 +1,9 @@
-"""What do the workers say? Reads their output and their reports, and hears of their end.
+"""Reads the output and the reports of workers, and notices their exit.
 
-What a worker said before it ended, or before it took the next order, is read before either is told
-(`drain`).
+Everything that a worker has written is read before its exit or its next order is handled (`drain`).
 
-Most actions are over in a moment, and their output is read at their end: to hear each line as it comes would
-wake this process, and the daemon, again and again. That of an action which takes longer is passed on as it
-comes.
+Most actions finish in a moment, and their output is read at the end: reading each line as it comes would wake
+this process and the daemon again and again. The output of a longer action is streamed.
 
 Runs in: the runner process.
 """
@@ -28,7 +26,7 @@ TakeLines = Callable[[Worker, List[bytes]], None]
 
 @dataclass(eq=False)
 class WorkerListener:
-    """Listens to workers; `take_exit` gets one that has ended, and is a zombie until it is buried."""
+    """Listens to workers; `handle_exit` gets a worker that has exited, and is a zombie until it is reaped."""
 
     selector: selectors.BaseSelector
     take_output: TakeLines
@@ -37,10 +35,10 @@ class WorkerListener:
     clock: Callable[[], float]
 
     def __post_init__(self) -> None:
-        # By number of the worker, in the order of time: when its output is to be heard as it comes.
+        # By pid, earliest first: when to begin streaming the worker's output.
         self._unheard: Dict[int, Tuple[float, Worker]] = {}
-        self._watched: Set[int] = set()  # descriptors of output and results that the selector has
-        self._patient: Set[int] = set()  # numbers of the workers whose reports are heard now and then
+        self._watched: Set[int] = set()  # output and result pipes that are in the selector
+        self._patient: Set[int] = set()  # pids of the workers whose reports are read in batches
 
     def listen_to(self, worker: Worker) -> None:
         self.selector.register(worker.handle, selectors.EVENT_READ, lambda _mask: self._on_exit(worker))
@@ -99,8 +97,8 @@ class WorkerListener:
             self._watched.add(descriptor)
             self.selector.register(descriptor, selectors.EVENT_READ, lambda _mask: read(worker))
 
-    # The next two are called when there is something to read; it may have been read since, and
-    # the pipe closed, by the end of a job in the same turn. Both return how much there was.
+    # The next two are called when a pipe is readable, and return the number of bytes read. A job that
+    # finished in the same turn may have drained and closed the pipe since.
 
     def _on_output(self, worker: Worker) -> int:
         data = _read(worker.output)
@@ -124,7 +122,7 @@ class WorkerListener:
         self.selector.unregister(worker.handle)
         ended = os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         assert ended is not None, "the handle of a process becomes readable when it has ended"
-        self._on_result(worker)  # what it had done before
+        self._on_result(worker)  # the reports that the worker wrote before its exit
         worker.exit = WorkerExit(ended)
         self.take_exit(worker, worker.exit)
 

@@ -1,8 +1,8 @@
-"""What does a status document say of a service, and how does it cross the runner's wire?
+"""Encodes a status document for the runner's socket, and turns it into reports for the core.
 
-A warning is neither up nor down: to move a service because of it, its check must report down.
-Nor is anything down that was looked at while an action, or an operator, had it in hand. Pure. Called by the
-runner's worker, the runner thread and the statuses thread.
+A warning is neither up nor down: to move a service because of it, its check must report down. Nor is a
+resource down if it was probed during an action, or while the service was frozen. Pure. Called by the runner's
+worker, the runner thread and the statuses thread.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _ANSWERS: Mapping[str, ProbeStatus] = {
     "down": ProbeStatus.DOWN,
     "stdby down": ProbeStatus.DOWN,
 }
-_MADE = ("mtime", "updated")  # what tells when a document was made
+_MADE = ("mtime", "updated")
 FROZEN_HERE = "the agent is frozen on this service (svcmgr thaw)"
 IN_HAND = "another action of the service was under way"
 

@@ -1,9 +1,10 @@
-"""How is the site told of events (`notify` in hb.conf)?
+"""Runs the site's notification command for events (`notify` in hb.conf).
 
-By a command for each, one after the other, so that they arrive in order; one that takes long lets the next
-begin. What the daemon had said is still told when it is gone, for `FAREWELL_S`.
+The commands run one after the other, so that events arrive in order; a slow command lets the next begin.
+Queued notifications still go out for `DRAIN_S` after the daemon has gone.
 
-Runs in: `Notices` in the runner process, `failure_of` in a worker, which is ended at the time limit.
+Runs in: `NotifyQueue` in the runner process; `run_notify_command` in a worker, which is terminated at the
+time limit.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import Any, Callable, Dict, List, Optional
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.runner.wire import Request
 
-PATIENCE_S = 3.0  # for this long no other command is started
+PATIENCE_S = 3.0  # how long a running command keeps the next one waiting
 FAREWELL_S = 60.0
 NEVER = float("inf")
 _VARIABLES = {
@@ -43,7 +44,7 @@ class Notices:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._waiting: List[Request] = []
-        self._running: Dict[int, float] = {}  # by number of the request: until when no other command starts
+        self._running: Dict[int, float] = {}  # by request ID: until when no other command starts
         self._ends_at = self.next_at = NEVER
 
     def __len__(self) -> int:
@@ -93,7 +94,7 @@ def failure_of(order: Request) -> str:
             groups = os.getgrouplist(order.user, facts.pw_gid)
             how.update(user=facts.pw_uid, group=facts.pw_gid, extra_groups=groups)
             how["env"].update(HOME=facts.pw_dir, USER=order.user, LOGNAME=order.user)
-        with os.fdopen(os.memfd_create("event"), "w+b") as text:  # of a pipe that is not read, we would die
+        with os.fdopen(os.memfd_create("event"), "w+b") as text:  # not a pipe: unread, it would kill us
             text.write(json.dumps(order.event).encode() + b"\n")
             text.seek(0)
             ended = finished([order.command], 2 * order.limit_s, stdin=text, **how)

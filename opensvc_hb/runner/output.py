@@ -1,7 +1,7 @@
-"""What does the daemon hear of actions? Their output, line by line, and one `Finished` for each request.
+"""Forwards the output of actions to the daemon, line by line, and one `Finished` for each request.
 
-A worker marks in its output where that of the next order begins. A daemon that does not take its lines holds
-up no action: beyond a bound they are dropped. When it is gone they go to our stderr.
+A worker writes a separator where the output of its next order begins. A daemon that does not read delays no
+action: lines beyond a bound are dropped. When the daemon is gone, the lines go to our stderr.
 
 Runs in: the runner process.
 """
@@ -19,8 +19,8 @@ from opensvc_hb.runner.orders import MARK
 from opensvc_hb.runner.wire import Channel, Finished, Printed, Request, Warned
 from opensvc_hb.runner.workers import Worker
 
-_HELD_S = 3.0  # so long output waits at the most while services are to be started
-_UNSENT_BYTES_MAX = 4 << 20  # output beyond what the daemon has not taken yet is dropped, and counted
+_HELD_S = 3.0  # the longest delay of output while services wait to be started
+_UNSENT_BYTES_MAX = 4 << 20  # beyond this backlog to the daemon, output is dropped and counted
 
 
 class Output:
@@ -30,8 +30,8 @@ class Output:
         self._channel = channel
         self._clock = clock
         self._jobs = jobs
-        self._speaks_of: Dict[int, Job] = {}  # by number of the worker: what it last wrote of
-        # Lines by label: what is printed of one service is passed on at once.
+        self._speaks_of: Dict[int, Job] = {}  # the job that each worker's output belongs to
+        # Lines by label, so that the output of one service is sent in one message.
         self._held: Dict[str, List[str]] = {}
         self._held_since = 0.0
         self._dropped: Dict[str, int] = {}
@@ -41,7 +41,7 @@ class Output:
         texts: List[str] = []
         for line in lines:
             said, mark, request_id = line.partition(MARK)
-            if not request_id.isdigit():  # no mark of ours: a tool may write anything
+            if not request_id.isdigit():  # not our separator: a tool may write anything
                 said, mark = line, b""
             if said or not mark:
                 texts.append(said.decode("utf-8", errors="replace").rstrip("\r"))

@@ -1,12 +1,11 @@
-"""How many actions are begun at once?
+"""Limits how many actions begin at once.
 
-As many as are useful. A hundred processes on two processors end no sooner than four at a time, and none has
-started its service meanwhile. But an action that waits for a disk or a program uses no processor, and must
-hold nobody.
+A hundred processes on two processors finish no sooner than four at a time, and none has started its service
+meanwhile. But an action that waits for a disk or a program uses no processor, and must delay no other.
 
-So an action counts as busy for a moment after it was begun, and another is begun only while few are busy, or
-a processor has nothing to do, which the kernel is asked for every few milliseconds. 600 starts cost 3.4 to
-4.1 s of processor time so, and 5.2 to 7.1 s when all are begun at once.
+So an action counts as busy for a moment after it began. Another begins only while few are busy, or while a
+processor is idle, which is polled every few milliseconds. 600 starts cost 3.4 to 4.1 s of processor time this
+way, and 5.2 to 7.1 s if all begin at once.
 
 Runs in: the runner process.
 """
@@ -16,10 +15,10 @@ from __future__ import annotations
 import os
 from typing import Callable, Dict
 
-BUSY_S = 0.05  # so long after its begin an action counts as busy
-# Less often costs time: launchers that wait leave processors idle, and nobody tells of that.
+BUSY_S = 0.05  # an action counts as busy for this long after it began
+# Slower polling costs time: waiting start scripts leave processors idle, and no event reports that.
 LOOK_EVERY_S = 0.005
-# So much less often while every look finds all processors busy: it takes one of them from a start.
+# The interval while every poll finds all processors busy: polling takes processor time from the starts.
 LOOK_SELDOM_S = 0.02
 _FEWEST = 4
 _PER_PROCESSOR = 2

@@ -42,8 +42,8 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     words = sys.argv[1:] if arguments is None else arguments
     options = dict(zip(words[::2], words[1::2]))
     most = options.get("--max")
-    # Our life hangs on the socket alone: a terminal's ^C, or a SIGTERM to the whole control
-    # group, must not end actions that run.
+    # Only the end of the socket stops the runner: a terminal's ^C, or a SIGTERM to the whole control group,
+    # must not end running actions.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     with socket.socket(fileno=int(options["--fd"])) as end:
@@ -67,7 +67,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         make_first_thread()
         gc.collect()
         give_back()
-        gc.freeze()  # workers share these pages with us as long as nobody counts references in them
+        gc.freeze()  # keeps the collector from writing to pages that are shared with the workers
         gc.set_threshold(_COLLECT_AFTER)
         root = paths.root()
         book, leave = int(options["--book"]), int(options["--leave"])

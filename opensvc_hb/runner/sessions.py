@@ -21,7 +21,7 @@ from typing import Callable, Set, Tuple
 from opensvc_hb.linux.processes import Process, Processes, signal_process
 
 GRACE_S = 5.0  # from SIGTERM to SIGKILL
-BOUND_S = 10.0  # from the first SIGKILL to leaving behind what it did not end
+BOUND_S = 10.0  # from the first SIGKILL until surviving processes are given up
 _LOOK_EVERY_S = 0.05
 _LOOK_SELDOM_S = 1.0
 
@@ -32,8 +32,8 @@ class Session:
 
     pid: int
     started_ticks: int
-    # when its present action began. A leader takes one action after another only where nothing was left of
-    # the one before; should that ever be wrong, processes older than the action still do not count.
+    # When the leader's current action began. A leader takes a new action only if nothing is left of the
+    # previous one; should that ever be wrong, processes older than the action still do not count.
     since_ticks: int = 0
 
 
@@ -41,7 +41,7 @@ def members_of(session: Session, processes: Processes) -> Tuple[Process, ...]:
     """Return the living processes of a session's current action, including the session leader."""
     leader = processes.get(session.pid)
     if leader is not None and leader.started_ticks != session.started_ticks:
-        return ()  # the number is another's: so nobody was left in the session
+        return ()  # the pid was reused, so the session must have been empty
     return tuple(
         p
         for p in processes.values()
@@ -51,7 +51,7 @@ def members_of(session: Session, processes: Processes) -> Tuple[Process, ...]:
 
 
 class EndingState(enum.Enum):
-    """How far the end of a session has come."""
+    """How far the termination of a session has come."""
 
     GOING = "going"
     GONE = "gone"
@@ -59,7 +59,7 @@ class EndingState(enum.Enum):
 
 
 class SessionEnd:
-    """The end of one session under way: call `step` no later than `look_at_s`."""
+    """Terminates one session in steps: call `step` no later than `poll_at`."""
 
     def __init__(
         self,
@@ -92,6 +92,6 @@ class SessionEnd:
             elif (process.pid, process.started_ticks) not in self._asked:
                 self._asked.add((process.pid, process.started_ticks))
                 self._send(process, signal.SIGTERM)
-                self._send(process, signal.SIGCONT)  # a stopped process hears SIGTERM only then
+                self._send(process, signal.SIGCONT)  # a stopped process handles SIGTERM only after this
         self.look_at_s = now + (_LOOK_EVERY_S if now < self._leave_at else _LOOK_SELDOM_S)
         return EndingState.GOING

@@ -1,8 +1,8 @@
-"""The runner thread: keeps a runner process alive, and the list of what it owes an answer.
+"""The runner thread: keeps a runner process alive, and tracks the requests that await a reply.
 
-Every request is answered, always and once. When the runner process dies, or answers no ping, it is replaced
-after a pause that grows; what it had not begun is asked again of the next one, a few times; what it had
-begun (`runner/begun_log`) is ended and answered as failed, since nobody knows how far it came.
+Every request is answered exactly once. A runner process that dies, or answers no ping, is replaced after a
+growing pause. Requests that it had not begun go to the next runner, a few times. Requests in flight
+(`runner/begun_log`) are terminated and reported as failed, since nobody knows how far they came.
 
 Runs in: runner thread.
 """
@@ -28,16 +28,16 @@ from opensvc_hb.runner.monitoring_wire import status_text
 from opensvc_hb.runner.sessions import EndingState, Session, SessionEnd
 from opensvc_hb.runner.start_permit import LeavePage
 
-_ATTEMPTS_MAX = 5  # runners that may die before they begin a request, until that is answered as failed
+_ATTEMPTS_MAX = 5  # a request fails after this many runners have died before beginning it
 _PAUSE_FIRST_S = 0.1
 _PAUSE_LONGEST_S = 5.0
-_STEADY_AFTER_S = 10.0  # a runner that lived so long was a good one: the pause is reset
-# So long a document that a start brought along answers the question for the service's status.
+_STEADY_AFTER_S = 10.0  # if a runner has lived this long, the pause before the next one is reset
+# For this long, the status document that came with a start's result answers status queries.
 _DOCUMENT_VALID_S = 10.0
 _CANCELLED = "cancelled before it began"
 _DROPPED_MAX = 1000
-_EXIT_WITHIN_S = 2.0  # from the end of its socket to the end of a runner that ends by itself
-_HEARS_WITHIN_S = 1.0  # so long the last requests wait for room in its socket
+_EXIT_WITHIN_S = 2.0  # time for a runner to exit by itself after its socket has closed
+_HEARS_WITHIN_S = 1.0  # how long the last requests wait for room in the runner's socket
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class _Known:
 
 
 class _Asked:
-    """One request that has not been answered yet. Owned by the keeper."""
+    """A request that has not been answered yet. Owned by the supervisor."""
 
     def __init__(self, ask: Ask) -> None:
         self.ask = ask
@@ -85,11 +85,11 @@ class Keeper:
     def __post_init__(self) -> None:
         self._selector = selectors.DefaultSelector()
         self._asked: Dict[int, _Asked] = {}
-        # Of those asked: what no runner has been told, and what a dead one had begun. A thousand takeovers
-        # ask at once: no step may go through all of `_asked` for each of them.
+        # Subsets of `_pending`: requests not sent yet, and requests that a dead runner had begun. A thousand
+        # takeovers may come at once, so no step may scan all of `_pending` for each of them.
         self._unsent: Dict[int, _Asked] = {}
         self._orphans: Dict[int, _Orphan] = {}
-        # Actions that were dropped and not found: they have ended, or are about to be requested again.
+        # IDs of cancelled actions that were not found: they have finished, or their request is on its way.
         self._dropped: Deque[int] = deque(maxlen=_DROPPED_MAX)
         self._known: Dict[str, _Known] = {}
         self._next_id = 1
@@ -205,7 +205,7 @@ class Keeper:
         if self._child is not None and self._child.is_ready:
             self._child.channel.send(message)
 
-    # --- the life of a runner process ------------------------------------------------------
+    # --- starting and losing the runner process --------------------------------------------
 
     def _spawn(self, now: float) -> None:
         try:
@@ -296,7 +296,7 @@ class Keeper:
         self._spawn_at = now + self._pause_s
         self._pause_s = min(self._pause_s * 2, _PAUSE_LONGEST_S)
         self.log.error("%s", reason)
-        self._unsent.clear()  # below, each takes its place in the order again
+        self._unsent.clear()  # refilled below, in the original order
         for request_id, asked in list(self._asked.items()):
             if request_id in self._orphans:
                 continue

@@ -39,9 +39,9 @@ from opensvc_hb.runner.sessions import Session
 from opensvc_hb.runner.wire import Request, decode
 from opensvc_hb.runner.worker_settings import OOM_ADJUSTMENT, WorkerSettings
 
-ORDERS_MAX = 600  # of one worker: whatever a driver may leak is given back
-# A daemon that starts waits to hear which services there are; others wait while we just look, and what was
-# started comes up. Actions: 0.
+ORDERS_MAX = 600  # per worker, so that whatever a driver leaks is released in the end
+# A starting daemon waits for the declarations, so they come first. Checks and status queries yield to actions
+# (nice 0), and to the services that are coming up.
 _NICE = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10, ActionVerb.COMPARE: 10}
 _IDLE_NAME = "idle worker"
 _READ_BYTES = 65536
@@ -53,9 +53,9 @@ class Descriptors:
     """A worker's ends of the pipes and the socket that connect it to the runner."""
 
     output: int  # becomes stdout and stderr
-    result: int  # takes the `Report` lines
-    orders: int  # gives the orders; its end means: end, too
-    highest: int  # no descriptor of the process has a higher number than this
+    result: int  # the pipe for `Report` lines
+    orders: int  # the socket for orders; the worker exits when it closes
+    highest: int  # an upper bound on the open descriptors of the process
 
 
 def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: WorkerSettings) -> NoReturn:
@@ -80,7 +80,7 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
             goes_on = _obey(order, adapter, settings, descriptors, rest, orders_left > 0)
             text = _next_order(descriptors.orders, settings.groups) if goes_on else b""
         status = 0
-    except (Exception, SystemExit) as error:  # the driver boundary: any code of a driver's runs inside
+    except (Exception, SystemExit) as error:  # the driver boundary: arbitrary driver code runs here
         with contextlib.suppress(Exception):  # stdout or the pipe may be what failed
             write_line(descriptors.result, Report(failure=error_text(error)).encode())
     finally:
@@ -152,11 +152,11 @@ def _become_ordinary(descriptors: Descriptors, settings: WorkerSettings) -> None
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     os.umask(0o022)
     os.chdir("/")
-    # Refused where there was nothing to give back either: an unprivileged daemon.
+    # These calls fail for an unprivileged daemon, which has no raised priority to drop anyway.
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
     with contextlib.suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, 0, 0)  # its session, and so its autogroup, is new and has no other
+        os.setpriority(os.PRIO_PROCESS, 0, 0)  # the new session has an autogroup of its own
     with contextlib.suppress(OSError):
         if settings.is_protected and int(OOM_ADJUSTMENT.read_text()) < 0:
             OOM_ADJUSTMENT.write_text("0")
@@ -193,6 +193,6 @@ def make_first_thread() -> None:
 
 def _text_writer(descriptor: int) -> Any:
     """Return a line-buffered text stream that escapes any character it cannot encode."""
-    return open(  # the process's own, open until it ends
+    return open(  # a standard stream, open until the process exits
         descriptor, "w", buffering=1, encoding="utf-8", errors="backslashreplace", closefd=False
     )

@@ -1,4 +1,4 @@
-"""What have all workers of one runner in common? Found out once, before the first fork.
+"""The settings that all workers of one runner share, determined once before the first fork.
 
 Runs in: the runner process, its workers.
 """
@@ -23,12 +23,12 @@ class WorkerSettings:
 
     # where the agent keeps one lock per service, and where an earlier release did
     lock_directories: Tuple[Path, ...]
-    files_max: int  # soft limit of open files to give back to the action; the runner raises its own
-    groups: Optional[Groups]  # where services live; see `linux/cgroups`
+    files_max: int  # the soft limit of open files for actions; the runner raises its own
+    groups: Optional[Groups]  # the control groups of services; see `linux/cgroups`
     ancestors: FrozenSet[int]
     book: int
     leave: int
-    changed_signals: Tuple[int, ...] = ()  # those that the runner does not leave to the kernel's default
+    changed_signals: Tuple[int, ...] = ()  # signals whose handler in the runner is not the default
     is_protected: bool = True  # the runner is shielded from the out-of-memory killer
 
 

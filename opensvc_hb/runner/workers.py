@@ -1,11 +1,11 @@
-"""Which processes does the runner have for its actions? Those that work, and for a moment free ones.
+"""The runner's pool of worker processes.
 
-A worker is forked when none is free, and is free again if it says so (`runner/worker`). A few free ones are
-kept for a moment: each costs 5 MiB. One that has read services in advance is taken first, then the one that
-was free last: what they need is in their memory already. 200 starts take 0.7 to 1.1 s so, on two processors;
-with a fork for each of them 2.4 to 3.9 s.
+A worker is forked when none is free, and is free again if it reports so (`runner/worker`). A few free workers
+are kept briefly: each costs 5 MiB. A worker that has prefetched services is taken first, then the most
+recently freed: what they need is in their memory already. 200 starts take 0.7 to 1.1 s this way on two
+processors, and 2.4 to 3.9 s with a fork for each.
 
-A worker is told to end by the end of its orders, so that it ends with the runner as well.
+A worker exits when its order socket closes, so it also exits with the runner.
 
 Runs in: the runner process.
 """
@@ -26,12 +26,12 @@ from opensvc_hb.runner.wire import Request, decode, encode
 from opensvc_hb.runner.worker import Descriptors, run_worker
 from opensvc_hb.runner.worker_settings import WorkerSettings
 
-FREE_S = 1.0  # so long a free worker is kept
-EXPECTED_S = 30.0  # so much longer one that has read services for starts to come
-ORDER_BYTES_MAX = 60000  # what a worker's socket takes at once, whatever its reader does
+FREE_S = 1.0  # how long a free worker is kept
+EXPECTED_S = 30.0  # extra time for a worker that has prefetched services for expected starts
+ORDER_BYTES_MAX = 60000  # the most that a worker's socket accepts at once, even if the worker does not read
 _LONGEST_LINE = 8192
 _FILES_PER_WORKER = 5
-_FILES_OF_OUR_OWN = 32  # kept free of workers' pipes: forking takes six, and /proc must stay readable
+_FILES_OF_OUR_OWN = 32  # not used for workers' pipes: a fork takes six, and /proc must stay readable
 
 
 def most_workers() -> int:
@@ -110,7 +110,7 @@ class Workers:
     adapter: AgentAdapter
     settings: WorkerSettings
     places: int
-    free_max: int  # how many free ones are kept when nothing waits
+    free_max: int  # how many free workers are kept while no request waits
     clock: Callable[[], float]
     watch: Callable[[Worker], None]  # called with each new worker, before it has an order
 
@@ -141,7 +141,7 @@ class Workers:
             if not self._free[0].has_read:
                 return self._free.pop(0)
             if self.has_place:
-                with contextlib.suppress(OSError):  # then it does take the question
+                with contextlib.suppress(OSError):  # if the fork fails, the waiting worker is used
                     return self._fork()
         return self._free.pop() if self._free else self._fork()
 
@@ -195,7 +195,7 @@ class Workers:
             try:
                 handle = os.pidfd_open(pid)
             except OSError:
-                opened.close()  # the worker sees the end of its orders, and ends
+                opened.close()  # the worker sees its order socket close, and exits
                 os.waitpid(pid, 0)
                 raise
             opened.pop_all()

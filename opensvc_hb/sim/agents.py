@@ -1,6 +1,6 @@
 """The agents of a simulated cluster, which probe services periodically or on request.
 
-What an action did is true in `actions`; here is who hears of it, and of what an evaluation finds.
+`actions` has the true effects of actions; this module reports them, and the probes' results, to the daemons.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from opensvc_hb.sim.actions import Action
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.stage import Stage
 
-LOOK_AFTER_S = 0.3  # the agent looks at a service so long after the guardian did something to it
-LOOK_TAKES_S = 0.05  # from the order to look at a service to the report
+LOOK_AFTER_S = 0.3  # the agent probes a service this long after the guardian acted on it
+LOOK_TAKES_S = 0.05  # from the order to probe a service to the report
 
 
 def action_ended(stage: Stage, node: str, action: Action, event: ActionFinished) -> None:
@@ -54,7 +54,8 @@ def report(host: Host, service: str) -> ResourcesReported:
     answers = tuple(ResourceReport(resource.rid, host.runner.answer(service)) for resource in resources[:1])
     avail = host.runner.avail(service)
     words = {Avail.MIXED: ProbeStatus.DOWN, Avail.DOWN: ProbeStatus.DOWN, Avail.UNKNOWN: ProbeStatus.UNKNOWN}
-    # What is broken is the monitored resource, where there is one; what runs in part lacks another.
+    # A broken service reports its monitored resource, if it has one; a partly up service reports another
+    # resource.
     rid = resources[0].rid if resources and service not in host.runner.mixed else "fs#1"
     ailing = (ResourceReport(rid, words[avail]),) if avail in words else ()
     return ResourcesReported(service, avail, answers, ailing=ailing, whole=avail is Avail.UP)

@@ -14,14 +14,14 @@ from opensvc_hb.core.node_state import Liveness, NodeState, is_going
 from opensvc_hb.core.states import ActionVerb, State
 from opensvc_hb.sim.world import World
 
-# Within a timeout: a start that fails, and is tried elsewhere, is offered some times in a row.
+# Offers within one timeout: a start that fails, and is tried elsewhere, causes several in a row.
 OFFERS_MAX = 8
 
 
 class AnswerWatch:
-    """Looks at the answers of each life of a daemon."""
+    """Checks the replies of each run of a daemon."""
 
-    # `must`: as of `InvariantWatch`.
+    # `must`: see `InvariantChecker.must`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._must = must
@@ -38,8 +38,8 @@ class AnswerWatch:
 
     def stops_nothing_in_vain(self, node: str, core: NodeState, effects: Tuple[fx.Effect, ...]) -> None:
         """Check that a switch stops a service only if another node reports that it could start it."""
-        # What has no leave to run any more ends in any case, and so does all as its node leaves, or what an
-        # operator has stopped in the same step.
+        # Other stops are fine: of a service without a permit, on a leaving node, or by an operator in the
+        # same step.
         if core.lease.is_broken or is_going(core.phase):
             return
         told = [e for e in effects if isinstance(e, fx.Journal) and e.text.startswith("switch by")]

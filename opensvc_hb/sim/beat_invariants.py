@@ -18,16 +18,16 @@ from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.performer import CONFIRM_WITHIN_S
 from opensvc_hb.sim.world import World
 
-# A beat may be late by this: the monitor waits for its guardian, or for a store that is quick.
+# How late a beat may be: the event loop may wait for its guardian, and for a quick write of the store.
 LATE_BEAT_S = CONFIRM_WITHIN_S + 2 * QUICK_S
 
 
 class BeatWatch:
-    """Looks at every beat of a world."""
+    """Checks every beat of a world."""
 
-    # `one_instance`, `must`: as of `InvariantWatch`.
+    # `one_instance`, `must`: as in `InvariantChecker`.
     def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
-        self.told_s: Dict[str, Set[float]] = {}  # the longest timeouts that each node has ever told, seconds
+        self.told_s: Dict[str, Set[float]] = {}  # by node, every T that it has announced
         self._world = world
         self._one_instance = one_instance
         self._must = must
@@ -64,7 +64,7 @@ class BeatWatch:
                 # The epoch of a takeover that may follow soon is stored ahead.
                 and kept.highest_epoch - entry.highest_epoch in (0, 1, 2)
             )
-            # While the store fails the last word is said again: that was stored when it was new.
+            # While the store fails, beats repeat the last announced state, which was stored when it was new.
             before = self._announced.get((node, entry.service))
             again = before is not None and (
                 replace(before, state=entry.state) == announced

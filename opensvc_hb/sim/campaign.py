@@ -22,17 +22,17 @@ class Run:
 
     profile: Profile
     seed: int
-    nodes: int  # how many each cluster had
+    nodes: int  # the number of nodes in each cluster
     trace: str  # hash of all its trials' traces, hexadecimal
     tally: Tally
-    number: int = -1  # of the trial that failed
-    failure: Optional[TrialResult] = None  # how; None and -1 when none did
+    number: int = -1  # the number of the trial that failed; -1 if none did
+    failure: Optional[TrialResult] = None  # that trial's result; None if none failed
     rules: FrozenSet[str] = frozenset()  # ids of the rows that were journaled
 
 
 def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes: int = 2) -> Run:
     """Run trials of a profile from one seed until `steps` steps are done or a trial fails."""
-    # `only`: names of plots; none: all of the profile's.
+    # `only`: names of scenarios; empty for all of the profile's.
     tally = Tally()
     trace = hashlib.blake2b(digest_size=8)
     number = 0
@@ -62,7 +62,7 @@ def campaign(
     profiles: Sequence[Profile], seeds: Sequence[int], steps: int, processes: int, nodes: int = 0
 ) -> Iterator[Run]:
     """Do a run of `steps` steps for every profile and seed; yield the results as they finish."""
-    # `nodes`: of each cluster; 0: by the seed.
+    # `nodes`: the size of each cluster; 0 to choose it by the seed.
     tasks = [(p, seed, steps, nodes or nodes_of(seed)) for seed in seeds for p in profiles]
     if processes <= 1:
         yield from map(_run_task, tasks)

@@ -1,8 +1,8 @@
-"""How long, how often? Numbers that look random and depend on a seed and a count alone.
+"""Pseudo-random numbers that depend only on a seed and a count.
 
-Each use draws from a stream of its own (a path of the network, the writes of a slot): what
-happens on one changes no number of another. So a schedule from which a deed is dropped meets
-nearly the same delays and losses, and can be shrunk.
+Each use draws from a stream of its own (a path of the network, the writes of a slot), so events on one stream
+change no number of another. A schedule from which a line is dropped therefore meets nearly the same delays
+and losses, and can be shrunk.
 """
 
 from __future__ import annotations

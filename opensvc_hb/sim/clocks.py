@@ -1,14 +1,14 @@
-"""What does a node's clock show? CLOCK_BOOTTIME of one boot, by the world's true time.
+"""What does a node's clock show? CLOCK_BOOTTIME of one boot, as a function of the world's true time.
 
-Nodes' clocks begin at another moment each and go at another rate. Everything a core is told
-or tells is in the seconds of its own clock; what is truly so at once is the world's to judge.
+Each node's clock has its own origin and rate. A core only ever sees the seconds of its own clock; only the
+world knows what is simultaneous.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-RATE_RATIO_MAX = 1.05  # the lease holds while no clock goes faster than another by more than this
+RATE_RATIO_MAX = 1.05  # the lease is safe while no clock is faster than another by more than this
 
 
 @dataclass(frozen=True)
@@ -17,7 +17,7 @@ class Clock:
 
     started_at: float = 0.0
     showed_s: float = 0.0
-    rate: float = 1.0  # seconds that it counts in one true second
+    rate: float = 1.0  # seconds that the clock counts in one true second
 
     def reads(self, now: float) -> float:
         """Convert a true time to this clock's reading."""

@@ -1,8 +1,8 @@
 """A trial as a conversation: a text that says what is done when, and that a test can perform.
 
-The format is that of the golden conversations: a comment for people, then commands, `----`, and
-what the world said. `scene` begins a world as the simulator does, `at S` lets the time pass up to
-a true time, every other line is a deed.
+The format is that of the golden conversations: a comment for people, then commands, `----`, and the world's
+log. `scene` creates a world as the simulator does, `at S` lets the time pass up to a true time, and every
+other line is a line of the script.
 """
 
 from __future__ import annotations

@@ -15,25 +15,26 @@ from opensvc_hb.core.reservations_lost import STRANGER_MAX, is_lost
 from opensvc_hb.core.states import HAS_DISKS
 from opensvc_hb.sim.world import World
 
-# What a daemon that is awake has to hear that its disks were taken, beside the time between two looks.
+# The time that a running daemon has to learn that its disks were taken, on top of the poll interval.
 MOMENT_S = 0.5
 
 
 class DisksWatch:
     """Checks the nodes whose disks were preempted."""
 
-    # `must`: as of `InvariantWatch`.
+    # `must`: see `InvariantChecker.must`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._must = must
-        # By node and service, until when its daemon did not know yet whether that runs there.
+        # By node and service, until when the daemon was still probing the service.
         self._asked_until: Dict[Tuple[str, str], float] = {}
-        # By node and service, since when it stays away: since a freeze over that was lifted, perhaps.
+        # By node and service, since when it is frozen for its disks, which may be since another freeze was
+        # lifted.
         self._away_from: Dict[Tuple[str, str], float] = {}
 
     def look(self, node: str, core: NodeState, calm_since: float) -> None:
         """Check a node that has just made a step."""
-        # `calm_since`: true time since when nothing was done to the cluster from outside.
+        # `calm_since`: the true time of the last fault or command.
         world = self._world
         reservations, host = world.reservations, world.hosts[node]
         asked = [(node, name) for name, instance in core.instances.items() if not instance.verified]
@@ -67,7 +68,7 @@ class DisksWatch:
             free_s = world.now - max(free_at, host.woke_at, away_from)
             free = free_s > 2 * world.nature.watch_s + MOMENT_S
             self._must(not free, f"{away} nobody keeps from its disks", "stays away in vain")
-        turns_max = len(core.config.nodes)  # each other node takes them once, then one that boots
+        turns_max = len(core.config.nodes)  # one for each other node, and one for a node that boots
         for service, moments in reservations.taken_at.items():
             turns = sum(moment > calm_since for moment in moments)
             what = f"the disks of {service} have changed hands {turns} times by themselves"

@@ -1,18 +1,16 @@
 """Beats through a shared disk: slots, the thread that writes one, the threads that read it.
 
-A disk gives back what was written last, slot by slot, whole: a transfer takes effect at one
-moment between its beginning and its end. What goes wrong is the machine's path to it: errors,
-hangs, slowness, a write that is torn or never arrives though it was said to have. A write that
-hangs outlives the daemon that began it, and may arrive after a newer one.
+A disk returns what was written last, slot by slot: a transfer takes effect at one moment between its
+beginning and its end. Faults are in a machine's path to the disk: errors, hangs, slowness, and writes that
+are torn, or confirmed but lost. A write that hangs outlives its daemon, and may arrive after a newer one.
 
-The writer has a mailbox of one place, as a link's sender: what was not written yet is replaced
-by the newest beat. What it wrote it reads back; only then it says `SlotWritten`. Before its first
-write, and after a failure, it reads its slot: what stands there of this node's earlier lives it
-tells (`SlotFound`), and writes nothing below it. The reader looks at its usual pace, hands over
-what is new, and answers a question with a new read.
+The writer has a mailbox for one beat, like a link's sender. It reads each write back, and only then reports
+`SlotWritten`. Before its first write, and after a failure, it reads its slot: it reports a newer beat of this
+node that it finds there (`SlotFound`), and writes nothing older. The reader polls, delivers new beats, and
+answers a drain request with a new read.
 
-The name of the disk may lead a node to another one, which is empty: after a boot, or since the disk that it
-had open is gone. Both threads see that as a failure, and open what is there.
+The disk's name may lead a node to another, empty disk: after a boot, or because the open disk is gone. Both
+threads see that as a failure, and open the new disk.
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ TRANSFER_MIN_S, TRANSFER_MAX_S = 0.0005, 0.003
 READS_PER_TIMEOUT = 20
 READ_PAUSE_MAX_S = 0.25
 
-# A thread waits by yielding a function, which is given what lets the thread continue.
+# A thread waits by yielding a function, which is called with the callback that resumes the thread.
 Wait = Callable[[Callable[[], None]], None]
 Work = Generator[Wait, None, str]  # a part of a thread's work; returns why it failed, "" if it did not
 
@@ -62,14 +60,14 @@ class Path:
     """One machine's I/O path to its disks, and its faults."""
 
     fails: bool = False  # every transfer ends with an error
-    is_read_only: bool = False  # every write does
-    hangs: bool = False  # none ends
-    slow_s: float = 0.0  # so much longer than usual each transfer takes
-    # loses, tears: so many of the next writes are lost, or torn
+    is_read_only: bool = False  # every write ends with an error
+    hangs: bool = False  # no transfer ends
+    slow_s: float = 0.0  # the extra time that each transfer takes
+    # loses, tears: how many of the next writes are lost, or torn
     loses: int = 0
     tears: int = 0
-    other: Optional[Disk] = None  # where the disk's name leads in place of the shared one
-    booted_with: Optional[Disk] = None  # as the machine began
+    other: Optional[Disk] = None  # the disk to which the device name leads instead of the shared one
+    booted_with: Optional[Disk] = None  # the value of `other` when the machine booted
     stuck: List[Callable[[], None]] = field(default_factory=list)
 
     def clear(self) -> None:
@@ -92,11 +90,10 @@ class Port:
     chance: Chance
     path: Path
     put: Callable[[ev.Event], None]  # gives the daemon an event
-    clock: Callable[[], float]  # what the node's clock shows
-    # calls something now, or, while the daemon stands still, when it goes on; never when that daemon has
-    # ended
+    clock: Callable[[], float]  # reads the node's clock
+    # calls a function now, or when the paused daemon resumes; never if that daemon has exited
     when_running: Callable[[Callable[[], None]], None]
-    lasts: Callable[[float], float]  # the true seconds that so many of the node's seconds last
+    lasts: Callable[[float], float]  # converts a duration on the node's clock to true seconds
 
     def open(self, disk: Disk) -> Dict[str, Content]:
         """Return the slots of the disk that the device name currently points to."""
@@ -120,10 +117,10 @@ def run_thread(thread: Iterator[Wait]) -> None:
 
 
 class Writer:
-    """The sending thread of one disk link, in one life of a daemon.
+    """The sending thread of one disk link, in one run of a daemon.
 
-    `_found` is the incarnation and sequence in the slot before the first write since the path
-    works; None before it was read. `_slots` are those of the disk that was opened then.
+    `_found_id`: incarnation and sequence in the slot before our first write since the path works; None until
+    it is read. `_slots`: those of the disk that was opened then.
     """
 
     def __init__(self, link: Link, disk: Disk, port: Port) -> None:
@@ -235,11 +232,11 @@ class Writer:
 
 @dataclass(eq=False)
 class Reader:
-    """The listening thread of one disk link, in one life of a daemon.
+    """The listening thread of one disk link, in one run of a daemon.
 
-    `_seen` is the content of the newest read that succeeded; None before, and after a failure. `_slots` are
-    those of the disk that is open.
-    `_is_first_sight`: nothing was seen above what was there at first (see `links.slot_watch`).
+    `_last_content`: the result of the newest successful read; None before it, and after a failure. `_slots`:
+    those of the open disk. `_is_provisional`: no beat newer than the first content was seen (see
+    `links.slot_watch`).
     """
 
     link: Link
@@ -284,7 +281,7 @@ class Reader:
             yield port.path.stuck.append
         stream = f"read {self.link.id}"
         takes_s = port.transfer_s(stream)
-        early = port.chance.draw(stream) < 0.5  # seen at its beginning, or its end
+        early = port.chance.draw(stream) < 0.5  # the read sees the slot as of its beginning, else its end
         seen = self._slots.get(self.link.id)
         yield partial(port.timeline.after, takes_s)
         while port.path.hangs:
@@ -323,7 +320,7 @@ class Reader:
             return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=found is None)
         position = (beat.incarnation, beat.sequence, found.digest)
         if position < self._accepted and self._is_first_sight and beat.incarnation >= self.floor:
-            self._is_baseline = True  # nothing was seen above what was there at first
+            self._is_baseline = True  # no beat newer than the first content was seen
         elif position < self._accepted:
             self._seen, self._is_baseline = None, False
             return ev.SlotView(read_at, now, found.digest, "older than what was read before")

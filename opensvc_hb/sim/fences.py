@@ -1,8 +1,8 @@
 """The fencing devices of a simulated cluster.
 
-A request reaches the device after half of the time that all of it takes; a node that is off by then asks
-for nothing, and what was called off by then is not asked for. What has reached the device is done, whatever
-becomes of who asked. A device may lie: it switches nothing off, its order fails, and it says "off".
+A request reaches the device after half of the fencing time. It is dropped if its sender is off by then, or
+has cancelled it. Once it has reached the device it is carried out, whatever becomes of the sender. A device
+may lie: it powers nothing off, its order fails, and it reports "off".
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import PowerTold
 from opensvc_hb.sim.stage import Stage
 
-HANGS_FOR = 3.0  # a device that hangs is given up after so many times the usual
+HANGS_FOR = 3.0  # a device that hangs is abandoned after this multiple of its usual time
 
 
 def is_proven(is_done: bool, says_off: bool) -> bool:

@@ -22,10 +22,10 @@ from opensvc_hb.core.states import ActionVerb
 from opensvc_hb.sim.actions import Runner
 from opensvc_hb.sim.timeline import Timeline
 
-GUARDIAN_ACTION = 0  # the id of its actions: no daemon's
+GUARDIAN_ACTION = 0  # the id of its actions, which no daemon uses
 
-STOP_S = 15.0  # the limit of its stop actions: a kill mostly comes before
-ROUNDING_S = 1e-9  # a clock set to the true time of a reading may show a hair less
+STOP_S = 15.0  # the limit of its stop actions; a kill usually comes first
+ROUNDING_S = 1e-9  # converting a reading to true time and back may give slightly less
 
 
 @dataclass(eq=False)
@@ -34,13 +34,13 @@ class Guardian:
 
     timeline: Timeline
     runner: Runner
-    clock: Callable[[], float]  # what the machine's clock shows
-    true: Callable[[float], float]  # the true time of a reading
-    acted: Callable[[str, str], None]  # told the service's name, and in words what was done
-    reset: Callable[[], None]  # ends the machine
+    clock: Callable[[], float]  # reads the machine's clock
+    true: Callable[[float], float]  # converts a reading to true time
+    acted: Callable[[str, str], None]  # called with the service's name and a text about the action
+    reset: Callable[[], None]  # resets the machine
     kill_s: float  # true seconds from a kill to the death of the processes
-    holds_more: bool  # a dead service still holds something that only a stop gives back
-    watchdog_s: float  # a device resets the machine that did not feed it for so long; 0: none
+    holds_more: bool  # a killed service still holds something that only a stop releases
+    watchdog_s: float  # a watchdog resets the machine if it is not fed for this long; 0: none
 
     def __post_init__(self) -> None:
         self.watch = GuardianMemory()

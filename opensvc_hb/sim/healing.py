@@ -1,11 +1,11 @@
 """The second half of a trial: once the faults are over, does every service run that is allowed to?
 
-Faults end, what is off is switched on; in some trials one node goes for long first, and the other is on its
-own. From then on nobody does anything, and within a bound every service that is wanted runs on exactly one
-node, or a row that may keep it down (`holds`) says on each node why it does not. Then operators do what these
-rows ask for, and nothing else: now everything must run.
+Faults end, and all machines are powered on; in some trials one node first stays away for long. From then on
+no operator acts. Within a time limit every service that should run is up on exactly one node, or on each node
+an accepted row (`holds`) explains why it is not. Then operators do what these rows ask for, and nothing else:
+now everything must run.
 
-The world goes on only until that is so, and a little longer, so a quick recovery costs few steps.
+The world runs only until that is so, and a little longer, so a quick recovery costs few steps.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from opensvc_hb.sim.invariants import InvariantWatch
 from opensvc_hb.sim.scenes import Scene
 from opensvc_hb.sim.world import World
 
-TRIED_WITHIN_S = 60.0  # if one node could run a service it is tried there within a minute, without a person
+TRIED_WITHIN_S = 60.0  # a service that one node could run is retried there within this time, unattended
 
 NOT_UP = "not up once"
 NOT_AS_WISHED = "not as wished"
 
-LOOK_SHARE = 0.25  # the world is looked at so often: after this share of T
+LOOK_SHARE = 0.25  # the interval of the checks, as a share of T
 
 # A daemon that is stalled for this share of T has lost its lease, but its node is not reset yet.
 STUMBLES_SHARE = 0.66
 SILENT_SHARE = 1.3  # after this share of T a silent node counts as silent, whatever the clocks
 
-OBEYED_MAX = 3  # so often operators do what is asked for: then nothing may wait for them any more
+OBEYED_MAX = 3  # rounds of operator commands, after which nothing may wait for an operator
 
 _FAILED = frozenset({State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP})
 
@@ -44,7 +44,7 @@ _FAILED = frozenset({State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP})
 class Healing:
     """The end of one trial."""
 
-    # `do`: does a line of a schedule, and tells the watch.
+    # `do`: carries out a line of a schedule, and informs the checker.
     def __init__(self, scene: Scene, world: World, watch: InvariantWatch, do: Callable[[str], None]) -> None:
         self._scene = scene
         self._world = world
@@ -54,7 +54,7 @@ class Healing:
 
     def perform(self, is_retimed: bool) -> None:
         """End the faults, and check that all services recover, if necessary with operators' help."""
-        # `is_retimed`: timeouts were changed: they are made the same again.
+        # `timeouts_changed`: the schedule changed timeouts, which are made equal again.
         self._do("calm")
         for node in self._scene.node_names if self._scene.has_twins else ():
             self._do(f"copy-off {node}")
@@ -83,9 +83,9 @@ class Healing:
 
     def _bound_s(self) -> float:
         """Return the time within which the cluster must have settled, in true seconds."""
-        # One after the other: an action that hangs is ended at its limit, and so is the stop that follows;
-        # a node leaves, or a promise to be back runs out, and it boots; it listens for its own name, and
-        # for its peer; then the peer's silence, or its lease, its device; a start.
+        # The sum of: a hung action and the stop after it, each at its limit; a leave or an expiring restart
+        # promise, and a boot; the duplicate name check and the wait for the peer; the peer's timeout, lease
+        # or fencing; a start.
         scene, t = self._scene, self._scene.longest_timeout_s
         actions_s = 2 * scene.limit_s + 2 * scene.start_s
         goes_s = scene.leave_within_s + scene.restart_within_s + scene.reboot_s
@@ -163,7 +163,7 @@ class Healing:
         self._world.run(STUMBLES_SHARE * t)
         self._do(f"daemon-resume {node}")
 
-    # -- what must be so ---------------------------------------------------------------------
+    # -- the checks --------------------------------------------------------------------------
 
     def _problem(self, is_obeyed: bool) -> Optional[str]:
         """Return the first reason why the cluster is not healthy yet; None if it is."""
@@ -175,7 +175,7 @@ class Healing:
                 if instance is None:
                     return f"{node} does not know {name}"
                 action = instance.action
-                # a look goes on while it is held
+                # probes repeat for as long as resources stay active
                 acts = action is not None and action.purpose is not Purpose.LOOK
                 if acts or instance.state in UNDER_WAY:
                     return f"{name} is {instance.state.name} on {node}, for ever"
@@ -191,13 +191,15 @@ class Healing:
         states = {node: instance.state for node, instance in self._instances(name).items()}
         seen = f"{name} is { {node: state.name for node, state in states.items()} }, up on {where}"
         if not self._scene.judged:
-            # With networks alone both ran it after a cut, and what failed then waits for a person (O6, O7).
+            # With only networks both nodes ran the service after a cut; a failure then needs an operator (O6,
+            # O7).
             where = [node for node in where if states.get(node) not in _FAILED]
         if len(where) > 1:
             return f"{seen}: twice after the faults"
         if where and where[0] not in states:
-            # Without a daemon only maintenance runs on: the guardian ends all else, which is taken over then.
-            host = self._world.hosts[where[0]]  # a reset brings it back, though
+            # Without a daemon only maintenance keeps running: the guardian stops all else, which is then
+            # taken over.
+            host = self._world.hosts[where[0]]  # a reset restarts its daemon, though
             is_left = host.core is None and name in dict(host.guardian.lease()[2])
             return f"{seen}: it has not ended there" if is_left else None
         if where and states[where[0]] in UP:
@@ -234,19 +236,19 @@ class Healing:
         assert host.core is not None, "its daemon runs"
         is_alone = any(self._world.hosts[peer].core is None for peer in host.core.peers)
         if is_alone and self._scene.nodes > 2:
-            return {**HOLDS, **HOLDS_ALONE}  # it is alone with some of its services
+            return {**HOLDS, **HOLDS_ALONE}  # for some services it is the only node left
         return dict(HOLDS_ALONE if is_alone else HOLDS)
 
     # -- what waits for operators --------------------------------------------------------------
 
     def _obey(self) -> None:
         """Run the operator commands that the rows ask for, and check that all services then run."""
-        # Behind one row another may stand: what was frozen may not be whole.
+        # One row may hide another: a frozen service may also be partly down.
         for turn in range(1, OBEYED_MAX + 1):
             lines = [line for name in self._scene.service_names for line in self._asked(name)]
             for line in lines:
                 if line.startswith("confirm-dead"):
-                    self._do(f"kill {self._gone}")  # a node is dead when it is off
+                    self._do(f"kill {self._gone}")  # operators confirm only a node that is off
                 self._do(line)
             if lines:
                 self._settle(is_obeyed=turn == OBEYED_MAX)
@@ -261,7 +263,7 @@ class Healing:
             assert host.core is not None, "it has settled"
             hold = None if rule is None else self._holds(host).get(rule.id)
             if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
-                lines.append(f"stop {name} on {node}")  # what was only declared to run is not started there
+                lines.append(f"stop {name} on {node}")  # force-started: stop, then start it
             elif hold is not None and hold.deed:
                 peer = self._gone or next(iter(host.core.peers))
                 retry = retry_word(host.core.instances[name])

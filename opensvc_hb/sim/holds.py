@@ -1,8 +1,8 @@
 """Which rows may keep a service down once all faults are over? Only a few, and each asks for an operator.
 
-A service that nobody runs although all is well waits for an operator, or is a fault of core. These are the
-rows that may have it wait, with the reason why no node decides that by itself, and the very deed that the row
-asks for: `healing` does it, and then the service must run.
+A service that no node runs although all is well either waits for an operator, or shows a bug in the core.
+These are the rows that may make it wait, each with the reason why no node decides by itself, and with the
+operator's command that the row asks for. `healing` runs that command, and then the service must run.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ class Hold:
     """A row that may keep a service down."""
 
     why: str  # why no node decides that by itself
-    deed: str  # what the row asks an operator for; "" where the other node's row does
-    # whether what the row says is so in the world, whatever a core believes
+    deed: str  # the command that the row asks for; "" if the other node's row asks for one
+    # checks the row's claim against the true state of the world
     is_true: Callable[[World, Host, Instance], bool]
 
 
@@ -49,7 +49,7 @@ def _has_failed(_world: World, host: Host, instance: Instance) -> bool:
 
 def _is_held(_world: World, host: Host, instance: Instance) -> bool:
     """Tell whether resources are still active on the host, or an operator ordered the stop."""
-    # What ended since it had no leave any more, or as its node left, is stopped as soon as nothing is held.
+    # A failed stop after a lost permit, or a leave, clears itself as soon as nothing is active.
     return host.runner.look(instance.service) is not Avail.DOWN or instance.service not in host.unasked
 
 
@@ -76,7 +76,7 @@ def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
     return host.config.services[instance.service].reserves and bool(silent)
 
 
-# By id, where both nodes are there.
+# By row id, while both nodes are present.
 HOLDS: Mapping[str, Hold] = {
     "O4": Hold("somebody froze it", "unfreeze {service} on {node}", _is_frozen),
     "O5": Hold("somebody works on it", "unfreeze {service} on {node}", _is_frozen),
@@ -90,7 +90,7 @@ HOLDS: Mapping[str, Hold] = {
     "S4": Hold("the same, on the other node", "", _always),
 }
 
-# The same, where the other node is gone for good.
+# By row id, when the other node is gone for good.
 HOLDS_ALONE: Mapping[str, Hold] = {
     **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9")},
     "O15": Hold("each try takes the disks of a silent node", "confirm-dead {peer} on {node}", _may_not_retry),

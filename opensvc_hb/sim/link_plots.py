@@ -1,7 +1,7 @@
-"""What goes wrong between two nodes: more plots.
+"""Fault scenarios between two nodes.
 
-Beats are lost, late, unread or not understood, links are cut, the shared disk is bad; and all of that at the
-moment at which a clause of the lease counts on them.
+Beats are lost, late, unread or unreadable, links are cut, or the shared disk fails, each at the moment at
+which a rule of the lease depends on them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from opensvc_hb.sim.plots import Plots
 
 
 class LinkPlots(Plots):
-    """The plots about nodes, and those about networks and the disk."""
+    """The scenarios about nodes, and those about networks and the disk."""
 
     def weather(self, node: str) -> List[str]:
         """Beats are lost, delayed, duplicated or reordered, or arrive without their tables."""

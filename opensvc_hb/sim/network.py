@@ -1,8 +1,7 @@
-"""What becomes of a beat on a network: lost, late, doubled, overtaken.
+"""What becomes of a beat on a network: lost, late, duplicated, reordered.
 
-A weather per direction and one for all; cuts are the world's own. When bounded, the network
-keeps its word never to be silent between two nodes for longer than it promised, which is what a
-cluster without a lease relies on.
+Cuts are not here, but in the world. With `silence_max_s` the network is never silent between two nodes for
+longer than that, which a cluster without a lease relies on.
 """
 
 from __future__ import annotations
@@ -15,18 +14,18 @@ from opensvc_hb.sim.chance import Chance
 
 DELAY_S = 0.001
 USUAL_DELAYS = frozenset({DELAY_S})
-LATE_SHARE = 0.5  # of the beats in bad weather, so many are late; the others come at the usual time
+LATE_SHARE = 0.5  # the share of beats that are late under faults; the others come at the usual time
 
 
 @dataclass(frozen=True)
 class Weather:
     """How a network treats beats."""
 
-    # loss, doubles: shares of the beats, 0 to 1
+    # loss, duplicates: shares of the beats, 0 to 1
     loss: float = 0.0
     doubles: float = 0.0
-    delay_s: float = DELAY_S  # the longest delay of a beat, seconds; different ones reorder
-    bare: float = 0.0  # of those that come without their table
+    delay_s: float = DELAY_S  # the longest delay of a beat, seconds; differing delays reorder beats
+    bare: float = 0.0  # the share of beats that arrive without their table
 
 
 FAIR = Weather()
@@ -35,7 +34,7 @@ FAIR = Weather()
 class Network:
     """The simulated network; a world calls it as its `on_deliver`."""
 
-    # `silence_max_s`: never longer between two nodes while both send; None for no such promise.
+    # `silence_max_s`: the longest silence between two nodes while both send; None for no limit.
     def __init__(
         self, chance: Chance, clock: Callable[[], float], silence_max_s: Optional[float] = None
     ) -> None:

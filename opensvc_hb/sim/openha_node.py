@@ -1,13 +1,12 @@
-"""A node that runs the C program, in the simulated world: states in beats, five seconds, two roles.
+"""A model of a node that runs the C program (OpenHA), for the simulated world.
 
-Made from what OpenHA was seen to do, and from nothing of ours: it is what our core must get along
-with. A beat a second on each network link; a monitor that looks every two seconds, begins a start
-whenever the other side is STOPPED, FROZEN_STOP or UNKNOWN, waits five seconds, looks at the other
-side again, and starts or rolls back; commands that write a state and nothing more.
+It follows OpenHA's observed behaviour, and uses none of our rules: our core must get along with it. It sends
+a beat a second on each network link. Every two seconds its monitor offers to start each service that the
+other node has STOPPED, FROZEN_STOP or UNKNOWN; five seconds later it checks the other node again, and starts
+or rolls back. Commands only write a state.
 
-Disk links are left out: on them the C program is slower, not different. Its monitor looks again when
-the slowest start of its last look has ended; here each service waits for its own alone: what is decided
-late for the others is decided alike.
+Disk links are left out: on them the C program is slower, not different. The real monitor also waits for the
+slowest start of a round; here each service waits only for its own, which changes the timing but no decision.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ _WIRE = {State.FROZEN_START: State.START_READY}  # OpenHA has one number for bot
 class OpenHaNode:
     """The C program on one machine. Its scripts are the machine's runner's."""
 
-    # `stage`: the world's. `node`: the machine.
+    # `shared`: the world's state. `node`: the machine's name.
     def __init__(self, stage: Stage, node: str) -> None:
         self._stage = stage
         self._node = node
@@ -41,7 +40,7 @@ class OpenHaNode:
         self._heard_at: Dict[str, float] = {}
         self._freezes: Dict[str, bool] = {}
         self._scripts: Set[int] = set()
-        # Services whose start its monitor is busy with, from the offer to the end of the script.
+        # Services that the monitor is starting, from the offer to the end of the script.
         self._at_start: Set[str] = set()
         self.states: Dict[str, State] = {}
         self.theirs: Dict[str, State] = {}

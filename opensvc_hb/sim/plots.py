@@ -1,11 +1,10 @@
-"""Plots: small fault scenarios, each a few lines of a schedule.
+"""Fault scenarios, each a few lines of a schedule.
 
-A plot is about one clause of the rules as often as it is about chance: a node that stands still
-just when it was given leave, an answer that arrives long after it was true, a last word that is
-read when its sender is back. Plots only write lines; whether a line applies is known when it is
-due. `faults` chooses among them.
+Many scenarios aim at one clause of the rules: a node that is paused just when it gets permission to start, an
+answer that arrives long after it was true, a final beat that is read when its sender is back. Scenarios only
+write lines; whether a line applies is known when it is due. `faults` chooses among them.
 
-Here are those about machines, daemons and their stores; other subjects have a file each.
+This file has those about machines, daemons and their stores; other subjects have a file each.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from typing import List, Mapping, Sequence
 from opensvc_hb.core.write_barrier import QUICK_S
 from opensvc_hb.sim.scenes import Scene
 
-# A pause of a whole machine lasts at most so much of T; a longer one needs a watchdog device.
+# The longest pause of a whole machine, as a share of T; a longer one needs a watchdog device.
 MACHINE_PAUSE_SHARE = 0.15
 
 _OPERATORS: Mapping[str, float] = {
@@ -34,21 +33,21 @@ _OPERATORS: Mapping[str, float] = {
 
 
 class Plots:
-    """The plots of one run. Each returns lines; `+S line` is due so many seconds later."""
+    """The scenarios of one run. Each returns lines; `+S line` is due S seconds later."""
 
     def __init__(self, random: Random, scene: Scene) -> None:
         self.random = random
         self.scene = scene
         self.t = scene.longest_timeout_s  # T, seconds
-        self.now = 0.0  # the moment that is being written, true seconds
-        # Timeouts change, and are between these shares of the longest.
+        self.now = 0.0  # the time for which lines are being written, true seconds
+        # The range within which timeouts may change, as shares of the longest.
         self.shortest_share, self.longest_share = 1.0, 1.0
-        self.step = 1  # of more than two nodes, how far behind a node its `other` stands, in this plot
-        self.is_one_cut_off = False  # in this plot a node's networks are cut to all others, not to one
+        self.step = 1  # with more than two nodes: how far after a node its `other` is listed
+        self.is_one_cut_off = False  # a node's networks are cut to all other nodes, not only to one
         self._paused_at = float("-inf")
 
     def other(self, node: str) -> str:
-        """Return another node; the choice is the same throughout a plot."""
+        """Return another node; the choice is the same throughout a scenario."""
         names = self.scene.node_names
         return names[(names.index(node) + self.step) % len(names)]
 
@@ -145,7 +144,7 @@ class Plots:
         what = self.random.choice(["daemon", "machine"])
         back = self._back()
         again = "daemon-start" if what == "daemon" else "boot"
-        # Something to crash in the middle of.
+        # A command, so that there is a step to crash in.
         verb = self.random.choice(["switch", "unfreeze", "stop", "freeze-stop", "start"])
         name = self._service()
         lines = [
@@ -169,7 +168,7 @@ class Plots:
     def promise_forgotten(self, node: str) -> List[str]:
         """A daemon restarts cleanly; its peer is restored from a backup, and so forgets the promise."""
         if not self.scene.is_leased:
-            return []  # nothing remembers it
+            return []  # without a slot, nothing else records the promise
         other = self.other(node)
         off_s = self._time(0.01, 0.5)
         on_s = off_s + self._time(0.1, 1.0)
@@ -179,7 +178,7 @@ class Plots:
         return [*lines, f"+{back_s:.4f} daemon-start {node}"]
 
     def configured(self, node: str) -> List[str]:
-        """A node reloads its configuration with all services of the scene."""
+        """A node reloads its configuration with all services of the cluster."""
         return [f"configure {node} services={self.scene.services}"]
 
     def store(self, node: str) -> List[str]:
@@ -202,7 +201,7 @@ class Plots:
     def slow_stores(self, node: str) -> List[str]:
         """All stores are slow, and the service is switched away: several nodes may offer to start it."""
         name = self._service()
-        takes_s = 3 * QUICK_S + self._time(0.0, 0.2)  # beats do not wait for that
+        takes_s = 3 * QUICK_S + self._time(0.0, 0.2)  # too slow for beats to wait for it
         works_s = takes_s + self._time(1.0, 4.0)
         slow = [f"store {each} takes {takes_s:.4f}" for each in self.scene.node_names]
         works = [f"+{works_s:.4f} store {each} works" for each in self.scene.node_names]
@@ -239,7 +238,7 @@ class Plots:
                 f"+{begins_s:.4f} crash {node} pause {self.random.choice([-1, self.random.randrange(8)])}",
             ]
         if self.scene.is_leased and self.random.random() < 0.6:
-            # Nothing newer waits for it when it wakes.
+            # So that no newer beat is queued when the node resumes.
             cut_s = asked_s + self._time(0.0, 0.5)
             heals_s = wakes_s + self._time(0.0, 0.5)
             lines += [f"+{cut_s:.4f} cut all {other}>{node}", f"+{heals_s:.4f} heal all {other}>{node}"]

@@ -1,8 +1,8 @@
-"""What goes wrong around a configuration that changes while leases run: more plots.
+"""Fault scenarios around a configuration that changes while leases run.
 
-An operator makes timeouts longer or shorter, on one node before the other, or on one alone; the
-agent forgets to say which services there are; their files are gone, or wrong; and a store fails, so that
-what a node does is not what it may say. Each goes with a trouble that shows whether anybody counted wrongly.
+An operator makes timeouts longer or shorter, on one node before the other, or on only one; the agent does not
+list the services; their files are gone or invalid; or a store fails, so that a node cannot announce what it
+does. Each comes with a fault that shows whether a node used the wrong deadline.
 """
 
 from __future__ import annotations
@@ -13,23 +13,23 @@ from opensvc_hb.sim.link_plots import LinkPlots
 from opensvc_hb.sim.service_plots import ServicePlots
 
 SHORTEST_SHARE, LONGEST_SHARE = 0.5, 3.0
-# A changed timeout is so many times the longest that the monitor files had at first.
+# Changed timeouts, as multiples of the longest original timeout.
 TIMEOUT_SHARES = (SHORTEST_SHARE, 0.7, 1.0, 1.5, LONGEST_SHARE)
 
 
 def delayed(line: str) -> Tuple[float, str]:
-    """Split a line of a plot, `+S line` or `line`, into its delay and the rest."""
+    """Split a line of a scenario, `+S line` or `line`, into its delay and the rest."""
     word, _, rest = line.partition(" ")
     return (float(word), rest) if line.startswith("+") else (0.0, line)
 
 
 def later(lines: List[str], seconds: float) -> List[str]:
-    """Return the lines of a plot, delayed by `seconds`."""
+    """Return the lines of a scenario, delayed by `seconds`."""
     return [f"+{delay_s + seconds:.4f} {said}" for delay_s, said in map(delayed, lines)]
 
 
 class ReloadPlots(ServicePlots, LinkPlots):
-    """The plots about nodes, services and links, plus those about configuration changes."""
+    """The scenarios about nodes, services and links, plus those about configuration changes."""
 
     def timeouts(self, node: str) -> List[str]:
         """The timeouts of the monitor files change; something else goes wrong before or after."""
@@ -114,8 +114,8 @@ class ReloadPlots(ServicePlots, LinkPlots):
 
     def other_nodes(self, node: str) -> List[str]:
         """One node's file of a service lists other nodes for a while; another fault occurs in that time."""
-        # It may name that node alone, or leave it out, so that the service is new there when the file is
-        # right.
+        # The list may name only that node, or omit it, so that the service is new there when the file is
+        # corrected.
         words = self.scene.services.split(",")
         place = self.random.randrange(len(words))
         name = words[place].partition("@")[0]

@@ -1,11 +1,10 @@
 """A daemon reads its configuration, at its start and again while it runs, as the daemon's shell does it.
 
-Services alone reach the core at once. Where the monitor file changed, the old links are closed first,
-then new ones are opened, and only then the core is told: no beat leaves meanwhile. New listeners
-begin as those of a new daemon do: with a baseline, and above the incarnations that are known.
+A change of services only reaches the core at once. If the monitor file changed, the old links are closed,
+then new ones are opened, and only then the core gets the event: no beat leaves meanwhile. New listeners begin
+like those of a new daemon: with a baseline, and above the known incarnations.
 
-An agent that does not say which services there are leaves a daemon that begins without any; one that
-runs keeps those that it has.
+If the agent does not list the services, a starting daemon has none, and a running daemon keeps its own.
 """
 
 from __future__ import annotations
@@ -20,9 +19,9 @@ from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.stage import Stage
 
 CLOSE_S = 0.005  # until the threads of links that work have ended, true seconds
-# One whose disk is stuck is waited for so long, or for this share of the shortest timeout.
+# A thread whose disk hangs is waited for this long, or for this share of the shortest timeout.
 CLOSE_MAX_S, CLOSE_SHARE = 2.0, 0.2
-WRONG = "its file is wrong"  # what keeps a service with such a file from being started anew
+WRONG = "its file is wrong"  # the obstacle of a service with an invalid file
 
 
 def as_read(host: Host) -> Config:
@@ -97,7 +96,7 @@ def _open(stage: Stage, host: Host, life: int) -> None:
         return
     host.relinks -= 1
     if host.relinks:
-        return  # it was changed once more meanwhile
+        return  # another reload has begun meanwhile
     host.newest.clear()
     connect(stage, host)
     stage.give(host.name, ConfigurationChanged(as_read(host), has_new_links=True))

@@ -1,9 +1,9 @@
-"""The replicated disks of the services in a simulated cluster: two copies each, and a link of their own.
+"""The replicated disks of the services in a simulated cluster: two replicas each, and a link of their own.
 
-Every copy counts the writes that it has. While both are connected they count together; who writes alone has
-asked its daemon for a proof first, as the handler of a real disk does, and waits until there is one. A
-machine that was off does not know whether its copy is the newest, unless it wrote alone before. Connected
-again, the older copy gets what it lacks; where both have grown meanwhile nobody can say which one counts.
+Every replica counts its writes. While both are connected they count together. A node writes to a disconnected
+replica only after its daemon has given a proof, as with DRBD's handler, and waits until then. A machine that
+was off does not know whether its replica is the newest, unless it wrote alone before. On reconnection the
+older replica catches up; if both have grown meanwhile, that is a violation.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from opensvc_hb.core.replica import EXIT_STATUS, proof
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.stage import Stage
 
-# Two nodes that hear each other find within so many beats, and this time, whose copy goes on.
+# Two nodes that hear each other agree on the valid replica within this many beats plus this time.
 WAITS_INTERVALS, WAITS_S = 4.0, 0.5
-# What the handler ends with; only the first lets a copy that may not be the newest be used.
+# Exit statuses of DRBD's handler; only the first lets a possibly outdated replica be used.
 PROVEN_OLD, PROVEN_GONE = 4, 5
 
 
@@ -27,17 +27,17 @@ PROVEN_OLD, PROVEN_GONE = 4, 5
 class Copy:
     """One node's copy of a service's disk."""
 
-    # since when a write waits, while the nodes hear each other; None: none does
+    # since when a write is blocked although the nodes hear each other; None if none is
     waits_from: Optional[float] = None
-    writes: int = 0  # so many it has
-    alone: int = 0  # so many of them came since the other copy was connected
-    is_old: bool = False  # it is marked so
+    writes: int = 0  # the number of writes in this replica
+    alone: int = 0  # writes since the other replica was last connected
+    is_old: bool = False  # marked as outdated
     may_be_old: bool = False  # its machine was off, and did not write alone before
     knows_other_old: bool = False  # the other copy is known to be older
-    # what this node's clock showed at the last look that found both connected, in this life of its daemon
+    # this node's clock at the last poll that found both replicas connected, in this run of its daemon
     connected_at: Optional[float] = None
-    life: int = 0  # which one that is
-    told: Optional[ReplicaTold] = None  # what that was told last
+    life: int = 0  # that run's number
+    told: Optional[ReplicaTold] = None  # the last report to that daemon
 
 
 class Replicas:
@@ -47,8 +47,7 @@ class Replicas:
         self._stage = stage
         self._copies: Dict[Tuple[str, str], Copy] = {}
         self._connected: Dict[str, bool] = {}
-        # what must never be: a copy was written to that lacks a write which somebody was told is there, or
-        # both grew apart
+        # broken invariants: a replica was written to that lacks a confirmed write, or both replicas diverged
         self.wrong: List[str] = []
         self.is_cut = False  # the link between the copies does not work
         if stage.nature.copies_s:
@@ -83,7 +82,7 @@ class Replicas:
         newest = max(copies.values(), key=lambda copy: copy.writes)
         for node, copy in copies.items():
             if copy.writes < newest.writes and name in hosts[node].running:
-                return  # what is in use gets nothing
+                return  # a replica in use is not resynchronised
         if all(copy.alone for copy in copies.values()):
             self.wrong.append(f"both copies of {name} have grown")
         for copy in copies.values():

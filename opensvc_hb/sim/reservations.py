@@ -1,9 +1,9 @@
-"""The reserved disks of the services in a simulated cluster, and who watches them on each node.
+"""The reserved disks of the services in a simulated cluster, and each node's watch on them.
 
-A start takes the disks of its service from their holder, and a stop, or a start that fails and leaves
-nothing, gives them back; the death of a machine does not. A node from which they were taken hears of that by
-its next look, as long as its daemon believes that it has them, and of their being nobody's while the service
-stays away from there; a machine that stands still does not look.
+A start takes the disks of its service from their holder. A stop, or a failed start that leaves nothing,
+releases them; the death of a machine does not. At its next poll a node learns that its disks were taken, if
+its daemon believes that it has them, or that they are free, if the service is frozen for their loss. A paused
+machine does not poll.
 """
 
 from __future__ import annotations
@@ -24,18 +24,17 @@ class Reservations:
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
         self._holders: Dict[str, str] = {}
-        # by (node, service), when its disks were taken from it, true seconds, and the epoch of the instance
-        # that had them
+        # by (node, service): when the node lost the disks, true seconds, and the epoch of its instance then
         self.lost_at: Dict[Tuple[str, str], Tuple[float, int]] = {}
         self.taken_at: Dict[str, Tuple[float, ...]] = {}  # by service, when its disks changed hands
-        # by service, when the node that took its disks last had lost them before; 0: never
+        # by service, when the node that took the disks last had itself lost them; 0: never
         self.taken_back: Dict[str, float] = {}
-        # by service, when its disks were given back, and are nobody's since
+        # by service, since when no node has its disks
         self.free_since: Dict[str, float] = {}
-        self._forgotten: Set[str] = set()  # services whose disks are those of a node that has booted since
+        self._forgotten: Set[str] = set()  # services whose disks are reserved by a node that has booted since
         # by service, how long after each start a host outside of the cluster takes its disks
         self.strangers: Dict[str, float] = {}
-        # by (node, service), when a host outside of the cluster took them from that node
+        # by (node, service), when a host outside of the cluster took the disks from that node
         self.stolen_at: Dict[Tuple[str, str], Tuple[float, ...]] = {}
         self._is_looking = False
 

@@ -19,11 +19,11 @@ _ENDED = frozenset({State.STOPPING, State.STOPPED, State.FROZEN_STOP, State.STAR
 class ReturnWatch:
     """Checks nodes that stopped a service because another node had started it, or could have."""
 
-    # `must`: as of `InvariantWatch`.
+    # `must`: see `InvariantChecker.must`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._must = must
-        # By (node, service) that ended so, the life of the daemon that ended it.
+        # By (node, service) that was stopped for a takeover, the run of the daemon that stopped it.
         self._ended: Dict[Tuple[str, str], int] = {}
 
     def ended(self, node: str, service: str) -> None:
@@ -66,6 +66,6 @@ class ReturnWatch:
                 and entry.state is State.START_FAILED
                 and not entry.resources_up
             ]
-            may_start = may_start and len(failed) == len(entries)  # else another one goes first, or is asked
+            may_start = may_start and len(failed) == len(entries)  # else another node may start it first
             what = f"{node} made room for {service}, which has failed to start on {', '.join(failed)}"
             self._must(not (may_start and failed), what, "does not come back")

@@ -1,7 +1,8 @@
-"""One cluster to be tried: its links, timeouts, services, policies, clocks; and as a line of text.
+"""The specification of one simulated cluster: links, timeouts, services, policies, clocks; also as a line of
+text.
 
-A scene says all that a world begins with. Drawn from a seed by `faults`, written into and read
-from conversations, so that a failure found by chance can be kept as a text.
+A spec has all that a world begins with. `faults` draws it from a seed. It is written into and read from
+conversations, so that a failure found by chance can be kept as a text.
 """
 
 from __future__ import annotations
@@ -27,25 +28,25 @@ from opensvc_hb.sim.network import Network
 from opensvc_hb.sim.stage import Nature
 from opensvc_hb.sim.world import World
 
-NODES = ("deb1", "deb2")  # of most clusters
+NODES = ("deb1", "deb2")  # the nodes of most clusters
 
 
 @dataclass(frozen=True)
 class Scene:
     """A cluster of two or more nodes. Durations are in seconds; texts use the syntax of conversations."""
 
-    seed: int = 1  # of delays and losses
-    nodes: int = 2  # how many there are
+    seed: int = 1  # the seed of delays and losses
+    nodes: int = 2  # the number of nodes
     links: str = "net:5"  # types with their timeouts, `net:2,dio:3`
-    uneven: float = 1.0  # deb2's monitor file gives so many times these timeouts
+    uneven: float = 1.0  # deb2's monitor file has these timeouts multiplied by this factor
     services: str = "svc1"  # names, each with its nodes in order: `svc1,svc2@deb2+deb1`
-    later: int = 0  # how many of them, from the end, are configured later only
-    rates: str = "1.0,1.0"  # seconds that each clock counts in a true one
+    later: int = 0  # how many of the last services are not configured at first
+    rates: str = "1.0,1.0"  # each node's clock rate: its seconds in one true second
     judged: bool = True  # two instances at once are a violation
-    silence_max_s: float = 0.0  # the networks are never silent for longer; 0 for no such promise
-    start_s: float = 0.5  # what a start or stop takes of which no deed says anything
-    limit_s: float = 600.0  # their limits
-    ready_s: float = 60.0  # what a start brought up has so long to be ready
+    silence_max_s: float = 0.0  # the networks' longest silence; 0 for no limit
+    start_s: float = 0.5  # the duration of a start or stop, unless the script changes it
+    limit_s: float = 600.0  # the time limit of starts and stops
+    ready_s: float = 60.0  # the services' `ready_timeout`
     wait_for_peer_s: float = 0.0
     takeover: str = "automatic"
     takeover_frozen: bool = False
@@ -59,22 +60,22 @@ class Scene:
     holds_more: bool = False
     has_others_begin: bool = False
     resets: bool = True
-    # the monitor action of all services, which then have a monitored resource; "": none has
+    # the monitor action of all services, each of which then has a monitored resource; "" for no monitoring
     monitor: str = ""
-    restarts: int = 0  # restarts of it before that
+    restarts: int = 0  # restarts of that resource before the monitor action
     # max_moves, move_window_s: as in a service's file
     max_moves: int = 2
     move_window_s: float = 3600.0
-    has_twins: bool = False  # as of `Nature`
-    watchdog: bool = False  # a node is reset when it reads that it was taken over from
-    # each node can have the other switched off, which takes so long; 0: there is no such device
+    has_twins: bool = False  # clones may boot, so booting nodes run the duplicate name check
+    watchdog: bool = False  # a node is reset when it reads a poison pill (`resets_at_once`)
+    # the time to power the other node off; 0 without fencing devices
     fence_s: float = 0.0
-    # the disks of all services are reserved, and each node looks so often at those that it has
+    # the poll interval of reserved disks, which all services then have; 0 for none
     watch_s: float = 0.0
-    copies_s: float = 0.0  # the disks of all services are replicated; as of `Nature`
-    fence_delay_s: float = 0.0  # as in `hb.conf`; 0: as long as a device takes, and a timeout
-    watchdog_s: float = 0.0  # as of `Nature`
-    # as the faults end, this is done to a node, `kill@deb1`, and it stays away for long; "": to none
+    copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
+    fence_delay_s: float = 0.0  # as in `hb.conf`; 0 for `fence_s` plus one timeout
+    watchdog_s: float = 0.0  # the timeout of a hardware watchdog; 0 for none
+    # a command such as `kill@deb1` for when the faults end: that node then stays away for long; "" for none
     gone: str = ""
 
     @property
@@ -176,7 +177,7 @@ class Scene:
         return world, network
 
     def line(self) -> str:
-        """Return the scene as the words of a conversation's `scene` line."""
+        """Return the spec as a conversation's `scene` line."""
         usual = Scene()
         words = []
         for field in fields(self):

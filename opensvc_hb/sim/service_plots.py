@@ -1,6 +1,7 @@
-"""What goes wrong with services themselves: more plots.
+"""Fault scenarios of the services themselves.
 
-Their starts and stops fail, hang, are slow or leave something held; what runs dies, or cannot be asked.
+Their starts and stops fail, hang, are slow or leave something active; running services die, or cannot be
+probed.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from opensvc_hb.sim.plots import Plots
 
 
 class ServicePlots(Plots):
-    """The plots about nodes, and those about what a service does."""
+    """The scenarios about nodes, and those about services."""
 
     def action(self, node: str) -> List[str]:
         """Actions are slow, fail, hang, or leave a service half started."""

@@ -1,8 +1,8 @@
-"""Shrinks a failing schedule to the deeds needed to violate the same invariant.
+"""Shrinks a failing schedule to the lines needed to violate the same invariant.
 
-Delta debugging: drop ever smaller pieces of the schedule as long as the trial still fails in the
-same way; a deed that does not apply does nothing, so every subset is a schedule. Then the scene
-is made plainer where that does not hide the failure.
+Delta debugging: drop ever smaller pieces of the schedule as long as the trial still fails in the same way. A
+line that does not apply does nothing, so every subset is a schedule. Then the cluster is simplified as far as
+that does not hide the failure.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Shrinker:
         return self._best
 
     def _fails(self, scene: Scene, deeds: Sequence[Deed]) -> bool:
-        """Try a shorter scene and schedule; keep them if the same invariant fails."""
+        """Try a simpler cluster and schedule; keep them if the same invariant fails."""
         if self.attempts >= self._attempts_max:
             return False
         self.attempts += 1
@@ -56,7 +56,7 @@ class Shrinker:
                 size = max(1, size // 2)
 
     def _drop_pieces(self, size: int) -> bool:
-        """Drop each run of `size` deeds that the failure does not need, last first; tell whether any was."""
+        """Drop each run of `size` lines that the failure does not need, last first; tell whether any was."""
         dropped = False
         start = len(self._best.deeds)
         while start > 0:
@@ -85,7 +85,7 @@ def _fewer_links(scene: Scene) -> Optional[Scene]:
     return replace(scene, links=",".join(first.values()))
 
 
-# Each gives a plainer scene, None where it is plain in this already.
+# Each returns a simpler spec, or None if there is nothing to simplify.
 _PLAINER: Tuple[Callable[[Scene], Optional[Scene]], ...] = (
     _fewer_services,
     _fewer_links,

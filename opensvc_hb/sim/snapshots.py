@@ -1,7 +1,7 @@
 """A virtual machine is reverted to a snapshot that includes its memory.
 
-Its daemon, its guardian and its services go on as they stood then, by a clock that shows that moment, on its
-disks of then. The shared disk, the networks and the other node are of now.
+Its daemon, guardian, services, clock and local disks continue from the moment of the snapshot. The shared
+disk, the networks and the other node stay in the present.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ class Snapshot:
     core: NodeState
     stored: Stored
     timer: Optional[float]
-    # newest, unasked: as of `Host`
+    # newest_beats, forced_stops: as in `Host`
     newest: Dict[str, Tuple[int, int]]
-    # of its services, what runs, and what of that is up in part, broken or hidden
+    # the runner's sets of services: running, mixed, broken, hidden
     parts: Tuple[FrozenSet[str], ...]
     guardian: GuardianMemory
-    reading: float  # what its clock showed
+    reading: float  # the machine's clock at the snapshot
     unasked: FrozenSet[str]
 
 
@@ -49,7 +49,7 @@ def put_back(host: Host, snapshot: Snapshot) -> None:
     """Load a snapshot's memory and store into a machine, which stays paused."""
     runner = host.runner
     host.core, host.stored, host.timer = snapshot.core, snapshot.stored, snapshot.timer
-    host.config = snapshot.core.config  # its files are of then, too
+    host.config = snapshot.core.config  # its files are reverted too
     host.newest.update(snapshot.newest)
     for known, then in zip((runner.running, runner.mixed, runner.broken, runner.hidden), snapshot.parts):
         known.update(then)

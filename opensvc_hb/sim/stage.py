@@ -1,7 +1,7 @@
 """The data of a simulated world: its time, machines, cut links and log.
 
-`world` moves it. The modules that simulate a daemon's shell (`inboxes`, `performer`, `reloads`) or another
-program (`openha_node`) get the stage, and ask the world through its abstract methods.
+`world` changes it. The modules that simulate a daemon's shell (`inboxes`, `performer`, `reloads`) or another
+program (`openha_node`) get this shared state, and call the world through its abstract methods.
 """
 
 from __future__ import annotations
@@ -35,24 +35,25 @@ class Line:
 class Nature:
     """The properties of a world, apart from its faults."""
 
-    # of the delays; None: they are all alike, and threads take turns in good order
+    # the seed of the delays; None: all delays are equal, and threads run in a fixed order
     seed: Optional[int] = None
-    # seconds that each node's clock counts in a true one; with none, all show true time
+    # by node, its clock's rate; a node without one has true time
     rates: Mapping[str, float] = field(default_factory=dict)
-    # the agent looks at every service so often; None: only when told to
+    # the interval at which the agent probes every service; None: only on request
     evaluate_every_s: Optional[float] = None
-    reboot_s: Optional[float] = None  # a machine that was reset is up again after so long; None: it stays off
+    reboot_s: Optional[float] = None  # how long a reset machine takes to boot; None: it stays off
     kill_s: float = 0.0  # from a kill to the death of the processes
     holds_more: bool = False  # a killed service holds something until it is stopped (a mounted file system)
-    # launchers have others (systemd, dockerd) begin what they start: the guardian neither sees nor ends it
+    # start scripts have other programs (systemd, dockerd) start processes, which the guardian cannot see or
+    # kill
     has_others_begin: bool = False
-    resets: bool = True  # a guardian's reset ends the machine
-    fence_s: float = 0.0  # what a device takes to switch a node off
-    watch_s: float = 0.0  # the disks of services are reserved, and looked at so often; 0: they are not
-    # services have replicated disks, looked at and written to so often; 0: they have not
+    resets: bool = True  # whether a guardian's reset really stops the machine
+    fence_s: float = 0.0  # the time that a device takes to power a node off
+    watch_s: float = 0.0  # the poll interval of reserved disks; 0: no disks are reserved
+    # the interval at which replicated disks are polled and written; 0: there are none
     copies_s: float = 0.0
-    watchdog_s: float = 0.0  # a machine that runs something and stands still for so long is reset; 0: none is
-    # copies of machines are switched on: one that was off listens first whether it is one
+    watchdog_s: float = 0.0  # a machine with running services is reset after a pause this long; 0: never
+    # clones may be powered on, so a machine that was off runs the duplicate name check first
     has_twins: bool = False
 
 
@@ -71,35 +72,35 @@ class Stage(ABC):
         self.log: List[Line] = []
         self.beats: List[Tuple[float, str, Beat]] = []
         self.cuts: Set[Tuple[str, str]] = set()
-        # by (node, device); devices with the same name are one shared disk, that of node ""
+        # by (node, device); node "" has the shared disk of that device name
         self.disks: Dict[Tuple[str, str], Disk] = {}
-        # cancelled orders to power a node off: by node, life of its daemon, and token
+        # cancelled orders to power a node off: (node, `daemon_run`, token)
         self.called_off: Set[Tuple[str, int, int]] = set()
         self.overlaps: List[Tuple[float, str]] = []
-        # by number, the node, the life of its daemon, and what it was asked for
+        # operators' commands by id: (node, `daemon_run`, text)
         self.orders: Dict[int, Tuple[str, int, str]] = {}
-        self.replies: Dict[int, fx.Reply] = {}  # the answers
-        # given (link id, listener, beat), answers with the delays (seconds) of the copies that arrive over
-        # a network: none is a loss, two a duplicate, different ones reorder
+        self.replies: Dict[int, fx.Reply] = {}  # by command id
+        # (link id, listener, beat) -> the delays in seconds of the copies that arrive over a network: none is
+        # a loss, two a duplicate, and differing delays reorder
         self.on_deliver: Callable[[str, str, Beat], FrozenSet[float]] = lambda *_told: USUAL_DELAYS
-        # given (link id, listener), whether the beat arrives without its table
+        # (link id, listener) -> whether the beat arrives without its table
         self.on_bare: Callable[[str, str], bool] = lambda *_told: False
-        # given (node, effects, performed), sees what a step asked for, once before and once after it is
+        # called with (node, effects, performed) for each step, once before and once after its effects are
         # performed
         self.on_step: Callable[[str, Tuple[fx.Effect, ...], bool], None] = _unwatched
-        # given (node, beat), sees what is announced
+        # called with (node, beat) for each beat that is sent
         self.on_send: Callable[[str, Beat], None] = _unwatched
-        # given (node, service), told that a service begins to be up, or may be
+        # called with (node, service) when a service comes up, or may
         self.on_occupied: Callable[[str, str], None] = _unwatched
-        # given (node, service), told that a guardian acts on it
+        # called with (node, service) when a guardian acts on the service
         self.on_guardian: Callable[[str, str], None] = _unwatched
-        # given (node, other), told that an order of the one to switch the other off reaches its device now
+        # called with (node, victim) when the node's fencing order reaches the device
         self.on_fence_told: Callable[[str, str], None] = _unwatched
-        # given (node, other), told that the one has the other switched off now
+        # called with (node, victim) when that order powers the victim off
         self.on_switched_off: Callable[[str, str], None] = _unwatched
-        # given a node that was suspended with its clock, and goes on
+        # called with a node that resumes after it was suspended with its clock
         self.on_resumed: Callable[[str], None] = _unwatched
-        self.trace = hashlib.blake2b(digest_size=8)  # takes in every step
+        self.trace = hashlib.blake2b(digest_size=8)  # a hash of all steps
         self.steps_count = 0
         self.resets_count = 0
         self.turned_at = 0.0  # when a machine was last turned on or off
@@ -127,10 +128,10 @@ class Stage(ABC):
     @abstractmethod
     def kill(self, node: str) -> None: ...  # powers a node off
     @abstractmethod
-    def kill_daemon(self, node: str) -> None: ...  # ends its daemon alone
+    def kill_daemon(self, node: str) -> None: ...  # kills only its daemon
     @abstractmethod
-    def pause_daemon(self, node: str) -> None: ...  # stops its daemon alone
+    def pause_daemon(self, node: str) -> None: ...  # pauses only its daemon
     @abstractmethod
-    def reset(self, node: str) -> None: ...  # as its daemon or its guardian asks
+    def reset(self, node: str) -> None: ...  # ordered by its daemon or its guardian
     @abstractmethod
-    def switch_off(self, node: str) -> None: ...  # as a fencing device does
+    def switch_off(self, node: str) -> None: ...  # by a fencing device

@@ -1,10 +1,10 @@
 """Invariants of suspended machines: for how long may two instances run after a resume?
 
-While one is suspended the other node takes over, as it must; what stands still on the first harms nobody.
-Once that is awake, it has `ENDS_S` from the moment at which both run to read what the other one says, and to
-end. Its own lease is true again after its next beat: from then on nothing is excused.
+While n1 is suspended, n2 takes over, as it must; the frozen services on n1 do no harm. Once n1 has resumed
+and both run a service, n1 has `STOP_WITHIN_S` to read n2's poison pill and to stop. After n1's next beat its
+lease is accurate again, and nothing is excused any more.
 
-Nobody ends what was started since by leave: a word that is older than that start is old.
+A node must not obey a pill that is older than the start of its service.
 
 Called by `invariants`.
 """
@@ -23,26 +23,27 @@ from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.inboxes import LAG_MAX_S
 from opensvc_hb.sim.world import World
 
-# A daemon that goes on has read the other one's slot within this.
+# A resumed daemon reads its peer's slot within this time.
 READS_S = LAG_MAX_S + RATE_RATIO_MAX * READ_PAUSE_MAX_S + 10 * TRANSFER_MAX_S
-# What is not dead by then is reset with its node; a kill takes its own time.
+# Services that are not dead by then are reset with their node; the time of a kill comes on top.
 ENDS_S = READS_S + RATE_RATIO_MAX * LOOK_MAX_S + 0.02
 
 
 class SuspendWatch:
     """Tolerates two instances only until a resumed node can know of the takeover."""
 
-    # `one_instance`, `must`: as of `InvariantWatch`.
+    # `one_instance`, `must`: as in `InvariantChecker`.
     def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._one_instance = one_instance
         self._must = must
-        # Nodes that were resumed, and have not told the time from the other one yet; how often they were.
+        # Resumed nodes that have not learned of the lost time from a peer yet, with the count of their
+        # resumes.
         self._unaware: Dict[str, int] = {}
         self._looks: Dict[str, int] = {}
-        self._had_at: Dict[str, float] = {}  # by node, when another one had its lease last
-        self._back_at: Dict[str, float] = {}  # by node, when it was put back to a snapshot last
-        # Nodes that were put back to a boot before the newest one that the other node has heard.
+        self._had_at: Dict[str, float] = {}  # by node, when a peer last acquired its lease
+        self._back_at: Dict[str, float] = {}  # by node, when it was last reverted to a snapshot
+        # Nodes that were reverted to an older incarnation than their peers have heard.
         self._outdone: Set[str] = set()
         self._began_at: Dict[Tuple[str, str], float] = {}
         world.on_resumed = self._resumed
@@ -80,7 +81,7 @@ class SuspendWatch:
         now, service = self._world.now, entry.service
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             self._had_at[entry.text.split()[3]] = now
-        elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # of more a third one may tell
+        elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # else a third may send it
             is_older = self._had_at.get(node, 0.0) <= self._began_at.get((node, service), 0.0)
             others = [other for other in self._world.where(service) if other != node]
             is_aware = node not in self._unaware
@@ -109,7 +110,7 @@ class SuspendWatch:
     def _is_aware(self, node: str, number: int, life: int) -> None:
         host = self._world.hosts[node]
         if number != self._unaware.get(node):
-            return  # suspended once more
+            return  # the node was suspended again
         if host.is_on and _begins(host, life):
             self._aware_later(node)
         else:
@@ -121,7 +122,7 @@ class SuspendWatch:
         lives = {node: host.life for node, host in self._world.hosts.items()}
         after_s = ENDS_S + self._world.nature.kill_s
         if self._outdone & set(self._world.where(service)):
-            # Its first word is below all that was heard of it: it says another, and waits for the answer.
+            # Its first beat is too old for the peer: it raises its incarnation, and waits for the answer.
             after_s += 2 * READS_S
         self._world.timeline.after(after_s, self._look, service, number, lives)
 
@@ -131,9 +132,9 @@ class SuspendWatch:
         if number != self._looks[service] or len(where) < 2 or not self._one_instance:
             return
         if any(host.asleep for host in hosts.values()):
-            return  # looked at when that one goes on
+            return  # checked again when that machine resumes
         if any(_begins(host, lives[node]) for node, host in hosts.items()):
-            self._look_later(service)  # a daemon that was not there all the time has read nothing
+            self._look_later(service)  # a daemon that has just started has read nothing yet
             return
         what = f"{service} is up on {' and '.join(where)}, which are both awake for {ENDS_S:.2f} s"
         self._must(False, what, "two instances after waking")

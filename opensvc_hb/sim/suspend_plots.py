@@ -1,4 +1,4 @@
-"""What goes wrong with virtual machines that are suspended with their clocks: more plots.
+"""Fault scenarios of virtual machines that are suspended with their clocks.
 
 A suspend may last any time, and the machine cannot notice it. A resumed node learns of it from its peer.
 """
@@ -12,7 +12,7 @@ from opensvc_hb.sim.twin_plots import TwinPlots
 
 
 class SuspendPlots(TwinPlots):
-    """All plots so far, plus those about suspended machines."""
+    """All scenarios so far, plus those about suspended machines."""
 
     def suspended(self, node: str) -> List[str]:
         """A node is suspended, and resumes before, during or long after the takeover."""

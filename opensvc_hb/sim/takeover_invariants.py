@@ -21,8 +21,7 @@ from opensvc_hb.sim.world import World
 class TakeoverWatch:
     """Checks that the services of a dead peer are taken over."""
 
-    # `told_s`: by node, the longest timeouts that it has ever told, seconds. `must`: as of
-    # `InvariantWatch`.
+    # `announced_s`: by node, every T that it has announced. `must`: see `InvariantChecker.must`.
     def __init__(
         self, world: World, told_s: Mapping[str, AbstractSet[float]], must: Callable[[bool, str, str], None]
     ) -> None:
@@ -33,11 +32,11 @@ class TakeoverWatch:
 
     def look(self, node: str, core: NodeState, calm_since: float, late_s: float) -> None:
         """Check that a node has taken over in time from peers that are off, unless something prevents it."""
-        # `calm_since`: true time since when nothing was done to the cluster from outside. `late_s`: the
-        # longest delay that a beat may have had.
+        # `calm_since`: the true time of the last fault or command. `late_s`: the longest delay that a beat
+        # may have had.
         hosts = self._world.hosts
         if core.phase is not Phase.RUNNING:
-            self._asked_until[node] = self._world.now  # the agent is still being asked what runs here
+            self._asked_until[node] = self._world.now  # the services are still being probed
             return
         off = {name: host for name, host in hosts.items() if not host.is_on}
         if not off or len(hosts) != len(core.config.nodes):
@@ -66,7 +65,8 @@ class TakeoverWatch:
     ) -> Optional[float]:
         """Return by how many seconds a takeover is overdue; None if it is not overdue or is excused."""
         host, peer, policies = self._world.hosts[node], core.peers[other.config.node], core.config.policies
-        # Its newest T may not have been heard, or not been told: what it did tell counts.
+        # The peer's newest T may not have been announced or heard: an earlier one that it announced counts
+        # too.
         read = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
         told = [told_s for told_s in read if told_s in self._told_s.get(peer.node, ())]
         timeout_s = max(core.config.longest_timeout_s, other.config.longest_timeout_s, *told)
@@ -74,7 +74,7 @@ class TakeoverWatch:
         if peer.node in core.config.fenced:
             bound_s += RATE_RATIO_MAX * max(policies.fence_delay_s, waits_s(core, peer))
             bound_s += self._world.nature.fence_s
-        bound_s += late_s + host.reads_late_s + 0.5  # its last beat may have waited unread so long
+        bound_s += late_s + host.reads_late_s + 0.5  # the last beat may have been delayed or unread
         said_at = max(calm_since, self._world.turned_at, host.woke_at, self._asked_until.get(node, 0.0))
         over_s = self._world.now - said_at - bound_s
         if over_s < 0 or policies.takeover is TakeoverPolicy.ASK or not _works(host):
@@ -94,7 +94,7 @@ class TakeoverWatch:
 
 def _may_speak(peer: Peer, now: float, timeout_s: float) -> bool:
     """Tell whether unreadable messages in a peer's name may come from the peer itself."""
-    # Not what came for the timeout beside its own beats.
+    # Not if they came for a whole timeout next to the peer's readable beats.
     unread = [
         k for k in peer.links.values() if k.refused_at is not None and now < k.refused_at + 1.7 * timeout_s
     ]

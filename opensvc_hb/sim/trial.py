@@ -1,9 +1,9 @@
-"""One trial: a scene, its schedule, the invariants after every step, then the liveness phase.
+"""One trial: a cluster, its schedule, the invariants after every step, then the liveness phase.
 
-Safety first: the deeds happen at their times. Then every fault stops, what is off is booted, an
-operator clears what failed, and every service that is not frozen must be up on exactly one node
-within the bound. A trial is named by its profile, seed and round; the same name gives the same
-trace, whose hash tells.
+First safety: the lines of the schedule happen at their times. Then every fault stops, all machines boot, an
+operator clears the failures, and every service that is not frozen must be up on exactly one node within a
+time limit. A trial is named by its profile, seed and number; the same name gives the same trace, as its hash
+shows.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ class Tally:
 
     trials: int = 0
     steps: int = 0
-    healing_steps: int = 0  # those of the steps that came when the faults were over
+    healing_steps: int = 0  # steps after the faults were over
     simulated_s: float = 0.0
     takeovers: int = 0  # starts against a silent peer
-    claims: int = 0  # leases that were had
-    lease_ends: int = 0  # instances whose lease had run out
+    claims: int = 0  # leases that were acquired
+    lease_ends: int = 0  # instances stopped because their lease had expired
     guardian_deeds: int = 0  # stops and kills by guardians
     resets: int = 0
-    restarts: int = 0  # of monitored resources
-    moves: int = 0  # of services by the resource monitor
+    restarts: int = 0  # restarts of monitored resources
+    moves: int = 0  # moves of services by the resource monitor
 
     def add(self, other: Tally) -> None:
         for name in self.__dataclass_fields__:
@@ -54,18 +54,19 @@ class TrialResult:
 
     scene: Scene
     deeds: Tuple[Deed, ...]
-    violation: Optional[Violation]  # what did not hold; None when all did
+    violation: Optional[Violation]  # None if all invariants held
     trace: str  # the hash of all its steps, hexadecimal
     tally: Tally
-    rules: Dict[str, int] = field(default_factory=dict)  # ids of rows journaled, with their number
-    is_live: bool = False  # it got as far as its end, when the faults are over
-    ending: Tuple[Deed, ...] = ()  # what was done from then on
+    rules: Dict[str, int] = field(default_factory=dict)  # how often each row was journaled, by id
+    is_live: bool = False  # the trial got as far as the end of the faults
+    ending: Tuple[Deed, ...] = ()  # the lines carried out from then on
 
 
 def drawn(
     profile: Profile, seed: int, number: int, only: Sequence[str] = (), nodes: int = 2
 ) -> Tuple[Scene, List[Deed]]:
-    """Return the scene and the schedule of a trial; `only` names plots, none for all of the profile's."""
+    """Return the cluster and the schedule of a trial; `only` names scenarios, none for all of the profile's.
+    """
     random = Random(f"{profile.value} {seed} {number}")  # noqa: S311  # repeatable is what it must be
     scene = draw_scene(profile, random, nodes)
     deeds = draw_deeds(profile, scene, random, only)
@@ -124,7 +125,7 @@ def _tally(world: World, watch: InvariantWatch, steps_then: Optional[int]) -> Ta
 
 
 class Trial:
-    """One scene being tried."""
+    """One cluster being tried."""
 
     def __init__(self, scene: Scene, world: World, network: Network, watch: InvariantWatch) -> None:
         self.scene = scene
@@ -156,7 +157,7 @@ class Trial:
         if self.watch.is_live:
             self.ending.append(Deed(self.world.now, line))
         self.world.say("-", line)
-        self.watch.calm_since = self.world.now  # what it asks for has the bound from now on
+        self.watch.calm_since = self.world.now  # time limits count from this line
         if word in _VERBS:
             with self.watch.operator():
                 self.hands.do(line)

@@ -1,6 +1,6 @@
-"""What goes wrong with copies of machines that are switched on beside their originals: more plots.
+"""Fault scenarios with clones of machines, powered on next to their originals.
 
-At any moment: while the original stands still, boots, restarts its daemon, or is off; of one node or of both.
+At any moment: while the original is paused, boots, restarts its daemon, or is off; of one node or of both.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from opensvc_hb.sim.wish_plots import WishPlots
 
 
 class TwinPlots(WishPlots):
-    """All plots so far, plus those about cloned machines."""
+    """All scenarios so far, plus those about cloned machines."""
 
     def copied(self, node: str) -> List[str]:
         return [f"copy-on {node}", f"{self._back(2.0, 8.0)} copy-off {node}"]

@@ -1,9 +1,9 @@
-"""A second machine with the name of a node: a clone, or a restored copy, switched on beside the original.
+"""A second machine with the name of a node: a clone, or a restored copy, powered on next to the original.
 
-It has the configuration and the store that the original had as it was copied, reaches the same networks and
-disk, and is a host of its own: `deb1'` beside deb1. It is in nobody's list of nodes.
+It has the original's configuration and store as of the copy, reaches the same networks and disk, and is a
+host of its own: `deb1'` for deb1. It is in no list of nodes.
 
-While a daemon says nothing, it listens: `own_slot` is the thread that looks at its own slot.
+During the duplicate name check, `poll_own_slot` is the thread that reads a daemon's own slot.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from opensvc_hb.core.states import State
 from opensvc_hb.sim.disks import READ_PAUSE_MAX_S, READS_PER_TIMEOUT, Content, Disk, Port, Wait
 from opensvc_hb.sim.stage import Stage
 
-MARK = "'"  # behind the name of the node whose copy a machine is
+MARK = "'"  # appended to a node's name for its clone
 
 _EMPTY = Content(b"", None)
 
@@ -40,7 +40,7 @@ def unfound(stage: Stage, service: str) -> bool:
 
 def own_slot(link: Link, disk: Disk, port: Port, speaks: Callable[[], bool]) -> Iterator[Wait]:
     """Read the node's own slot now, and then periodically, until its daemon begins to write there."""
-    # `speaks`: whether this daemon does.
+    # `is_sending`: tells whether this daemon has begun to send beats.
     pace_s = port.lasts(min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
     works: Optional[bool] = None
     seen: Optional[Content] = None

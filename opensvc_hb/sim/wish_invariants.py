@@ -44,17 +44,17 @@ def _disobeys(core: NodeState, instance: Instance, word: TargetState) -> bool:
     """Tell whether the state of an idle instance contradicts its service's target."""
     state = instance.state
     if refusal(core, instance.service) and state not in (State.STOPPED, State.START_READY):
-        return False  # nobody can stop it
+        return False  # the agent refuses to stop it
     if instance.next_start.retry_requested and state in (State.START_FAILED, State.STOP_FAILED):
         return True
     if word is not TargetState.ON and state in (State.STARTED, State.STOPPED, State.START_READY):
         entries = [peer.table.get(instance.service) for peer in core.peers.values()]
         runs_twice = any(entry is not None and entry.state in CONTENDS for entry in entries)
-        return word is TargetState.OFF or not runs_twice  # one of the two yields before the other is held
+        return word is TargetState.OFF or not runs_twice  # one node yields before the other is held
     if not _is_bound(instance) or word is TargetState.HELD:
         return False
     runs = state is State.FROZEN_START
-    # one that this step's own beat has just renewed counts from the next step on
+    # a lease that this step's own beat has renewed counts only from the next step on
     is_held = lease.holds(core, core.last_at) and core.lease.counts_from != core.last_at
     return runs if word is TargetState.OFF else not runs or is_held
 

@@ -1,7 +1,7 @@
-"""Plots about the targets that operators give to services.
+"""Scenarios about the targets that operators give to services.
 
-They say it on one node or on both, at once or while neither hears the other, to nodes that are off, and
-while something fails.
+Targets are set on one node or on both, at once or while the nodes cannot hear each other, while a node is
+off, and while something fails.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ WORDS = ("on", "on", "off", "off", "hold", "retry")
 
 
 class WishPlots(ReloadPlots):
-    """All plots so far, plus those about targets."""
+    """All scenarios so far, plus those about targets."""
 
     def _word(self, name: str, *nodes: str) -> str:
         return f"{self.random.choice(WORDS)} {name} on {self.random.choice(nodes)}"

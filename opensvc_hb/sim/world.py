@@ -1,10 +1,10 @@
 """A deterministic world: nodes with unchanged cores, links, disks, actions, operators, true time.
 
-The world plays the shell's part. Here is what can be done to it, and how it answers: machines are booted,
-killed, paused and put back, daemons die, paths are cut, operators speak. Other modules do the rest:
-`performer` (effects), `inboxes` (events), `carriage` and `disk_threads` (beats), `agents` (what services look
-like), `machines` (what one is made of). Nothing happens by chance unless its `Nature` has a seed: then delays
-vary, the same way for the same seed. The caller decides what goes wrong.
+The world plays the daemon's shell. This module has the operations on it: machines are booted, killed, paused
+and reverted, daemons die, paths are cut, operators give commands. Other modules do the rest: `performer`
+(effects), `inboxes` (events), `carriage` and `disk_threads` (beats), `agents` (probes), `machines`
+(construction). Nothing is random unless `WorldSettings` has a seed: then delays vary, in the same way for the
+same seed. The caller decides what goes wrong.
 
 Every event carries the time of its node's own clock; `now` is the world's true time.
 """
@@ -49,7 +49,7 @@ class World(Stage):
     def later(self, delay_s: float, node: str, event: ev.Event) -> None:
         self.inboxes.later(delay_s, node, event)
 
-    # -- what a driver does to the world -------------------------------------------------
+    # -- operations ----------------------------------------------------------------------
 
     def boot(self, node: str, booted: bool = True) -> None:
         """Start the daemon of a node; `booted` means that the machine was off before."""
@@ -119,7 +119,7 @@ class World(Stage):
             host.openha.end()
             host.openha = None
         if host.writing is not None and not host.store.fails and self.chance.draw(f"store {node}") < 0.5:
-            host.stored = host.writing[1]  # what was on its way to the disk arrives yet, or not
+            host.stored = host.writing[1]  # a write in progress may still reach the disk
         host.core = None
         host.forget_daemon()
 
@@ -182,7 +182,7 @@ class World(Stage):
         if core is not None:
             self.orders[number] = (node, self.hosts[node].life, f"{verb.value} {service}")
             is_idle = service in core.instances and core.instances[service].state is State.STOPPED
-            to = node if verb is Verb.SWITCH and is_idle else ""  # as the refusal without `--to` advises
+            to = node if verb is Verb.SWITCH and is_idle else ""  # as a `switch` without `--to` advises
         self.inboxes.give(node, ev.CommandGiven(number, service, verb, force, "operator", reason, to=to))
         return number
 
@@ -215,7 +215,7 @@ class World(Stage):
     def run(self, seconds: float) -> None:
         self.timeline.run_until(self.now + seconds)
 
-    # -- how the world answers -----------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------
 
     def state(self, node: str, service: str) -> str:
         """Return the state of an instance as its node announces it; `-` without a daemon."""

@@ -1,4 +1,4 @@
-"""Tables, verdicts and plots of the benchmarks: what is measured is shown as it is."""
+"""Tables, verdicts and plots of the benchmarks show the measurements unaltered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every conversation in tests/golden/core goes as its file says, and together they use every rule."""
+"""Every conversation in tests/golden/core matches its file, and together they use every rule."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two real nodes in an evening of power cuts: every view tells what has happened, to the second.
+"""Journals of two real nodes after several power cuts: every view shows the history to the second.
 
 Journals of the release before entries had facts; both nodes had the clock of one machine.
 """

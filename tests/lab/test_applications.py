@@ -1,4 +1,4 @@
-"""What servers of today run, each a service of two systemd nodes: whatever happens, it runs on one of them.
+"""Typical server applications as services of two systemd nodes: each always runs on one node.
 
 Who runs what is seen from outside, by the processes of each node: no other word is proof.
 """

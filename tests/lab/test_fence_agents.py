@@ -1,4 +1,4 @@
-"""An agent of Debian's fence-agents switches nodes off by their management cards, whatever these do."""
+"""An agent of Debian's fence-agents powers nodes off through their BMCs, also when a BMC misbehaves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Networks alone, and each node can have the other switched off: one stays, and a service runs once."""
+"""Docker containers on a real engine: start and stop with the service, engine crashes, and leftovers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A million datagrams that are no beats of this cluster change nothing."""
+"""A million datagrams that are not valid heartbeats of this cluster change nothing."""
 
 from __future__ import annotations
 

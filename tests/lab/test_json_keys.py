@@ -1,4 +1,4 @@
-"""What programs read of the commands' JSON has every key that the release wrote, whatever a service does."""
+"""The commands' JSON has every key of the last release, in every state of a service."""
 
 from __future__ import annotations
 

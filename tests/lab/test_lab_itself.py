@@ -1,4 +1,4 @@
-"""The lab keeps its own promises, shown with plain programs: power, pause, cables, disk, evidence."""
+"""The lab's own features, tested with plain programs: power, pause, cables, disk, evidence."""
 
 from __future__ import annotations
 

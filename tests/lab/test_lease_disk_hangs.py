@@ -1,4 +1,4 @@
-"""The way of n1 to the shared disk hangs: whoever touches it waits in state D, and nothing ends it."""
+"""The path from n1 to the shared disk hangs: any process that uses the disk is stuck in state D."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guardian ends what runs on a node whose daemon does not: dead, paused, or met by a stubborn service."""
+"""The guardian stops a node's services if the daemon is dead or paused, or a service does not stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lease on a shared disk: whoever may no longer renew it ends what it runs before the other starts it.
+"""A lease on a shared disk: a node that cannot renew it stops its services before the peer starts them.
 
 Each test says what is cut, or who dies; never two instances, by the services' own log.
 """

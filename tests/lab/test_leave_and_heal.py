@@ -1,4 +1,4 @@
-"""A node that leaves in order costs no timeout; a split that heals ends with one instance."""
+"""A node that leaves cleanly costs no timeout; a split that heals ends with one instance."""
 
 from __future__ import annotations
 

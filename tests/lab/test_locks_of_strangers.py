@@ -1,4 +1,4 @@
-"""An ordinary user who held a lock of ours before it was closed to him holds nothing up."""
+"""A lock that an ordinary user took before its permissions were tightened blocks nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the person on call sees on real nodes: who lacks a file, what a stop hangs on, who had a service."""
+"""What the person on call sees on real nodes: missing files, hung stops, and previous owners."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stand-in for the C program says what the C program said: its structures, byte for byte."""
+"""The stand-in for the C program sends the same packets as the C program, byte for byte."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ordinary users on a node: one group looks, one acts under its members' names, the others are kept out."""
+"""Ordinary users on a node: one group may read, one may act under its members' names, others are denied."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that stood still for three timeouts comes back to a service that runs elsewhere."""
+"""A node that was paused for three timeouts resumes while its service runs elsewhere."""
 
 from __future__ import annotations
 

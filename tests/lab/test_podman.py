@@ -1,4 +1,4 @@
-"""A container of podman's on two nodes: whoever dies or falls silent, it runs on one of them at a time."""
+"""A podman container on two nodes runs on one at a time, whichever node dies or falls silent."""
 
 from __future__ import annotations
 

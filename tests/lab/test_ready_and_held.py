@@ -1,4 +1,4 @@
-"""Two nodes: what is held keeps the other node off; what is late, or optional, fails no service."""
+"""Two nodes: a held resource blocks the peer's start; a late or optional resource fails no service."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A node of the release beside one of today: one cluster. Then today's program in place of the release's.
+"""A cluster of the last release and the current code; then an upgrade in place.
 
-What docs/compatibility.md promises of nodes: they hear each other, take over from each other, and an
-upgrade keeps the services running, the store, the key, the journal, and the commands that people have.
+What docs/compatibility.md promises of nodes: they hear each other, take over from each other, and an upgrade
+keeps the services running, the store, the key, the journal, and the commands that people have.
 """
 
 from __future__ import annotations

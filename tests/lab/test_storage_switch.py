@@ -1,4 +1,4 @@
-"""A service's file system moves to the other node as a whole, whatever people did with it."""
+"""A service's file system moves completely to the other node, despite manual use."""
 
 import pytest
 from lab_config import ProbeService

@@ -1,4 +1,4 @@
-"""A node that is suspended with its clock wakes beside the one that took over, and nothing on it can tell."""
+"""A node that was suspended with its clock resumes after a takeover, and cannot notice that by itself."""
 
 from __future__ import annotations
 

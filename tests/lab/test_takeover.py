@@ -1,4 +1,4 @@
-"""Who runs a service when a node, or some of its links, go away: told by the service's own log."""
+"""Where a service runs when a node or some links fail, according to the service's own log."""
 
 from __future__ import annotations
 

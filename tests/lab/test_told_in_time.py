@@ -1,4 +1,4 @@
-"""The person on call is told of a takeover by the site's command, and metrics outlive their daemon."""
+"""The site's command notifies the person on call of a takeover, and metrics outlive their daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A copy of a node is switched on beside it: it starts nothing, and both say why."""
+"""A clone of a node is powered on next to the original: it starts nothing, and both report why."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a service is to be, said once, on either of two real nodes: `hbmgr on`, `off`, `hold`, `retry`."""
+"""A service's target, set on either of two real nodes: `hbmgr on`, `off`, `hold`, `retry`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever a file holds, the reader answers with a configuration or a configuration error."""
+"""For any file content, the parser returns a configuration or raises a configuration error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever others answer or write, there is a value or a refusal, in little time and memory."""
+"""Any reply or file from another program is parsed or rejected, in little time and memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reports in any order, restarts that end in any way: what the resource monitor never does."""
+"""Invariants of the resource monitor, for reports in any order and restarts with any result."""
 
 from __future__ import annotations
 

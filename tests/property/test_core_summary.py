@@ -1,4 +1,4 @@
-"""What is kept up from turn to turn is what would be made anew."""
+"""The incrementally updated summary equals one computed from scratch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A wish is one for all nodes, in whatever order its words reach them."""
+"""All nodes agree on a service's target, in whatever order the target orders reach them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever beats say, they say it again after a journey; whatever bytes come, nothing raises."""
+"""Heartbeats survive encoding and decoding, and no input raises an unexpected exception."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever bytes come as OpenHA's structure, they are one or a one-line reason, and nothing raises."""
+"""Any bytes decode to an OpenHA packet or give a one-line error, and nothing raises."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store's copies: what is encoded is decoded, and any bytes give a copy or a reason."""
+"""The store's copies survive a round trip, and any bytes give a copy or an error."""
 
 from contextlib import closing
 from dataclasses import replace

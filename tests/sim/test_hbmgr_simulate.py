@@ -1,4 +1,4 @@
-"""`hbmgr simulate`: no configuration, the same words for the same seed, exit status 1 on a violation."""
+"""`hbmgr simulate`: no configuration, the same output for the same seed, exit status 1 on a violation."""
 
 from __future__ import annotations
 

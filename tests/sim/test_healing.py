@@ -1,4 +1,4 @@
-"""The end of a trial: what may run does, what waits for a person says so, and one node alone does as well."""
+"""The end of a trial: services that may run do run, the others wait for an operator; also with one node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A copy beside a service's file runs nothing, and whose start is refused is told with both places."""
+"""A copy of a service's file runs nothing, and a refused start names both files."""
 
 from __future__ import annotations
 

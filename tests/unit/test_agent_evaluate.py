@@ -1,4 +1,4 @@
-"""Evaluation of a service: which resources are asked, limits, hb, sync, and the adapter's answer."""
+"""Evaluation of a service: which resources are probed, limits, hb, sync, and the adapter's result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon's word on many instances: asked for once, believed for a moment."""
+"""Instance states from the daemon: one query for many services, cached briefly."""
 
 from __future__ import annotations
 

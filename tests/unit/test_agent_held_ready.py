@@ -1,4 +1,4 @@
-"""What a stop leaves held, and what a start has not brought up yet, as the daemon is told."""
+"""What the daemon learns of resources still held after a stop, or not yet ready after a start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who works below a mount point, on the node that does not run the service: an alarm, and no obstacle."""
+"""Processes that use files below a mount point on the passive node raise an alarm but block no start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Very many questions, few processes: answers in order, limits that hold, nobody spoils another's."""
+"""Many tasks in few processes: results in order, time limits, and failures that stay isolated."""
 
 import os
 import signal

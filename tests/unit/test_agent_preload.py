@@ -1,4 +1,4 @@
-"""What the runner imports once, so that no action has to."""
+"""The runner preloads modules, so that no action has to import any."""
 
 from __future__ import annotations
 

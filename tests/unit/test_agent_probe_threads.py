@@ -1,4 +1,4 @@
-"""Resources asked by a thread each: answers in order, limits that hold, nobody spoils another's."""
+"""Resources probed in one thread each: results in order, time limits, and failures that stay isolated."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""The reservation beside a resource on disks: who gets one, under which name, in which order."""
+"""Disk reservations: which resources get one, under which name, and in which order."""
 
 from __future__ import annotations
 

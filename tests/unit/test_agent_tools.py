@@ -1,4 +1,4 @@
-"""The agent's tools: commands with a limit, children that answer, the log's rotation, options."""
+"""The agent's tools: commands with a time limit, child processes, log rotation, options."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was read of a file is kept for as long as the file stands, and never for longer."""
+"""A file's parsed content is cached exactly as long as the file is unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an alarm says of a failed action: the resource and its own words, as somebody reads them at night."""
+"""The alarm for a failed action names the resource and quotes its output."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A command ends with what became of it, whoever started it."""
+"""A command's exit status is correct, however the command was started."""
 
 from __future__ import annotations
 

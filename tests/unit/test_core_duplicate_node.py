@@ -1,4 +1,4 @@
-"""A node that was switched on says nothing until it knows that no other machine speaks in its name."""
+"""A booted node sends no heartbeat until it knows that no other machine uses its name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must end at once waits for nothing that only looks, and for no operator; each of them is told."""
+"""An urgent stop waits for no probe and no operator, and each waiting operator gets a reply."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A silent node is to be off before anything of it starts here: who asks, who goes first, what answers do."""
+"""A silent node is fenced before its services start here: queries, precedence, and the devices' replies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the resources of a service say of it: does it run, is all of it up, has something died?"""
+"""A service's health from its resources: does it run, is it all up, has a resource failed?"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Orders given to a daemon that has just started, or beside one, wait for what they need to know."""
+"""Commands to a daemon that has just started wait for the information that they need."""
 
 from __future__ import annotations
 

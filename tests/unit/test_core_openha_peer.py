@@ -1,4 +1,4 @@
-"""A peer that runs the C program: what its structures say, and what they permit."""
+"""A peer that runs the C program: what its packets mean, and what they permit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an operator may do: every verb from every state, against what OpenHA does, and the protections."""
+"""Operator commands: every verb from every state, compared with OpenHA, and the safety checks."""
 
 from __future__ import annotations
 

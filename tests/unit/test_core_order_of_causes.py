@@ -1,4 +1,4 @@
-"""Several rules can see that another node has taken over: whichever is first, what runs here ends alike."""
+"""Several rules detect a takeover by another node: whichever fires first, the result is the same."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What STARTED, STOPPED and failed are made of: what is held, what is ready, what has died."""
+"""How held, ready and failed resources decide between STARTED, STOPPED and the failed states."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A service is to be on, and by its state it runs: it is looked at before anybody is told so."""
+"""`on` for a service that is STARTED: the service is probed before the reply."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that was taken over from, and did not notice: who tells it, when it obeys, and when it must not."""
+"""The poison pill for a node that missed its own takeover: when it is sent, obeyed and ignored."""
 
 from __future__ import annotations
 

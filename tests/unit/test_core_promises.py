@@ -1,4 +1,4 @@
-"""A promise to be back that stands in a silent node's slot as a daemon begins: one sentence each."""
+"""A restart promise that a starting daemon finds in a silent node's slot."""
 
 from __future__ import annotations
 

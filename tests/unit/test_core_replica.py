@@ -1,4 +1,4 @@
-"""Replicated disks: whose copy may be used, and what a node that writes alone must know first."""
+"""Replicated disks: which replica may be used, and the proof that a node needs to write alone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an evaluation says is kept from the monitor where it would change nothing, and nowhere else."""
+"""An evaluation is withheld from the event loop only if it would change nothing."""
 
 import itertools
 

@@ -1,4 +1,4 @@
-"""Another node has taken the disks of a service: it ends here, and stays away."""
+"""Another node has taken a service's disk reservations: the service stops here and stays blocked."""
 
 from __future__ import annotations
 

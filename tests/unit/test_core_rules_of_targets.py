@@ -1,4 +1,4 @@
-"""The rows of the decision table about what a service is to be, and about one that comes back."""
+"""The rows of the decision table about targets, and about a service that comes back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A daemon goes: the services run on, or end here first; it exits when its last word was heard."""
+"""Daemon shutdown: services run on or stop first; the daemon exits after the ack of its final heartbeat."""
 
 from __future__ import annotations
 

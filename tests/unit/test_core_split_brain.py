@@ -1,4 +1,4 @@
-"""Both run it: which one stays, and what becomes of the one that yields."""
+"""Both nodes run a service: which instance stays, and what happens to the one that yields."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A daemon begins, or a service is new: what runs here, whatever was stored."""
+"""Daemon start, or a new service: adopting what actually runs here, whatever state was stored."""
 
 from __future__ import annotations
 

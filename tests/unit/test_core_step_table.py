@@ -1,4 +1,4 @@
-"""Is there an answer to everything that can happen to a node?"""
+"""Does every event have a handler?"""
 
 from opensvc_hb.core.events import Event
 from opensvc_hb.core.step import HEARD_BY

@@ -1,4 +1,4 @@
-"""Who could take a service now, and if nobody, why? One answer, and what each order makes of it."""
+"""Which node could take a service now, or why none could, and how each command uses that result."""
 
 from __future__ import annotations
 

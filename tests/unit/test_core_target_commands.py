@@ -1,4 +1,4 @@
-"""An operator's word on a service, beside the verbs that speak of one node; its stories are conversations."""
+"""Target commands, and how they interact with the per-node verbs. Scenarios are in tests/golden/core."""
 
 from __future__ import annotations
 

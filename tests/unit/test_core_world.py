@@ -1,4 +1,4 @@
-"""The deterministic world keeps its own promises: delays, cuts, replays, kills, pauses, stores."""
+"""The deterministic world's own features: delays, cuts, replays, kills, pauses, stores."""
 
 from __future__ import annotations
 

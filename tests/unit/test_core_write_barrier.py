@@ -1,4 +1,4 @@
-"""What rests on a record waits for it, and no longer; what is said was true when it was stored."""
+"""Effects that depend on a record wait until it is stored; only stored states are announced."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What is said, all the time, of a configuration that is right but has its price."""
+"""Standing advice on a configuration that is valid but has drawbacks."""
 
 import pytest
 from core_builders import make_config

@@ -1,4 +1,4 @@
-"""What the control socket says of instances: of all of them, or of those that were asked for."""
+"""The control socket's replies about all instances, or the requested ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The life of a daemon: alone on its root, after a boot or a restart, prompt if it may be."""
+"""A daemon's process: one for each root, boot or restart detection, and realtime priority."""
 
 import fcntl
 import os

@@ -1,4 +1,4 @@
-"""The decision loop: what it takes in together, at the end of a silence and while many services start."""
+"""The event loop: which events it batches, when a peer times out and while many services start."""
 
 from __future__ import annotations
 

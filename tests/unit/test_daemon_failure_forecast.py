@@ -1,4 +1,4 @@
-"""`hbmgr check` tells what would happen: what a simulated pair does, in the words of its page."""
+"""The failure forecast of `hbmgr check` matches a simulated pair and the documentation."""
 
 from __future__ import annotations
 

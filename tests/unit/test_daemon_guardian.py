@@ -1,4 +1,4 @@
-"""The guardian with real processes: what it ends, when, and who tells it."""
+"""The guardian with real processes: what it stops, when, and on whose orders."""
 
 import os
 import queue

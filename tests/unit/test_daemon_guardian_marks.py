@@ -1,4 +1,4 @@
-"""How the agent tells what an instance is: the marks of its processes, and what its resources hold."""
+"""How the agent describes an instance: the tags of its processes, and the holdings of its resources."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""What the guardian is made of: its words, what it finds, what it resets, and its place in the daemon."""
+"""The guardian's parts: its protocol, finding holdings, resets, and its client in the daemon."""
 
 import contextlib
 import errno

@@ -1,4 +1,4 @@
-"""The monitor thread's queue: what is taken together, and what waits behind nothing."""
+"""The event loop's queue: which items are batched, and which have priority."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A file that is wrong for a moment costs a service nothing; a reload takes no protection away by itself."""
+"""A briefly invalid file does not disturb a service, and a reload removes no protection unless forced."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that was reset by its guardian says so when it is back: the reset itself leaves no time to."""
+"""A node that its guardian has reset reports that after the boot: the reset leaves no time for it."""
 
 from __future__ import annotations
 

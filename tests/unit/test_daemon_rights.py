@@ -1,4 +1,4 @@
-"""Ordinary users at the control socket: who is let in, who may look, who may act, and under which name."""
+"""Ordinary users at the control socket: who may connect, read or act, and under which name."""
 
 from __future__ import annotations
 

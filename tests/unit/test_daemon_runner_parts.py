@@ -1,4 +1,4 @@
-"""The parts of the action runner that need no process: the wire, the end of a session, the scope."""
+"""The parts of the action runner that need no process: wire format, session termination, systemd scope."""
 
 import os
 import select

@@ -1,4 +1,4 @@
-"""Workers of the runner: when one takes a second action, and that nobody ever notices."""
+"""Workers of the runner: when a worker is reused, and that reuse has no visible effect."""
 
 import contextlib
 import json

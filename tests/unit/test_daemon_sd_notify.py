@@ -1,4 +1,4 @@
-"""What the daemon says to systemd, and how it writes its log."""
+"""The daemon's notifications to systemd, and how it writes its log."""
 
 import logging
 import os

@@ -1,4 +1,4 @@
-"""What a long action waits for, found among real processes, and ended."""
+"""Finding and terminating the real process that a slow action waits for."""
 
 import subprocess
 import sys

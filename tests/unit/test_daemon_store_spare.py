@@ -1,4 +1,4 @@
-"""States go on being stored while the disk below /var takes none, and nobody is harmed by a power cut."""
+"""States are still stored while the disk below /var refuses writes, and a power cut stays safe."""
 
 from __future__ import annotations
 

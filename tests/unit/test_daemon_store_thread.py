@@ -1,4 +1,4 @@
-"""A disk that is slow keeps nobody but its own thread waiting."""
+"""A slow disk blocks only the store's own thread."""
 
 import threading
 from pathlib import Path

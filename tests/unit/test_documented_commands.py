@@ -1,4 +1,4 @@
-"""Every command of ours that the documents have people type is one, with these options."""
+"""Every command of ours in the documents exists and has the options shown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The containers of a compose file, beside a daemon that only says it."""
+"""The containers of a compose file, against a fake docker daemon."""
 
 from __future__ import annotations
 

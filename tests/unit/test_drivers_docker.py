@@ -1,4 +1,4 @@
-"""The docker driver against a daemon that only says it: statuses, labels, messages, start and stop."""
+"""The docker driver against a fake daemon: statuses, labels, messages, start and stop."""
 
 import os
 import socket

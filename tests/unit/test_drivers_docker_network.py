@@ -1,4 +1,4 @@
-"""What a service's own docker daemon has on the node alone: its addresses, rules and settings."""
+"""The network of a service's own docker daemon: its addresses, rules and settings."""
 
 from __future__ import annotations
 

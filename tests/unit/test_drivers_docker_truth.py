@@ -1,4 +1,4 @@
-"""Docker containers as they are: changed definitions, what is held, what a takeover would lack."""
+"""Docker containers: changed definitions, held containers, and what a takeover would lack."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replicated disk: what DRBD's words lead to, as 8.4 and 9 say them."""
+"""The DRBD driver, with the output of DRBD 8.4 and 9."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Virtual machines of libvirt's, beside a `virsh` that only says it."""
+"""libvirt virtual machines, against a fake `virsh`."""
 
 from __future__ import annotations
 

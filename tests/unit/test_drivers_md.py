@@ -1,4 +1,4 @@
-"""RAID arrays of md: the kernel's word for them, udev's names, and what mdadm answers."""
+"""md RAID arrays: their state in the kernel, udev's names, and mdadm's output."""
 
 import pytest
 from driver_loader import Recorder, context, converted, driver

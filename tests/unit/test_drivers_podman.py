@@ -1,4 +1,4 @@
-"""A container of podman's, beside a `podman` that only says it; its processes are said, too."""
+"""A podman container, against a fake `podman` and fake processes."""
 
 from __future__ import annotations
 

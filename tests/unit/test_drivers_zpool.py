@@ -1,4 +1,4 @@
-"""Pools of ZFS: what OpenZFS's own words lead to. No test has a pool: few kernels know them."""
+"""ZFS pools, from OpenZFS's own output. No test has a real pool: few kernels support them."""
 
 import pytest
 from driver_loader import Recorder, context, converted, driver

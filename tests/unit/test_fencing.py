@@ -1,4 +1,4 @@
-"""Devices that switch a node off: their sections, the agents' words about themselves, and the proof."""
+"""Fence devices: their sections, the agents' metadata, and the proof that a node is off."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sections of hb.conf are judged when they are written: by an agent's words, by itself, by what it calls."""
+"""Fence sections of hb.conf are validated by agent metadata, by the agent, and by its helper programs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a device was seen to do holds for whoever uses it next: a lie, and that it has worked."""
+"""A device's past behaviour is remembered for its next use: false reports, and successful tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Service files as the agents' users and makers write them: what they mean is what is done."""
+"""Service files as users and makers of the OpenSVC agents write them are understood as intended."""
 
 import pytest
 

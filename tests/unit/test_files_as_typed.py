@@ -1,4 +1,4 @@
-"""What people type into a service's file or hb.conf, and what they are told, with what to write instead."""
+"""Typing errors in a service's file or hb.conf are reported with the correction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The process that resets the node when the guardian itself stands still. No machine is touched here."""
+"""The process that resets the node if the guardian itself hangs. No machine is touched here."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a watchdog device grants, when it is fed, and what people are told of it."""
+"""A watchdog device: the timeout it grants, when it is fed, and what is reported about it."""
 
 import pytest
 from fake_watchdog import FakeWatchdog

@@ -1,4 +1,4 @@
-"""After force-start and force-stop the mark of a foreign service says what the daemon says."""
+"""After force-start and force-stop, a foreign service's started flag matches the daemon's state."""
 
 from __future__ import annotations
 

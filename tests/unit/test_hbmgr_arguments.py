@@ -1,4 +1,4 @@
-"""hbmgr as a process of its own: wrong words, reloads, the steps of a key's rotation."""
+"""hbmgr as a process of its own: invalid arguments, reloads, the steps of a key rotation."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""`hbmgr guard test`: every guard is asked, nothing is changed, and what fails says what to do."""
+"""`hbmgr guard test`: every guard is tested, nothing is changed, and each failure names its remedy."""
 
 from __future__ import annotations
 

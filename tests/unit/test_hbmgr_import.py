@@ -1,4 +1,4 @@
-"""hbmgr import: trees of OpenHA, as they are found in the field, become ours; what runs goes on."""
+"""hbmgr import: real-world OpenHA trees become our configuration, and running services continue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""hbmgr migrate: what is too early is refused with what to type, and what fails is taken back."""
+"""hbmgr migrate: a premature step is refused with the command to run first, and a failed step is undone."""
 
 from __future__ import annotations
 

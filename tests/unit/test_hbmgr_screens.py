@@ -1,4 +1,4 @@
-"""What stands behind the screens of hbmgr and svcmon: words, times, origins, the end of the journal."""
+"""Helpers for the screens of hbmgr and svcmon: arguments, times, origins, following the journal."""
 
 import json
 import os

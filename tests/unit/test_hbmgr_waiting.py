@@ -1,4 +1,4 @@
-"""What an order waits for, as a terminal shows it while it waits."""
+"""The progress line of a command that waits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""hbmgr web: a page that only reads, for whom it is meant, however others behave."""
+"""hbmgr web: a read-only page with access control, robust against misbehaving clients."""
 
 import base64
 import http.client

@@ -1,4 +1,4 @@
-"""The link that a heartbeat calls: made beside a service's own, and only there."""
+"""The SVC.cluster link that a heartbeat calls is created only next to an existing SVC link."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The installed agent behind the runner's interface; its commands are lent."""
+"""The installed agent behind the runner's interface, with its commands faked."""
 
 import json
 import shutil

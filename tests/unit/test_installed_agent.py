@@ -1,4 +1,4 @@
-"""Which agent is on a node, and who drives its services? Trees of the stand-ins, and marks of others."""
+"""Which agent is on a node, and which one drives its services? Tested on stand-in trees."""
 
 import sys
 from pathlib import Path

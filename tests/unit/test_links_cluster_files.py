@@ -1,4 +1,4 @@
-"""The nodes and monitor files: what is accepted, and the exact words of what is not."""
+"""The nodes and monitor files: accepted input, and the exact text of each error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is told to a node that runs the C program, and what is taken from one."""
+"""The packets sent to, and accepted from, a node that runs the C program."""
 
 from __future__ import annotations
 

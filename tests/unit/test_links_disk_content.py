@@ -1,4 +1,4 @@
-"""What a first write to a disk would damage is told by what lies there."""
+"""A disk's content decides whether a first write to it would damage data."""
 
 import shutil
 import subprocess

@@ -1,4 +1,4 @@
-"""A slot that is a key of etcd: a real one, and one that hangs, restarts, is full, or is another."""
+"""A slot as a key in a real etcd, also when that etcd hangs, restarts, is full, or is replaced."""
 
 from __future__ import annotations
 

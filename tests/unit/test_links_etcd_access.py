@@ -1,4 +1,4 @@
-"""The section [etcd] of hb.conf: what is wrong is found there, and what is right lets us in by TLS."""
+"""The [etcd] section of hb.conf: errors are found at validation, and a valid one connects by TLS."""
 
 from __future__ import annotations
 

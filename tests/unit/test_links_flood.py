@@ -1,4 +1,4 @@
-"""Under a flood the kernel refuses what is no beat; nothing is lost that somebody must hear of."""
+"""Under a flood the kernel filters out junk, and no datagram that matters is lost."""
 
 from __future__ import annotations
 

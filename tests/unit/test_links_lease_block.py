@@ -1,4 +1,4 @@
-"""The lease block of a slot: it says what it said, and nothing else is believed."""
+"""A slot's lease block survives a round trip, and no altered block is accepted."""
 
 from __future__ import annotations
 

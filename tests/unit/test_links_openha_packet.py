@@ -1,4 +1,4 @@
-"""OpenHA's structure byte for byte: every capture is read as listed, and written again as it was."""
+"""OpenHA's packet byte for byte: every capture decodes as listed, and encodes to the same bytes."""
 
 from __future__ import annotations
 

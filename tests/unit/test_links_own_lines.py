@@ -1,4 +1,4 @@
-"""A node that says nothing hears who else speaks on its lines, and not itself."""
+"""During the duplicate check a node detects other senders on its own links, but not itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The disk slot: its size and layout, and what its content is told apart as."""
+"""The disk slot: its size and layout, and how its content is classified."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ends of a disk link at work: what is written is read back, and what is asked is read anew."""
+"""Sender and listener of a disk link: each write is read back, and each query gets a fresh read."""
 
 from __future__ import annotations
 

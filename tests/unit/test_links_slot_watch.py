@@ -1,4 +1,4 @@
-"""What a listener may say of a slot after its reads: since when it has not changed, or why it cannot tell."""
+"""A listener's view of a slot: since when it is unchanged, or why that is unknown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the reads of a slot with OpenHA's structure show: a beat is a clock that went on."""
+"""Reading a slot with an OpenHA packet: a changed clock is a heartbeat."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A program of the site is started the same way wherever its starter stands."""
+"""A site's program is started the same way, whatever the state of the calling process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers without an end, and those that come drop by drop."""
+"""Limits on replies that are endless or arrive very slowly."""
 
 from __future__ import annotations
 

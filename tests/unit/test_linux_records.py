@@ -1,4 +1,4 @@
-"""Records cross as JSON, and what is not as their types say is refused with its place."""
+"""Records survive JSON, and a value of the wrong type is refused with its path."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A thread wakes when it is called, and at its own deadline whoever calls."""
+"""A thread wakes when it is signalled, and always at its own deadline."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which events are told, in which words; and how an alarm is told once, and its end."""
+"""Which events are notified, and with which text; an alarm and its end are each notified once."""
 
 from __future__ import annotations
 

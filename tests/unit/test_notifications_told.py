@@ -1,4 +1,4 @@
-"""The site's command is told each event, in order, and whatever it does costs the daemon nothing."""
+"""The site's notify command gets each event in order, and cannot harm the daemon."""
 
 from __future__ import annotations
 

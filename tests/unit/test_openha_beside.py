@@ -1,4 +1,4 @@
-"""OpenHA beside our daemon: seen while it runs or would run, and switched off so that it can come back."""
+"""OpenHA next to our daemon: detected if it runs or would run, and disabled reversibly."""
 
 from __future__ import annotations
 

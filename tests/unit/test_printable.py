@@ -1,4 +1,4 @@
-"""What others wrote stays text wherever it is shown."""
+"""Text from outside is escaped wherever it is shown."""
 
 from __future__ import annotations
 

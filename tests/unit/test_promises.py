@@ -1,4 +1,4 @@
-"""What programs rely on is there still: each command, flag, keyword and name that a release had."""
+"""Public interfaces are kept: each command, flag, keyword and name of a release still exists."""
 
 from __future__ import annotations
 

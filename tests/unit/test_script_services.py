@@ -1,4 +1,4 @@
-"""Services driven by scripts alone: scripts run as OpenHA runs them, and who goes through the agent."""
+"""Services driven only by scripts: run as OpenHA runs them, unless they belong to the agent."""
 
 from __future__ import annotations
 

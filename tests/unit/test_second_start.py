@@ -1,4 +1,4 @@
-"""`svcmgr -s SVC --cluster start`, which the agents' safety net names to whoever is refused."""
+"""`svcmgr -s SVC --cluster start`, which the agents' refusal suggests, must not start a service twice."""
 
 import pytest
 from agent_site import BASE, Site

@@ -1,4 +1,4 @@
-"""A service's file means what its writer meant: indentation, references, keywords of the agents."""
+"""Reading a service's file as its author intended: indentation, references, keywords of the agents."""
 
 from __future__ import annotations
 

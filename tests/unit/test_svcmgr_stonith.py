@@ -1,4 +1,4 @@
-"""[stonith#N] of a service: what it says, and `svcmgr stonith`, which does it to a silent node alone."""
+"""A service's [stonith#N] sections, and `svcmgr stonith`, which fences only a silent node."""
 
 from __future__ import annotations
 

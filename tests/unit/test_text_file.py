@@ -1,4 +1,4 @@
-"""One reader of bytes: the same text, however it was saved; and what cannot be is refused by name."""
+"""Reading text files: the same text however it was saved; invalid content is refused by name."""
 
 from __future__ import annotations
 

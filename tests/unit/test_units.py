@@ -1,4 +1,4 @@
-"""Units of systemd's as resources: what its words mean, who may start them, and when one has ended."""
+"""systemd units as resources: their states, start permits, and when a unit has stopped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people type around a value is no part of it; what could be is left alone."""
+"""Quotes, commas and comments around a value are stripped; ambiguous ones are left alone."""
 
 from __future__ import annotations
 

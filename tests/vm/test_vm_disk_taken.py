@@ -1,4 +1,4 @@
-"""Networks alone, and a service on reserved disks: who takes over takes the disks, and the other one ends.
+"""Networks only, and reserved disks: a takeover takes the disks, and the old owner stops the service.
 
 The array is Linux's own target, which refuses the writes of a node whose key was preempted.
 """

@@ -58,7 +58,7 @@ class HbOpenha(Resource):
         return super(HbOpenha, self).status(**kwargs)
 
     def _status(self, verbose=False):
-        # The agent's daemon shows this until the next look: it must not come from the cache.
+        # The agent's daemon shows this status until its next check, so it must not come from our cache.
         word, texts = seen(self.hb_name, DAEMON.instance_now)
         for level, text in texts:
             self.status_log(text, level)

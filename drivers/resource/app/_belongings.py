@@ -38,7 +38,7 @@ KEYWORDS = (
 def belongings_of(
     resource: Resource, units: Tuple[str, ...] = (), command: Tuple[str, ...] = ()
 ) -> Belongings:
-    options = {} if resource.takes_more else resource.options  # those are a resource agent's parameters
+    options = {} if resource.takes_more else resource.options  # an OCF agent's options are its own
     containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
     application = Application(units, command, containers, node_units, untracked)
     return Belongings(application, resource.context.runtime, resource.context.run)

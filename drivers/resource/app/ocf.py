@@ -22,7 +22,7 @@ from .simple import CHECK_TIMEOUT_S, SimpleApp
 ROOT = Path("/usr/lib/ocf")
 ASK_LIMIT_S = 20.0
 USUAL_LIMIT_S = 600.0
-# An interval of 0 means a look whether it runs at all, at which agents check less.
+# An interval of 0 would mean a probe for whether the resource runs at all, in which agents check less.
 RUNNING_INTERVAL_MS = 10_000
 _NAME = re.compile(r"([\w.-]+):([\w.-]+)\Z")
 _SPELT = re.compile(r"""<parameter\s+name=["']?([\w.-]+)""")
@@ -30,7 +30,7 @@ _ACTION = re.compile(r"<action\s([^>]*)>")
 _SAID = re.compile(r"""(\w+)\s*=\s*["']([\w.-]+)["']""")
 _TIME = re.compile(r"(\d+)\s*(ms|m|min|h|)s?(?:ec)?\Z")
 _UNITS = {"ms": 0.001, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
-# They read or write the attributes of Pacemaker's nodes, or have roles that it gives.
+# Agents that need Pacemaker: they read or write its node attributes, or have roles that it assigns.
 _OF_PACEMAKER = frozenset(
     {
         *(
@@ -70,7 +70,7 @@ class OcfApp(SimpleApp):
     """
 
     takes_more = True
-    not_running = (7, 5)  # stopped; or what it drives is not installed
+    not_running = (7, 5)  # OCF_NOT_RUNNING, OCF_ERR_INSTALLED
     keywords = (
         scoped(
             "ocf",
@@ -89,7 +89,7 @@ class OcfApp(SimpleApp):
         ),
     )
     root: ClassVar[Path] = ROOT
-    scratch: ClassVar[Path] = Path("/run/resource-agents")  # where agents keep their notes
+    scratch: ClassVar[Path] = Path("/run/resource-agents")  # where agents keep their state files
 
     def __init__(self, rid: str, options: Mapping[str, Any], context: ResourceContext) -> None:
         own = {keyword.name for keyword in self.keywords} | {"type"}
@@ -145,7 +145,7 @@ class OcfApp(SimpleApp):
         try:
             from lxml import etree
         except ImportError:
-            return  # advice only
+            return  # the check is only advice, so lxml is optional
         variables = self._variables("meta-data")
         told = self.context.run([str(self.script_path), "meta-data"], ASK_LIMIT_S, variables)
         try:

@@ -32,7 +32,8 @@ from .._external_manager import CHECK, ExternallyManagedResource
 from ._belongings import KEYWORDS, belongings_of, dangers_of, held_of, of_service, with_containers
 from ._positions import POSITIONS, start_key, stop_key
 
-# A node under a root directory of its own shares its systemd with others, and says nothing to it for good.
+# The real node's runtime directory. A node under another root shares systemd with others, and installs no
+# drop-ins.
 OF_THE_NODE = "/run/opensvc"
 
 
@@ -72,7 +73,7 @@ class UnitApp(ExternallyManagedResource):
         *KEYWORDS,
     )
 
-    _was_up = False  # at the beginning of the stop
+    _was_up = False  # whether the unit was active when the stop began
     stamps: ClassVar[Path] = Path("/var/lib/systemd/timers")
 
     @functools.cached_property
@@ -115,7 +116,7 @@ class UnitApp(ExternallyManagedResource):
         try:
             super().start()
         except ActionError:
-            with contextlib.suppress(ActionError):  # a permit would keep a shared unit running for this one
+            with contextlib.suppress(ActionError):  # a leftover permit would keep a shared unit running
                 if unit_groups.is_permitted(self.context.runtime, self.thing.name):
                     self.belongings.withdraw()
             raise
@@ -129,7 +130,7 @@ class UnitApp(ExternallyManagedResource):
         told = self.context.ask_daemon({"request": "ran", "service": self.context.svcname})
         until = float(told.get("elsewhere_until") or 0.0)
         stamp = self.stamps / f"stamp-{self.thing.name}"
-        with contextlib.suppress(FileNotFoundError):  # it has never run here, and makes up for nothing
+        with contextlib.suppress(FileNotFoundError):  # a timer that has never run here catches up on nothing
             if stamp.stat().st_mtime < until:
                 os.utime(stamp, (until, until))
 

@@ -64,7 +64,7 @@ def container_lacks(
             text = f"image {definition.image} is not on this node: {remedy}"
             found.append(Concern(text, "run_image", prevents=container is None))
         if container is not None and container.is_alive:
-            return found  # the ports are its own
+            return found  # the running container itself holds the ports
     address = daemon.option("--ip") if daemon is not None else ""
     taken = taken_ports(tuple(published_ports(definition.options.words, address)))
     return [*found, *(Concern(text, "run_args", prevents=True) for text in taken)]

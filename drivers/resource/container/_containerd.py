@@ -14,7 +14,7 @@ from pathlib import Path
 from ._places import Places
 
 PROGRAM = "containerd"
-# Of Kubernetes: by the name of containerd 1, and by those of containerd 2.
+# The Kubernetes plugins, by their name in containerd 1 and their names in containerd 2.
 DISABLED_PLUGINS = [
     "io.containerd.grpc.v1.cri",
     "io.containerd.cri.v1.images",
@@ -34,7 +34,7 @@ def configuration_path(exec_root: str) -> str:
 def configuration(places: Places) -> str:
     """Return the text of containerd's configuration, without settings that docker does not use."""
     at = f"{places.exec_root}/containerd"
-    # a JSON string is a TOML string, for whatever a path may hold
+    # a JSON string is a valid TOML string, for any path
     return f"""version = 2
 root = {json.dumps(f"{places.data_root}/containerd/daemon")}
 state = {json.dumps(f"{at}/daemon")}

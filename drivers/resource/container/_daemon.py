@@ -39,16 +39,16 @@ from ._processes import EngineProcess, EngineProcesses, Role, end_in_order, kill
 from ._settings import Settings, option, settings_of
 from ._storage import leftover_mounts, missing_file_system, moves_with_service
 
-# How long to wait while another service creates its bridge, which takes moments.
+# How long to wait while another service creates its bridge, which is quick.
 NETWORK_LIMIT_S = 30.0
-UNSEEN_S = 2.0  # while a process becomes another program it shows no command line for a moment
+UNSEEN_S = 2.0  # during exec a process briefly has no command line
 END_LIMIT_S = 15.0  # from SIGTERM to SIGKILL, as long as the later agents wait
 KILL_LIMIT_S = 10.0
 KNOCK_LIMIT_S = 5.0
 STEP_S = 0.02
-# Between two looks at all processes, which on a busy node take the processor from what they wait for.
+# The interval between scans of all processes. On a busy node, scans slow down the daemon that we wait for.
 LOOK_EVERY_S = 1.0
-LOG_BYTES_MAX = 5 << 20  # the size at which a log is put aside, as those of the services are
+LOG_BYTES_MAX = 5 << 20  # the size at which the log is rotated, like the services' logs
 
 
 class PrivateDaemon:
@@ -147,8 +147,8 @@ class PrivateDaemon:
         with self._locked(self.places.start_lock):
             if self._answers():
                 if not self.has_containerd():
-                    self._start_containerd(quietly)  # the daemon finds it again by itself
-                return False  # else another container of ours was first
+                    self._start_containerd(quietly)  # the daemon reconnects by itself
+                return False  # another container's start has started the daemon
             self.clear_away("by a docker daemon that is gone")
             try:
                 self._start(quietly)
@@ -208,9 +208,9 @@ class PrivateDaemon:
         self._unmount_leftovers()
         remove_network(self.context, self.places.packet_filter, self._names)
         for path in (self.places.pid_file, self.places.socket):
-            with contextlib.suppress(OSError):  # of a read-only disk: nobody listens there any more
+            with contextlib.suppress(OSError):  # a read-only disk: the stale socket has no listener
                 Path(path).unlink(missing_ok=True)
-        # the numbers in it are of processes that are gone, and may be another's
+        # the folder has pids of dead processes, which may have been reused
         shutil.rmtree(self.places.exec_root, ignore_errors=True)
 
     @contextlib.contextmanager
@@ -218,7 +218,7 @@ class PrivateDaemon:
         with self._locked(self.places.use_lock, fcntl.LOCK_SH):
             yield
 
-    # -- how it is started -----------------------------------------------------------------------
+    # -- start -----------------------------------------------------------------------------------
 
     def _start(self, quietly: bool) -> None:
         self._make(Path(self.places.socket).parent, 0o755)
@@ -237,7 +237,7 @@ class PrivateDaemon:
         if settings.bridge:
             with self._locked(self.places.network_lock, limit_s=NETWORK_LIMIT_S):
                 make_bridge(self.context, self._names, settings.bridge, settings.address)
-        self._spawn(self.argv(settings.arguments), quietly, environment)  # it waits for its containerd itself
+        self._spawn(self.argv(settings.arguments), quietly, environment)  # dockerd waits for containerd
         self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
         self._wait_for("the docker daemon", Role.DAEMON, self._is_ready)
 
@@ -261,7 +261,7 @@ class PrivateDaemon:
             self.context.info(" ".join(argv))
         log = self._open_log()
         try:
-            # setsid ends at once, so that the program is nobody's child whom we would have to wait for
+            # setsid exits at once, so the program is not our child and need not be reaped
             done = subprocess.run(
                 ["setsid", "--fork", *argv],
                 stdin=subprocess.DEVNULL,
@@ -311,7 +311,7 @@ class PrivateDaemon:
                     raise ActionError(f"{name} has ended: {self._last_words()}")
             if boottime() >= deadline:
                 raise ActionError(f"{name} does not answer within start_timeout")
-            time.sleep(STEP_S)  # nothing tells that it listens
+            time.sleep(STEP_S)  # no event tells when the daemon listens
 
     def _make(self, path: Path, mode: int) -> None:
         try:
@@ -342,7 +342,7 @@ class PrivateDaemon:
         reasons = [line for line in lines if _is_reason(line)]
         return f"{(reasons or lines or ['no reason given'])[-1]} ({self.places.log})"
 
-    # -- what it leaves --------------------------------------------------------------------------
+    # -- leftovers -------------------------------------------------------------------------------
 
     def _unmount_leftovers(self) -> None:
         for point in self._leftover_mounts():

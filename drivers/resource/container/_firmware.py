@@ -1,7 +1,7 @@
 """Do the other nodes have a running machine's UEFI variables and TPM state? They are sent when they change.
 
-A note in /run says what each node has received since the machine's start here. Without that note this node
-lacks the current state, and sends nothing at a stop. A node on which the machine runs receives nothing.
+A record in /run says what each node has received since the machine's start here. Without that record this
+node lacks the current state, and sends nothing at a stop. A node on which the machine runs receives nothing.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class FirmwareCopies:
         if all(self._read().get(node) == [digest, ""] for node in others) or not is_current():
             return
         with self.note.open("a", encoding="ascii") as note:
-            fcntl.flock(note, fcntl.LOCK_EX)  # an earlier transfer must not end after this one
+            fcntl.flock(note, fcntl.LOCK_EX)  # an earlier transfer must not finish after this one
             sent = self._read()
             for left, node in zip(range(len(others), 0, -1), sorted(others)):
                 before, why = sent.get(node, ["", ""])

@@ -86,7 +86,7 @@ class Definition:
         try:
             return bool(self.command and container.command) and container.command != self.command_words
         except ActionError:
-            return False  # a new one could not be made
+            return False  # a new container could not be created anyway
 
     def _image_to_name(self, view: View) -> str:
         """Return the configured image, with an id replaced by a tag, which `docker ps` then shows."""

@@ -23,24 +23,25 @@ from typing import Dict, Iterable, Iterator, List, Sequence, Set, Tuple
 from opensvc_hb.agent.resource import ActionError, ResourceContext
 
 ROUTES = Path("/proc/self/net/route")
-# Stands for these programs in the daemon's PATH, see there.
+# The wrapper that stands in for the programs in FILTERS in the daemon's PATH; see that file.
 PACKET_FILTER = Path(__file__).with_name("packet-filter")
 FILTERS = ("iptables", "ip6tables")
 NEIGHBOURS = Path("/proc/sys/net/ipv4/neigh")
-# A client may ask before its container is there. The kernel looks for that every 50 ms then, and not once a
-# second, for 3 s as ever.
+# A client may connect before its container is up. With these settings the kernel repeats its ARP request
+# every 50 ms instead of once a second, for the usual 3 s.
 LOOKS = {"retrans_time_ms": "50", "mcast_solicit": "60"}
 LIMIT_S = 30.0
 BLOCK_BITS = 20
 BRIDGE_BITS = 24
-# In this order; 172.17 is where docker's own networks begin, 172.31 is a cloud's.
+# The private address ranges, in order of preference. Docker's own networks begin at 172.17; a cloud uses
+# 172.31.
 SPACES = (
     tuple(f"172.{second}.0.0/16" for second in range(20, 31)),
     ("192.168.0.0/16",),
     ("10.192.0.0/10",),
     ("198.18.0.0/15",),
 )
-_OF_DOCKER = re.compile(r"br-[0-9a-f]{12}")  # a bridge that docker made for a network of people's
+_OF_DOCKER = re.compile(r"br-[0-9a-f]{12}")  # the bridge of a user-defined docker network
 _OF_THE_KERNEL = ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING")
 
 
@@ -49,8 +50,8 @@ class Names:
     """The names of the bridge and the iptables chains of one service's daemon."""
 
     bridge: str  # an interface's name has room for 15 characters
-    chains: str  # the first word of its chains, whose names have room for 28
-    digest: int  # of the service, for all that must be the same on every node
+    chains: str  # the prefix of the daemon's chains, whose names may have 28 characters
+    digest: int  # a hash of the service's name, for choices that must be the same on every node
 
 
 def names_of(svcname: str, runtime: str) -> Names:
@@ -111,7 +112,7 @@ def make_bridge(context: ResourceContext, names: Names, bridge: str, address: st
         if done.status != 0:
             raise ActionError(f"ip {' '.join(words)}: {' '.join(done.stderr.split())}")
     for name, value in LOOKS.items():
-        with contextlib.suppress(OSError):  # then a container is found a second later
+        with contextlib.suppress(OSError):  # otherwise a container is reached a second later
             (NEIGHBOURS / bridge / name).write_text(value)
 
 
@@ -120,7 +121,7 @@ def filter_environment(folder: Path, names: Names, path: str) -> Dict[str, str]:
     folder.mkdir(parents=True, exist_ok=True)
     for program in FILTERS:
         (folder / program).unlink(missing_ok=True)
-        # /run often forbids programs: a link to one elsewhere is none
+        # /run is often mounted noexec, which does not affect a link to a program elsewhere
         (folder / program).symlink_to(PACKET_FILTER)
     return {"PATH": f"{folder}:{path}", "OPENSVC_DOCKER_PATH": path, "OPENSVC_DOCKER_CHAINS": names.chains}
 

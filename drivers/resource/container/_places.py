@@ -16,7 +16,7 @@ from opensvc_hb.agent.resource import ResourceContext, container_notes
 from opensvc_hb.linux.docker_api import is_listening, socket_path_excess
 
 _SOCKET = "docker.sock"
-_LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # of those that the daemon makes below its exec root
+_LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # the longest socket path below the exec root
 
 
 @dataclass(frozen=True)
@@ -26,12 +26,12 @@ class Places:
     socket: str
     pid_file: str
     data_root: str  # images and containers; on a file system of the service
-    exec_root: str  # the daemon's sockets and mounts, which end with the node's life
+    exec_root: str  # the daemon's sockets and mounts; gone after a reboot
     log: str
-    start_lock: str  # held while the daemon is started or ended
+    start_lock: str  # held while the daemon is started or stopped
     use_lock: str  # held, shared, while a container is being started
-    network_lock: str  # one for all private daemons of the node, held while one looks for free addresses
-    notes: Path  # see `container_notes`
+    network_lock: str  # shared by the node's private daemons; held while one picks a free address range
+    notes: Path  # the folder of container records: see `container_notes`
 
     @property
     def settings(self) -> Path:

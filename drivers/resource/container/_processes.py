@@ -19,7 +19,7 @@ from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.processes import Process, boottime, list_processes, signal_process
 
 PROC = Path("/proc")
-LOOK_EVERY_S = 0.05  # the kernel tells nobody that a stranger's child has ended
+LOOK_EVERY_S = 0.05  # the kernel sends no event when a process that is not our child exits
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -50,11 +50,11 @@ class EngineProcesses:
         if exec_root:
             self._marks[f"{exec_root}/containerd/containerd.sock"] = Role.SHIM
             self._marks[f"{exec_root}/containerd/containerd.toml"] = Role.CONTAINERD
-        # the daemon's directory for sockets and such, no other daemon's; "" for a daemon that is not the
-        # service's own, of which only its containers count
+        # the daemon's private directory for sockets and state; "" if the daemon is not the service's own, so
+        # that only its containers count
         self._exec_root = exec_root
-        self._pid_file = pid_file  # the daemon's; stands in its command line
-        self._container_ids = container_ids  # of the containers that were started for the service
+        self._pid_file = pid_file  # identifies the daemon in its command line
+        self._container_ids = container_ids  # the containers that were started for the service
 
     def find(self) -> Tuple[EngineProcess, ...]:
         """Return the living processes in the order in which they are to be killed."""
@@ -79,7 +79,7 @@ class EngineProcesses:
     def _role(self, pid: int) -> Optional[Role]:
         arguments = _command_line(pid).decode(errors="surrogateescape").split("\0")
         if self._exec_root and self._exec_root in arguments and self._pid_file in arguments:
-            return Role.DAEMON  # first: it is told where its containerd listens
+            return Role.DAEMON  # checked first: its arguments also name containerd's socket
         for argument in arguments:
             role = self._marks.get(argument)
             if role is not None:

@@ -62,7 +62,7 @@ _REFUSED: Mapping[str, str] = {
     "--help": "it makes no container",
 }
 
-# What says where run's own terminal goes: a container that is made has none yet.
+# Options about the terminal of `docker run`, which `docker create` does not accept.
 _OF_RUN_ALONE = frozenset(["--detach", "--detach-keys", "--sig-proxy", "--attach"])
 
 
@@ -70,8 +70,9 @@ _OF_RUN_ALONE = frozenset(["--detach", "--detach-keys", "--sig-proxy", "--attach
 class RunOptions:
     """The options of one container."""
 
-    words: Tuple[str, ...] = ()  # for `docker create`, one option a word, in the order given
-    # that was asked for and is left out, "" for none: when a container starts is the cluster's decision
+    words: Tuple[str, ...] = ()  # for `docker create`, one option per item, in the given order
+    # the policy in `run_args`, "" for none. It is dropped, because the cluster decides when a container
+    # starts.
     restart_policy: str = ""
 
 

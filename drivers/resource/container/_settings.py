@@ -31,7 +31,7 @@ _WORDS = """
 """
 _FOR_ANY_DAEMON = frozenset(_WORDS.split())
 _OF_THE_SERVICE = ("containerd", "data-root", "exec-root", "graph", "hosts", "pidfile")
-# Options that have another name in the file, where it is not theirs with an s.
+# Options whose key in daemon.json is not simply the option's name, with or without a final s.
 _KEYS = {
     "add-runtime": "runtimes",
     "http-proxy": "proxies",
@@ -50,9 +50,9 @@ class Settings:
 
     arguments: Tuple[str, ...]
     file: Mapping[str, Any]
-    bridge: str  # to be made unless there is one of this name; "" for none
-    address: str = ""  # of that bridge, with its mask; "" for a free one
-    remark: str = ""  # what is wrong and keeps nothing from starting, "" for nothing
+    bridge: str  # created unless it exists; "" for none
+    address: str = ""  # the bridge's address with its mask; "" to pick a free one
+    remark: str = ""  # a problem that does not prevent the start; "" for none
 
     @property
     def uses_packet_filter(self) -> bool:

@@ -12,7 +12,8 @@ from opensvc_hb.linux.mounts import read_mounts
 
 from ._places import Places
 
-# Of the data directory: where a docker daemon mounts for its containers, by every storage driver.
+# The folders of the data directory in which a docker daemon mounts for its containers, with any storage
+# driver.
 FOLDERS_WITH_MOUNTS = (
     *("overlay2", "overlay", "fuse-overlayfs", "aufs", "btrfs", "devicemapper", "zfs", "vfs"),
     *("containers", "containerd", "plugins", "rootfs", "buildkit", "volumes"),

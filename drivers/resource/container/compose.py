@@ -55,7 +55,7 @@ class Project(Containers):
         super().__init__([Holding(HoldingKind.PROJECT, compose.project)], context.run, compose.socket)
         self.name = compose.project
         self.compose = compose
-        self.services: Optional[Collection[str]] = None  # those that a start runs, once compose was asked
+        self.services: Optional[Collection[str]] = None  # the services to start; None until read
         self._context = context
 
     def _counts(self, container: Container) -> bool:
@@ -177,7 +177,8 @@ class ComposeProject(ExternallyManagedResource):
         self.thing.services = None
         status = super().status()
         if status is Status.DOWN and self.thing.has_failed and self.messages:
-            # One runs and one has failed. Only then compose is asked: the failed one may be a leftover.
+            # One container runs and one has failed. Only then is compose queried: the failed one may be a
+            # leftover.
             with contextlib.suppress(ActionError):
                 self.thing.read_services()
                 self.messages.clear()

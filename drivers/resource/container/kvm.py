@@ -47,14 +47,15 @@ from ._firmware import FirmwareCopies
 
 ASK_LIMIT_S = 4.0
 ORDER_LIMIT_S = 60.0
-SEND_LIMIT_S = 10.0  # for the firmware files, to all nodes
-# As `virsh domstate` says them.
+SEND_LIMIT_S = 10.0  # time limit to send the firmware files to all nodes
+# The states as `virsh domstate` prints them.
 _STATES = {
     **dict.fromkeys(("running", "idle", "blocked", "paused", "pmsuspended", "in shutdown"), ReportedState.UP),
     **dict.fromkeys(("shut off", "crashed"), ReportedState.DOWN),
 }
-_TOLD = re.compile(r"([a-z ]*?)(?: \((.*)\))?")  # what it says with `--reason`
-# Why a machine is off that was moved away; libvirt's daemon forgets the reason when it is restarted.
+_TOLD = re.compile(r"([a-z ]*?)(?: \((.*)\))?")  # the output of `virsh domstate --reason`
+# The reasons that a migrated machine may be off for; libvirt's daemon forgets the reason when it is
+# restarted.
 _MAY_RUN_ELSEWHERE = ("migrated", "unknown", "")
 _LIST = ("list", "--all", "--uuid", "--name")
 _NO_MACHINE = "00000000-0000-0000-0000-000000000000"
@@ -80,7 +81,7 @@ class Machine(ExternallyManaged):
         self.boots_with_node = top / f"etc/libvirt/qemu/autostart/{name}.xml"
         self.saved = top / f"var/lib/libvirt/qemu/save/{name}.save"
         self.is_off = False
-        self.reason = ""  # why it is in its state, as libvirt says
+        self.reason = ""  # libvirt's reason for the machine's state
 
     @property
     def called(self) -> str:
@@ -108,7 +109,8 @@ class Machine(ExternallyManaged):
         state, self.reason = found.groups("") if found is not None else (told.stdout.strip(), "")
         self.is_off = state == "shut off"
         if self.is_off and self.reason not in _MAY_RUN_ELSEWHERE and not self.processes():
-            # It has ended here, perhaps without a stop. Libvirt forgets that when it is restarted.
+            # The machine has stopped here, perhaps without our stop. Libvirt forgets that when it is
+            # restarted.
             with contextlib.suppress(OSError):
                 self.note(is_here=False)
         if told.status == 0:
@@ -273,7 +275,7 @@ class KvmMachine(ExternallyManagedResource):
             data = self.thing.definition.read_bytes()
             aside = self._copy.with_suffix(".new")
             descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
-            with os.fdopen(descriptor, "wb") as file:  # it may hold passwords
+            with os.fdopen(descriptor, "wb") as file:  # the definition may contain passwords
                 file.write(data)
             aside.replace(self._copy)
 

@@ -49,7 +49,7 @@ from ._run_options import image_name, with_blanks, without_values
 
 ASK_LIMIT_S = 5.0
 ORDER_LIMIT_S = 60.0
-STOPPED_IN_S = 45  # then podman kills a container that it would else restart
+STOPPED_IN_S = 45  # the grace period of `podman stop`, for a container with a restart policy
 _RUNS = ("running", "paused", "stopping")
 _CAN_START = ("configured", "created", "initialized", "exited", "stopped")
 _SWITCHES = re.compile(r"-[ditP]+")
@@ -79,9 +79,9 @@ def variables(text: str) -> Tuple[str, ...]:
 
 
 class Container(ExternallyManaged):
-    """A container as `podman create` gets it: options, then words."""
+    """A container as `podman create` gets it: options, then the image and its command."""
 
-    order_again_s = 30.0  # a program that is told twice may end without saving
+    order_again_s = 30.0  # a program that is signalled twice may exit without saving
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class Container(ExternallyManaged):
         self._context = context
         self._notes = container_notes(context.runtime, context.svcname)
         self._id = ""
-        self.restarts = ""  # why podman would start it again by itself, as the last look found it; "" for not
+        self.restarts = ""  # a warning if the last inspect found a restart policy, else ""
 
     def look(self) -> Mapping[str, Any]:
         """Return podman's record of the container, {} if there is none; raises ActionError."""
@@ -109,7 +109,7 @@ class Container(ExternallyManaged):
         try:
             found: Mapping[str, Any] = json.loads(told.stdout)[0]
             if found["Name"] != self.name:
-                return {}  # podman takes a name for the beginning of an id, too
+                return {}  # podman also matches a name against the beginning of an id
             self._id = str(found["Id"])
             self.restarts = _restarts(found)
         except (LookupError, TypeError, ValueError):
@@ -146,7 +146,7 @@ class Container(ExternallyManaged):
         why = "rm = true" if self._is_brief else ""
         if found and _state(found) not in _CAN_START:
             why = f"podman calls it {_state(found)}"
-            # where its watcher was killed the first removal fails, and the second one does not
+            # if its monitor process was killed, the first removal fails and the second one succeeds
             self._context.run(["podman", "rm", "--force", self.name], ORDER_LIMIT_S)
         elif found and _labels(found).get(LABEL, self._digest) != self._digest:
             why = "its section has changed"
@@ -165,7 +165,7 @@ class Container(ExternallyManaged):
     def order_stop(self) -> None:
         """Send the stop signal; with a restart policy use `podman stop`, which prevents a restart."""
         found = self.look()
-        if _state(found) == "paused":  # it would never hear of it
+        if _state(found) == "paused":  # a paused container would not get the signal
             self._context.run(["podman", "unpause", self.name], ORDER_LIMIT_S)
         signal = str(found.get("Config", {}).get("StopSignal") or "TERM")
         words = ("stop", "--time", str(STOPPED_IN_S)) if self.restarts else ("kill", "--signal", signal)
@@ -193,7 +193,7 @@ class Container(ExternallyManaged):
 
 
 _NETWORK = "Its network: host, none, or container#N to share another one's; by default podman's."
-# By keyword: podman's option, and what it does.
+# By keyword: podman's option, and the help text.
 _OPTIONS: Mapping[str, Tuple[str, str]] = {
     "hostname": ("hostname", "The host name in the container."),
     "entrypoint": ("entrypoint", "The program in the container; command has its arguments."),

@@ -10,7 +10,7 @@ from typing import Dict, List, Mapping, NamedTuple, Optional, Tuple
 
 LOOK_TIMEOUT_S = 10.0
 WHOLE, OLD, UNTOLD = "UpToDate", "Outdated", "DUnknown"
-ALONE = "StandAlone"  # it gives the connection up until a person has it connect
+ALONE = "StandAlone"  # DRBD stays disconnected until an operator reconnects it
 CONNECTED = "Connected"
 _OF_DISK: Mapping[str, str] = {
     OLD: "its data here are old",
@@ -22,12 +22,11 @@ _OF_DISK: Mapping[str, str] = {
 
 
 class Volume(NamedTuple):
-    """A volume of a resource, seen from here.
+    """A volume of a resource, seen from this node.
 
-    Args:
-        disk: the state of this node's copy; peer_disk: of the other node's.
-        replication: what is going on between the two.
-        missing: the share of this disk that only one of the two has; None: not told.
+    `disk` is the state of this node's copy, `peer_disk` that of the other node's, and `replication` the state
+    of the replication between them. `out_of_sync` is the fraction of the disk that only one copy has; None if
+    it is not reported.
     """
 
     disk: str

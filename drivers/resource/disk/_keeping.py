@@ -12,7 +12,7 @@ from typing import Callable, Dict, Iterable, Mapping, NamedTuple, Sequence
 from ._reserved_in import Shown
 from ._scsi_disks import ScsiDisk
 
-# So many changes this node itself may make between two looks, by each path: a status, and the end.
+# How many changes this node itself may make between two polls, on each path: a status, and the release.
 OWN_CHANGES = 3
 
 Ask = Callable[[str], Shown]
@@ -32,12 +32,13 @@ class Keeping:
         self, key: int, others: Mapping[int, str], owner: Callable[[int], str], was_had: bool, ask: Ask
     ) -> None:
         self._key = key
-        self._others = others  # the names of other nodes by their keys, as far as these are known
+        self._others = others  # the names of other nodes by their keys, where known
         self._owner = owner
-        # they were reserved before the first look; else what another node has was never ours
+        # True if we had reserved the disks before the first poll; otherwise another node's disk was never
+        # ours
         self._was_had = was_had
         self._ask = ask
-        self._generations: Dict[str, int] = {}  # by disk, as of the last look at which it had our key
+        self._generations: Dict[str, int] = {}  # by disk, at the last poll that found our key
         self._has_seen_key = False
 
     def forget_names(self) -> None:

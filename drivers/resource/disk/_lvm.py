@@ -1,7 +1,7 @@
-"""What does LVM say of a volume group: is it there, whose tags has it, is it active, on which disks?
+"""What does LVM report of a volume group: does it exist, which tags has it, is it active, on which disks?
 
-Answers come from LVM's JSON reports, with settings of our own since lvm.conf changes how they look; what is
-active although no report can be had, from sysfs.
+Answers come from LVM's JSON reports, with settings of our own, since lvm.conf changes their format. If LVM
+gives no report, sysfs still shows the active volumes.
 
 Source: lvmreport(7), lvm.conf(5); lvm(8) for the names of device-mapper devices.
 """
@@ -18,10 +18,10 @@ from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContex
 from opensvc_hb.linux.holdings import volume_group as group_with
 from opensvc_hb.linux.kernel_files import text_of
 
-# A report reads the labels of all disks; one that hangs must not hold a status for long.
+# A report reads the labels of all disks; a hung disk must not delay a status for long.
 REPORT_TIMEOUT_S = 10.0
 ABSENT_STATUS = 5  # exit status of a report on a volume group that LVM does not find, and of other errors
-MISSING_DISK = "[unknown]"  # the name in a report of a physical volume that is not there
+MISSING_DISK = "[unknown]"  # a report's name for a missing physical volume
 
 LIST_SEPARATOR = ","
 # Settings of lvm.conf that change a report in JSON: values, fields that are left out, text between them.
@@ -31,7 +31,8 @@ REPORT_SETTINGS = (
     'two_word_unknown_device=0 } log { command_names=0 prefix="" report_command_log=0 verbose=0 }'
 )
 ALL_DEVICES = "devices { use_devicesfile=0 }"
-# In a folder of systemd's: where an LVM has it, it activates at boot what events would have.
+# Relative to a systemd folder. If LVM has this generator, it activates at boot what events would have
+# activated.
 GENERATOR = "system-generators/lvm2-activation-generator"
 
 Row = Mapping[str, str]
@@ -51,11 +52,11 @@ class VolumeGroup:
     """A volume group as LVM reports it."""
 
     name: str
-    tags: Tuple[str, ...]  # without the sign `@`, as LVM keeps them
-    missing_count: int  # physical volumes that are not there
+    tags: Tuple[str, ...]  # without the `@`, as LVM stores them
+    missing_count: int  # the number of missing physical volumes
     is_exported: bool
-    activates_itself: bool  # its own property lets the system activate it, at boot or when its disks appear
-    has_property: bool  # its LVM knows that property, from 2.03.12 on
+    activates_itself: bool  # its autoactivation property: activated at boot, or when its disks appear
+    has_property: bool  # this LVM has the autoactivation property (since 2.03.12)
     volumes: Tuple[LogicalVolume, ...]
 
     @property
@@ -122,7 +123,7 @@ def hidden_disks(context: ResourceContext, name: str) -> Tuple[str, ...]:
         seen = disks_of_group(context, name)
         return tuple(disk for disk in disks_of_group(context, name, ALL_DEVICES) if disk not in seen)
     except ActionError:
-        return ()  # only a hint, and what went wrong has been told by the question before
+        return ()  # only a hint; the previous query has reported the error
 
 
 def scanned_disks(context: ResourceContext) -> Tuple[str, ...]:
@@ -220,7 +221,7 @@ def _reason(result: CommandResult) -> str:
     lines: List[str] = [line for line in dict.fromkeys(stripped) if line]
     errors = [line for line in lines if not line.startswith("WARNING:")] or lines
     text = " ".join(errors) or f"exit status {result.status}"
-    # a group tied to one host is no group that moves
+    # a group with a system ID is tied to one host, and cannot move
     remedy = " Run vgchange --systemid '' on the host that owns it." if " system ID " in text else ""
     return f"{result.argv[0]}: {text}{remedy}"
 

@@ -24,10 +24,11 @@ from .._commands import attempt
 from ._scsi_disks import ScsiDisk
 
 COMMAND_TIMEOUT_S = 10.0
-# Exit status: the disk has something to tell first, such as that a registration was preempted.
+# Exit status: the disk has an event to report first, such as a preempted registration.
 UNIT_ATTENTION = 6
 CONFLICT = 24  # exit status: refused to a port that is not registered, or not under this key
-# A disk tells each such thing once; one that goes on is broken. So often its two answers may disagree.
+# The limit of retries after a Unit Attention, which a healthy disk reports once, or when its two answers
+# disagree.
 ATTENTION_COUNT = 5
 OUR_TYPE = "5"
 OUR_TYPE_TEXT = "write exclusive, registrants only"
@@ -50,9 +51,9 @@ class PathView:
     path: str
     keys: Tuple[int, ...] = ()  # one for each registered path of each node
     holder: Optional[int] = None  # the key of the reservation; None when there is none
-    is_our_type: bool = False  # whether that is of the kind that we take
-    is_registered: bool = False  # whether this node is, by the port that this path has today
-    problem: str = ""  # why the path does not tell; "" when it does
+    is_our_type: bool = False  # whether the reservation is of the type that we use
+    is_registered: bool = False  # whether this node is registered through this path's current port
+    problem: str = ""  # why the path does not answer; "" if it does
 
 
 @dataclass(frozen=True)
@@ -135,8 +136,8 @@ class Reservations:
 
     context: ResourceContext
     key: int
-    names: Mapping[int, str]  # nodes by key, to tell whose a key is
-    abort: bool  # preempt-abort rather than preempt: what the other node has under way is dropped
+    names: Mapping[int, str]  # node names by key, for messages
+    abort: bool  # use preempt-abort, which also drops the other node's pending commands
 
     def owner(self, key: int) -> str:
         return f"{self.names.get(key, 'an unknown node')} (key {key_text(key)})"
@@ -153,7 +154,7 @@ class Reservations:
         result = self._asked([*argv, view.answering[0].path])
         if result.status == 0 and not knows_our_type(result.stdout):
             return f"{disk.device} does not know reservations of the kind {OUR_TYPE_TEXT}"
-        return ""  # an older disk need not tell
+        return ""  # an older disk may not report its capabilities
 
     def take(self, disk: ScsiDisk, before: DiskView, register: bool) -> None:
         """Register, then reserve or preempt; raises ActionError unless only this node can then write.

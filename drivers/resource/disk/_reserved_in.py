@@ -21,10 +21,10 @@ ANSWER_BYTES = 8192
 SENSE_BYTES = 64
 GOOD, CHECK_CONDITION = 0x00, 0x02
 UNIT_ATTENTION = 6
-TRIES = 5  # a disk tells each unit attention once, and two answers may be of different moments
+TRIES = 5  # a disk reports each unit attention once, and two replies may be of different generations
 LIMIT_S = 5.0
 
-Ask = Callable[[str, int], bytes]  # device and question, to the answer; raises OSError
+Ask = Callable[[str, int], bytes]  # (device, service action) to the reply; raises OSError
 
 
 class SgIo(ctypes.Structure):

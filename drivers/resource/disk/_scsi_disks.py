@@ -14,7 +14,7 @@ from typing import Callable, Iterable, Iterator, List, Set, Tuple
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
-MULTIPATH = "mpath-"  # how the uuid of a multipath device begins
+MULTIPATH = "mpath-"  # the prefix of a multipath device's uuid
 
 
 @dataclass(frozen=True)
@@ -22,8 +22,8 @@ class ScsiDisk:
     """A disk that takes reservations."""
 
     device: str  # its device node, such as /dev/sda or /dev/mapper/mpatha
-    name: str  # the kernel's name of it: sda, dm-3
-    paths: Tuple[str, ...]  # the device nodes that lead to it; of a plain disk itself
+    name: str  # its kernel name: sda, dm-3
+    paths: Tuple[str, ...]  # the device nodes of its paths; for a plain disk only its own
     is_multipath: bool = False
 
 

@@ -34,12 +34,13 @@ from ._drbd_settings import at_boot, objections, question
 from ._lvm import scanned_disks
 
 CHANGE_TIMEOUT_S = 60.0
-# After a boot a copy may be old until both have met: the other node is waited for, if it is there.
+# After a boot a copy may count as outdated until both nodes have connected: wait this long for the other
+# node.
 CONNECT_S = 5.0
 PROMOTE_S = 30.0
-TAKE_UP_AGAIN_S = 30.0  # after a boot in which the disk below came late, or the machine was slow
+TAKE_UP_AGAIN_S = 30.0  # retry interval, for a boot in which the backing disk came late or was slow
 DEMOTE_COUNT = 5
-NO_DATA = 17  # the status of `drbdadm primary` without a whole copy: trying again is useless
+NO_DATA = 17  # `drbdadm primary` found no up-to-date copy: a retry is useless
 _OF_THE_MAKING = ("disk", "addr", "port", "network", "max_peers")
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
@@ -71,9 +72,9 @@ class DiskDrbd(Resource):
         *(scoped(name, "Not used here; the agents create the resource with it.") for name in _OF_THE_MAKING),
     )
 
-    # Between two tries to become primary; twice as long between two to give that back.
+    # The pause between attempts to become primary; twice as long between attempts to become secondary.
     retry_s: ClassVar[float] = 0.5
-    top: ClassVar[str] = "/"  # where /sys and /dev are
+    top: ClassVar[str] = "/"  # the root of /sys and /dev
     _again_at: float = 0.0  # when `take_up` may try again
 
     @property
@@ -189,7 +190,7 @@ class DiskDrbd(Resource):
             mark.touch()
             return
         self._again_at = time.monotonic() + TAKE_UP_AGAIN_S
-        with contextlib.suppress(ActionError):  # what is lacking then is told by the look, with what to type
+        with contextlib.suppress(ActionError):  # the next query reports the problem, and its remedy
             self.context.run(["systemctl", "start", f"drbd@{self.name}.target"], CHANGE_TIMEOUT_S)
 
     def give_up(self) -> None:

@@ -114,7 +114,7 @@ class DiskLoop(Resource):
         unmounting.unmount(table, mounted, siblings)
         for device in devices:
             must(self.context, ["losetup", "-d", device], self.context.limit_s("stop"))
-        # losetup succeeds on a device in use: the kernel then releases it at its last user's end
+        # losetup succeeds on a device in use: the kernel releases it when its last user closes it
         left = self._left()
         if left:
             raise ActionError(f"{', '.join(left)} is still in use")

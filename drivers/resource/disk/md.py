@@ -32,10 +32,10 @@ from .._reserved import must_be_reserved
 
 LOOK_TIMEOUT_S = 30.0
 STOP_COUNT = 5  # udev, or the last user, may still have the device open
-NAME_CHARS = 16  # of the UUID, in the name by which mdadm knows the array
+NAME_CHARS = 16  # how many characters of the UUID go into the array's name for mdadm
 _UUID = re.compile(r"[0-9a-f]{8}(:[0-9a-f]{8}){3}")
 _GONE = ("", "clear")
-# The last one until something is written.
+# The states of a running array; it is `read-auto` until the first write.
 _RUNS = frozenset({"clean", "active", "active-idle", "write-pending", "read-auto"})
 
 
@@ -72,7 +72,7 @@ class DiskMd(Resource):
     sys_path: ClassVar[Path] = Path("/sys")
     dev_path: ClassVar[Path] = Path("/dev")
     configuration: ClassVar[Tuple[Path, ...]] = (Path("/etc/mdadm/mdadm.conf"), Path("/etc/mdadm.conf"))
-    retry_s: ClassVar[float] = 1.0  # between two tries to stop it, and two looks for its name
+    retry_s: ClassVar[float] = 1.0  # the pause between attempts to stop the array, or to find its name
 
     @property
     def uuid(self) -> str:

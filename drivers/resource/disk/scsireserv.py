@@ -42,10 +42,10 @@ class DiskScsireserv(Resource):
 
     sys_path: ClassVar[Path] = Path("/sys")
     tools_path: ClassVar[str] = SYSTEM_PATH
-    # Disks that are gone are looked for so often: that may take a program of LVM's.
+    # The interval between searches for vanished disks, which may run a program of LVM's.
     find_again_s: ClassVar[float] = 10.0
 
-    found_none: bool = False  # there was no disk when it was started: `must_be_reserved` looks again
+    found_none: bool = False  # no disk existed at the start: `require_reservation` retries
     _found: Optional[FoundDisks] = None
 
     @staticmethod
@@ -108,7 +108,7 @@ class DiskScsireserv(Resource):
             )
         self.found_none = not found.disks
         if self.found_none:
-            self.activated = None  # a disk may come: then a rollback gives it back
+            self.activated = None  # a disk may appear later: a rollback must then release it
             return
         reservations = self._reservations()
         taken: List[ScsiDisk] = []
@@ -282,7 +282,7 @@ class DiskScsireserv(Resource):
         in_use = claimed_above(disk, self.sys_path, self.is_in_use)
         is_kept = view.is_registered and (view.holder != self.key or view.is_held_by(self.key))
         if in_use and not is_kept:
-            # another node may have had the disk meanwhile
+            # another node may have written to the disk since
             raise ActionError(
                 f"{disk.device} is in use on this node ({', '.join(in_use)}) without its reservation: "
                 "stop the service here first"

@@ -61,7 +61,7 @@ class DiskVg(Resource):
     )
 
     sys_path: ClassVar[Path] = Path("/sys")
-    retry_s: ClassVar[float] = 1.0  # between two tries to deactivate
+    retry_s: ClassVar[float] = 1.0  # the pause between attempts to deactivate
     tools_path: ClassVar[str] = SYSTEM_PATH
     systemd_paths: ClassVar[Tuple[Path, ...]] = (Path("/usr/lib/systemd"), Path("/lib/systemd"))
 
@@ -290,7 +290,7 @@ class DiskVg(Resource):
                 for name in left
             ]
             before, left = left, lvm.active_devices(self.name, self.sys_path)
-            if len(left) == len(before):  # one that lies below another one goes in the next round
+            if len(left) == len(before):  # a volume below another one is removed in the next round
                 why = " ".join(" ".join(answer.stderr.split()) for answer in answers)
                 raise ActionError(f"{lost}: {', '.join(left)}: {why}")
 

@@ -62,7 +62,7 @@ class DiskZpool(Resource):
     )
 
     proc_path: ClassVar[Path] = Path("/proc")
-    retry_s: ClassVar[float] = 1.0  # between two tries to export
+    retry_s: ClassVar[float] = 1.0  # the pause between attempts to export
 
     @property
     def name(self) -> str:

@@ -15,7 +15,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import unescaped
 
 ENABLED_IN = ("etc/systemd/system", "run/systemd/system")
-# An earlier one's unit takes the place of a later one's. What is made of fstab lies elsewhere.
+# The unit directories, in order of precedence. The units that are generated from fstab are elsewhere.
 UNITS_IN = (*ENABLED_IN, "usr/local/lib/systemd/system", "usr/lib/systemd/system")
 AUTOMOUNT = "x-systemd.automount"
 

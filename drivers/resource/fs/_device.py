@@ -26,11 +26,11 @@ from ..disk._scsi_disks import is_claimed
 from ._at_boot import system_mounts
 from ._file_system import ANSWER_TIMEOUT_S, FileSystem
 
-KNOWN_S = 5.0  # a label is looked up again after this time: without udev that reads every disk of the node
+KNOWN_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
 APPEAR_STEP_S = 0.05
 SILENCE_STEP_S = 0.1
 LOOP_MAJOR = "7:"
-# What a mount point answers whose file system was shut down, or lost its device for good.
+# The errors of a mount point whose file system was shut down, or has lost its device for good.
 GONE = ("Input/output error", "No such device", "Transport endpoint is not connected")
 
 
@@ -51,16 +51,16 @@ def mapper_name(device: str) -> str:
 class DeviceFileSystem(FileSystem):
     """A file system on a block device, or in an image file through a loop device."""
 
-    # How long udev may take to make the node of a device that the service has just brought up.
+    # How long udev may take to create the node of a device that the service has just brought up.
     appear_s: ClassVar[float] = 5.0
-    # A disk that has requests to do and ends none of them for so long does not answer.
+    # A disk with pending requests that completes none for this long counts as hung.
     silence_s: ClassVar[float] = 5.0
-    # Several disks with one name are copies, and no parts of one file system.
+    # True if several disks with the same name are clones, and not parts of one file system.
     is_one_disk: ClassVar[bool] = True
     # `is_given_up` detects that the kernel has shut the file system down; otherwise `stat` probes its root.
     tells_shutdown: ClassVar[bool] = True
 
-    # The devices of a label, and until when they are taken for known.
+    # The cache of a label's devices: when it expires, and the devices.
     _looked_up: Tuple[float, Tuple[str, ...]] = (0.0, ())
 
     def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
@@ -68,7 +68,7 @@ class DeviceFileSystem(FileSystem):
         path = self.device_path()
         number = number_of(path)
         if path is None or number is None:
-            # the device node is gone, the mount may be there still
+            # the device node is gone, but the mount may still exist
             return lambda mount: mount.source in (self.dev, mapper_name(self.dev))
         known = {number: True}
 
@@ -113,7 +113,7 @@ class DeviceFileSystem(FileSystem):
         super().stop()
         if self._claimed():
             self._end_claims(before)
-        still_held(self._going_loops)  # else the file system that has the image could not be unmounted
+        still_held(self._going_loops)  # or the image's file system could not be unmounted
 
     def _going_loops(self) -> List[str]:
         """Return the image's loop devices that go with their last reader, such as udev."""

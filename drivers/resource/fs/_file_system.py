@@ -44,7 +44,7 @@ from ..share._exports import ETAB
 from ._unmounting import Unmounting
 
 ANSWER_TIMEOUT_S = 5.0
-ROUNDS_MAX = 3  # a stop looks again for what was mounted meanwhile, so many times
+ROUNDS_MAX = 3  # how often a stop rechecks for mounts that appeared during the unmount
 
 _OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,])+""")  # a quoted value may contain commas
 _TAGS = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
@@ -134,14 +134,14 @@ class FileSystem(Resource):
 
     proc_path: ClassVar[Path] = Path("/proc")
     sys_path: ClassVar[Path] = Path("/sys")
-    machine_path: ClassVar[Path] = Path("/")  # where the system's own files are
+    machine_path: ClassVar[Path] = Path("/")  # the root of the system's configuration files
     etab: ClassVar[Path] = ETAB
-    # How long a process that keeps the mount busy has to end after each signal.
+    # How long a process that keeps the mount busy has to exit after each signal.
     grace_s: ClassVar[float] = 5.0
-    is_shared: ClassVar[bool] = False  # others may have the same mounted elsewhere, by their own right
-    # Programs without which it cannot be mounted, each with the package that has it.
+    is_shared: ClassVar[bool] = False  # others may legitimately mount the same source elsewhere
+    # The programs that a mount needs, each with its package.
     needs: ClassVar[Tuple[Tuple[str, str], ...]] = ()
-    _begun: Optional[Callable[[], None]] = None  # ends a start that has begun
+    _begun: Optional[Callable[[], None]] = None  # completes the start that `begin` launched
 
     @property
     def label(self) -> str:
@@ -284,7 +284,7 @@ class FileSystem(Resource):
                 if mount.mount_point != own[-1].mount_point:
                     self.context.warning(f"{self.dev} is mounted on {mount.mount_point}, too")
             if self.is_shared and len(on_top_first(table, own)) > len(own):
-                # what is mounted on it is seen on the other places, too, and must stay there
+                # its submounts propagate to the other mount points, and must stay there
                 argv = ["mount", "--make-rprivate", own[-1].mount_point]
                 must(self.context, argv, self.context.limit_s("stop"))
             unmounting.unmount(table, own, siblings_of(self.context, self.rid, table))
@@ -348,7 +348,7 @@ class FileSystem(Resource):
             return
         self.context.info(f"create missing mountpoint {self.mnt}")
         try:
-            # where it is a symbolic link, the link's end is what is missing
+            # if the mount point is a symbolic link, create the link's target
             Path(os.path.realpath(path)).mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise ActionError(f"cannot create the mount point {self.mnt}: {error.strerror}") from error
@@ -358,7 +358,7 @@ class FileSystem(Resource):
         try:
             known = (self.proc_path / "filesystems").read_text().split()
         except OSError:
-            return True  # nobody can tell
+            return True  # unknown, so no warning
         if kind in (*known, "none", "auto") or installed(f"mount.{kind}"):
             return True
         try:

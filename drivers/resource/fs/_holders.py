@@ -25,10 +25,10 @@ from opensvc_hb.linux.processes import with_ancestors
 
 LINKS = ("cwd", "root", "exe")
 
-Holds = Callable[[Path], bool]  # tells of a process, by its folder in procfs, whether it is in the way
+Holds = Callable[[Path], bool]  # tells whether a process, given by its /proc folder, blocks the unmount
 
 _AT_FDCWD = -100
-_AT_STATX_DONT_SYNC = 0x4000  # answer from memory: a file of a server that is gone would keep us waiting
+_AT_STATX_DONT_SYNC = 0x4000  # use cached data: a file on a dead server would block
 _STATX_BYTES = 256
 _STATX_DEVICE = struct.Struct("=II")
 _STATX_DEVICE_AT = 136  # Source: statx(2), linux/stat.h: stx_dev_major, stx_dev_minor
@@ -99,7 +99,7 @@ def end_holders(
             with contextlib.suppress(ProcessLookupError):
                 descriptor = os.pidfd_open(holder.pid)
                 opened.callback(os.close, descriptor)
-                if holds(proc / str(holder.pid)):  # else its number is another's by now
+                if holds(proc / str(holder.pid)):  # otherwise the pid has been reused
                     running.append(descriptor)
         send(running, number)
         left_after(running, grace_s)

@@ -39,7 +39,7 @@ def other_namespaces(proc: Path) -> Tuple[Namespace, ...]:
         try:
             text = (proc / str(pid) / "mountinfo").read_text(errors="surrogateescape")
         except OSError:
-            continue  # it has ended
+            continue  # the process has exited
         found.append(Namespace(pid, number, parse_mountinfo(text)))
     return tuple(found)
 

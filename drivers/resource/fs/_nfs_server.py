@@ -49,7 +49,7 @@ class NfsServer:
                     continue
                 name = (client / "info").read_text(errors="replace")
             except OSError:
-                continue  # it has gone
+                continue  # the client is gone
             found = True
             address = next((line for line in name.splitlines() if line.startswith("address:")), client.name)
             self._context.warning(f"an NFS client has files open on {mount.mount_point}: {address}")

@@ -12,11 +12,11 @@ import struct
 import threading
 from typing import List, NamedTuple, Optional
 
-# A disk that is well answers within some milliseconds, one that has slept in its own time.
+# A healthy disk answers within milliseconds; a disk in standby may take much longer.
 ANSWERS_WITHIN_S = 0.5
 _AT, _BYTES, _MAGIC = 1024, 1024, 0xEF53
-_COUNTS = struct.Struct("<HhHH")  # at 0x34: mounted since the last check, at most, magic, state
-_CHECKS = struct.Struct("<II")  # at 0x40: last check, and seconds between two
+_COUNTS = struct.Struct("<HhHH")  # at 0x34: mounts since the last check, their limit, magic, state
+_CHECKS = struct.Struct("<II")  # at 0x40: time of the last check, check interval in seconds
 _CLEAN, _ERRORS = 1, 2
 _HAS_JOURNAL = 4
 
@@ -24,14 +24,14 @@ _HAS_JOURNAL = 4
 class Superblock(NamedTuple):
     """The fields by which `e2fsck -p` decides whether to run a full check."""
 
-    # mounts, mounts_max: since the last check; 0 or less for any number
+    # mounts since the last check, and their limit; a limit of 0 or less means none
     mounts: int
     mounts_max: int
-    # checked_s, period_s: wall clock of that check, and how long it is good for; 0 for ever
+    # wall-clock time of the last check, and the check interval; an interval of 0 means none
     checked_s: int
     period_s: int
     is_clean: bool  # it was unmounted cleanly, or its journal can be replayed
-    has_errors: bool  # the kernel has found some
+    has_errors: bool  # the kernel has recorded errors
     has_journal: bool
 
     def reason_to_check(self, now_s: float) -> str:

@@ -22,7 +22,8 @@ from ._namespaces import Namespace, look_inside, namespace_of, other_namespaces,
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
-# Signals, in turn, to the processes that keep a mount busy; the last is for those started meanwhile.
+# The signals that are sent in turn to the processes that keep a mount busy; the last one is for new
+# processes.
 LADDER = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
 
 
@@ -66,9 +67,9 @@ class Unmounting:
                 raise ActionError(
                     f"{mount.mount_point} is out of reach: {over.source} is mounted over {over.mount_point}"
                 )
-            if any(other.mount_id == mount.mount_id for other in table):  # else it went with another one
+            if any(other.mount_id == mount.mount_id for other in table):  # else already unmounted
                 self._take_away(mount, None)
-            table = ()  # read again for the next one
+            table = ()  # forces a reread for the next mount
 
     def unmount_elsewhere(self, belongs: Callable[[Mount], bool]) -> None:
         """Remove a file system's mounts in the namespaces of other processes."""
@@ -92,14 +93,14 @@ class Unmounting:
         """Remove one mount, with more force at each attempt."""
         if self._gone(mount, space):
             return
-        # by its path: what has another one in other namespaces has none for these
+        # these steps work by path, which may differ in another namespace
         helps = (self._write_back, self._server.let_go, self._server.forget_clients) if space is None else ()
         for help_it in helps:
             if help_it(mount) and self._gone(mount, space):
                 return
         in_the_way = [on_mounts(self._copies(mount), mount.device)]
         if space is not None:
-            # what a user took along into a namespace of his own is locked there until its last process ends
+            # a mount that a user copied into a private namespace is locked there until its last process exits
             in_the_way.append(lambda folder: namespace_of(folder) == space.number)
         for holds in in_the_way:
             for number in LADDER:
@@ -148,7 +149,7 @@ class Unmounting:
 
     def _write_back(self, mount: Mount) -> bool:
         try:
-            # only this file system: a plain sync would wait for every other that hangs
+            # sync only this file system: a plain sync would wait for any other hung one
             attempt(self._context, ["sync", "-f", mount.mount_point], SYNC_TIMEOUT_S)
         except ActionError as error:
             self._context.warning(str(error))

@@ -7,7 +7,7 @@ from opensvc_hb.agent.resource import ActionError
 from ._file_system import ANSWER_TIMEOUT_S, block_device, fs_keywords
 from .ext4 import FsExt
 
-_OF_ITS_OWN = ("btrfs", "zfs_member")  # they are told from others by more than a device's number
+_OF_ITS_OWN = ("btrfs", "zfs_member")  # a device number does not identify their mounts
 
 
 class FsAuto(FsExt):

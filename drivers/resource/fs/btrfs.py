@@ -20,7 +20,7 @@ from ._file_system import block_device, fs_keywords
 class FsBtrfs(DeviceFileSystem):
     """Only ext2 to ext4 are checked before the mount."""
 
-    is_one_disk = False  # the mount table has no disk's number for it
+    is_one_disk = False  # btrfs may span disks, and the mount table shows no disk's number
     types = ("btrfs",)
     keywords = tuple(
         keyword._replace(required=False, default="btrfs") if keyword.name == "type" else keyword

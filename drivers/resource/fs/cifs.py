@@ -17,7 +17,7 @@ from opensvc_hb.agent.resource import ActionError
 from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
 
-# By type: the option that names a file, and what stands there before the value of which option.
+# For each type, the option that names a credentials file, and each secret option's prefix in that file.
 _SECRETS: Mapping[str, Tuple[str, Mapping[str, str]]] = {
     "cifs": ("credentials", {"password": "password=", "pass": "password=", "password2": "password2="}),
     "ceph": ("secretfile", {"secret": ""}),

@@ -13,7 +13,7 @@ from ._superblock import Superblock, read_superblock
 
 # Exit codes of e2fsck that the agents accept: clean, repaired, and each of them cancelled.
 REPAIRED_OR_CLEAN = (0, 1, 32, 33)
-ERRORS_LEFT = (4, 5, 6, 7, 36, 37)  # it wants a person, who looks at what it would repair
+ERRORS_LEFT = (4, 5, 6, 7, 36, 37)  # errors remain: an operator must review the repair
 
 
 class FsExt(DeviceFileSystem):

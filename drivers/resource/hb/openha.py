@@ -12,8 +12,8 @@ from opensvc_hb.agent.resource import Keyword, Kind, Resource, Status
 UNDETERMINED = "unable to determine cluster service state"
 NOT_RUNNING = "open-ha daemons are not running"
 
-# States in which no instance runs on this node. That the daemon does not run is none of them: its services
-# run on.
+# States in which no instance runs on this node. A daemon that is down is not such a state: its services keep
+# running.
 PASSIVE_STATES = ("stopped", "frozen_stop", "unknown")
 
 

@@ -27,9 +27,9 @@ from ._frames import ETHERTYPE_ARP, ON_LINK_HOPS, arp_announcements, neighbour_a
 from ._probe import PROBE_INTERVAL_S, Probe
 
 ANNOUNCE_COUNT = 3  # one packet may be lost
-ANSWERED_WITHIN_S = 0.05  # the owner of an address answers sooner
+ANSWERED_WITHIN_S = 0.05  # an address's owner replies sooner than this
 AGAIN_AFTER_S = (2.0, 7.0, 15.0, 30.0, 50.0)
-_NAPS_S = 2.0  # an address that is taken meanwhile is told of no later than this after its time
+_NAPS_S = 2.0  # the longest sleep: a newly added address is announced at most this late
 _LOCK = "announcer.lock"
 _BEGIN = "import sys; sys.path += sys.argv[1:3]; from ip._announce import main; main(*sys.argv[3:])"
 
@@ -61,9 +61,9 @@ def announce_later(runtime: str) -> None:
     """Start the process that repeats the announcements of all recorded addresses, unless it runs."""
     lock = _locked(runtime)
     if lock is None:
-        return  # it will find the new note
+        return  # the running announcer will find the new record
     try:
-        os.set_inheritable(lock, True)  # else each of several addresses would begin a process
+        os.set_inheritable(lock, True)  # or each address would start its own process
         folders = [str(Path(__file__).resolve().parents[1]), package_folder()]
         begin_errand(_BEGIN, [*folders, runtime, str(lock)])
     finally:

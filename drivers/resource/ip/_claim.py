@@ -1,6 +1,6 @@
 """Which address does a resource have, where on this node is it, and does it belong to the service?
 
-A note is written before an address is added. So a name is resolved at the start and not at the stop, when
+A record is written before an address is added. So a name is resolved at the start and not at the stop, when
 name servers may fail and the service's file may name another address or interface.
 """
 
@@ -26,7 +26,7 @@ from opensvc_hb.linux.processes import boottime
 from ._own import parsed, why_the_nodes
 
 RESOLVE_TIMEOUT_S = 5.0
-UNRESOLVED_FOR_S = 30.0  # a name that did not resolve is not asked for again by the same action
+UNRESOLVED_FOR_S = 30.0  # a name that did not resolve is not retried this soon by the same action
 
 
 class Claim:
@@ -42,7 +42,7 @@ class Claim:
         self._resolved: Optional[Address] = None
         self._asked_at: Optional[float] = None
 
-    # -- which address ------------------------------------------------------------------------------
+    # -- resolving the address ----------------------------------------------------------------------
 
     @property
     def unresolved(self) -> str:
@@ -72,8 +72,8 @@ class Claim:
         return self._resolved
 
     def _ask_resolver(self) -> Optional[Address]:
-        # A process can be ended when the resolver hangs, a library call in this thread cannot.
-        # IPv4 before IPv6: the agents know IPv4 names only.
+        # A child process can be killed if the resolver hangs; a library call in this thread cannot. IPv4
+        # comes before IPv6, because the agents know only IPv4 names.
         for database in ("ahostsv4", "ahostsv6"):
             try:
                 result = self._context.run(["getent", database, self.name], RESOLVE_TIMEOUT_S)
@@ -85,7 +85,7 @@ class Claim:
                     return address
         return None
 
-    # -- what was taken -----------------------------------------------------------------------------
+    # -- the record of the added address ------------------------------------------------------------
 
     def note(self) -> Optional[TakenAddress]:
         return read_note(self._note_path)
@@ -140,7 +140,7 @@ class Claim:
         note = self.note()
         return str(self.literal or (note.address if note is not None else self._resolved) or self.name)
 
-    # -- whose it is --------------------------------------------------------------------------------
+    # -- the service's address, or the node's own ---------------------------------------------------
 
     def refusal(self, network: Snapshot, place: InterfaceAddress) -> str:
         """Return a message if an address is the node's own and not the service's, otherwise ""."""

@@ -9,7 +9,7 @@ from opensvc_hb.agent.resource import Concern
 from opensvc_hb.linux.addresses import Address, Interface, Snapshot
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
-# What systemd-networkd does with each interface, by the kernel's number of it.
+# systemd-networkd's state file for each interface, named by the interface's index.
 NETWORKD_LINKS = Path("/run/systemd/netif/links")
 MANAGER_DEVICES = Path("/run/NetworkManager/devices")  # the same for NetworkManager
 SYS_NET = Path("/sys/class/net")

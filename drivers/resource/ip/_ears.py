@@ -19,19 +19,19 @@ from . import _frames as frames
 
 _INT = struct.Struct("@i")
 _GROUP = struct.Struct("@16sI")  # struct ipv6_mreq: group, interface
-_ROOM_BYTES = 4 << 20  # what others say meanwhile must find room
+_ROOM_BYTES = 4 << 20  # room for the packets that arrive between reads
 _FORCED_ROOM = getattr(socket, "SO_RCVBUFFORCE", 33)
 
 
-LATE_READS_MAX = 256  # a network full of others' frames does not postpone the end of a probe for ever
+LATE_READS_MAX = 256  # a flood of unrelated frames must not prolong a probe for ever
 
 
 class Heard(NamedTuple):
     """One message from another host about an address."""
 
     mac: bytes  # the sender's hardware address, b"" if it is unknown
-    has_it: bool  # it has the address; else it wants it
-    is_ping: bool = False  # it has answered a ping
+    has_it: bool  # True if the host has the address, False if it is probing for it
+    is_ping: bool = False  # the message is a reply to our ping
 
 
 class Ears:
@@ -48,7 +48,7 @@ class Ears:
         self._raw: Optional[socket.socket] = None
         try:
             if interface.has_arp:
-                self._raw = self._opened(socket.AF_PACKET, 0)  # to turn one that hears already takes 10 ms
+                self._raw = self._opened(socket.AF_PACKET, 0)  # protocol 0: a rebind would take 10 ms
                 self._raw.bind((interface.name, frames.ETHERTYPE_ARP if version == 4 else 0))
                 if version == 4:
                     self._poll.register(self._raw, select.POLLIN)
@@ -66,7 +66,7 @@ class Ears:
             self._heard[address] = []
             if address.version == 6:
                 group = socket.inet_pton(socket.AF_INET6, frames.solicited_group(address))
-                with contextlib.suppress(OSError):  # without the group only owners are heard
+                with contextlib.suppress(OSError):  # without the group, other probes are missed
                     joined = _GROUP.pack(group, self.interface.index)
                     self._icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, joined)
         return self._heard[address]
@@ -130,7 +130,7 @@ class Ears:
     def _opened(self, family: int, protocol: int) -> socket.socket:
         opened = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
         self._sockets.enter_context(opened)
-        with contextlib.suppress(OSError):  # it has some room in any case
+        with contextlib.suppress(OSError):  # the default buffer will do
             opened.setsockopt(socket.SOL_SOCKET, _FORCED_ROOM, _ROOM_BYTES)
         if protocol:
             self._poll.register(opened, select.POLLIN)
@@ -155,7 +155,7 @@ def _send(sender: socket.socket, data: bytes, destination: Tuple[object, ...]) -
     try:
         sender.sendto(data, destination)
     except OSError:
-        return  # no route, or the interface lost its carrier: then nobody can answer
+        return  # no route, or the interface lost its carrier: no host can answer then
 
 
 def _received(receiver: socket.socket) -> Tuple[bytes, str, int]:
@@ -163,7 +163,7 @@ def _received(receiver: socket.socket) -> Tuple[bytes, str, int]:
     try:
         packet, ancillary, _, source = receiver.recvmsg(2048, socket.CMSG_SPACE(_INT.size))
     except OSError:
-        return b"", "", 0  # an error of the send before, such as "host unreachable"
+        return b"", "", 0  # an error of the previous send, such as "host unreachable"
     hops = [
         _INT.unpack(data)[0]
         for level, kind, data in ancillary

@@ -27,7 +27,7 @@ NONCE_BYTES = 6
 _IPV6 = struct.Struct("!IHBB16s16s")
 _IPV6_VERSION = 6 << 28
 _ICMPV6 = 58
-# A neighbour's message that a router passed on has fewer left, and counts for nothing (RFC 4861, 7.1.2).
+# A neighbour discovery message with a lower hop limit has passed a router, and is ignored (RFC 4861, 7.1.2).
 ON_LINK_HOPS = 255
 
 

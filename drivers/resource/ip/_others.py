@@ -16,7 +16,7 @@ from opensvc_hb.linux.addresses import Address, Interface, Snapshot, subnet_of
 from ._network import KernelNetwork
 from ._probe import PING, OtherHost, Probe
 
-# Counted from the end of a subnet: one machine that answers for both, too, answers for all.
+# Offsets from the end of a subnet. A host that also answers for both addresses is taken to answer for all.
 UNLIKELY_HOSTS = (5, 23)
 
 
@@ -44,7 +44,7 @@ def objection(
     other = network.other_host(here, interface, address, beside=beside)
     if other is None:
         return ""
-    if other.name == PING:  # its card answers, too, a moment later
+    if other.name == PING:  # its ARP reply follows a moment later
         other = network.other_host(here, interface, address, frozenset()) or other
     context.info(f"{address} is {other}")
     nodes = _nodes_by_card(context)

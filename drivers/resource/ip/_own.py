@@ -1,10 +1,11 @@
 """Is this the node's own address, which somebody configured for a service by mistake?
 
-A stop would take the node off the network. An address that a service took is known by its note, and by its
-label (DEV:N, which the OpenSVC agents also give). An address with neither
-- is the node's if it has a limited lifetime, or if the hosts file has it for the node's name;
-- is not the node's if another address of its subnet was there before it;
-- otherwise is the node's, unless a release that wrote no notes has started the service since the boot.
+A stop would take the node off the network. An address that a service took is known by its record, and by its
+label (DEV:N, which the OpenSVC agents also give).
+
+An address with neither is the node's if it has a limited lifetime, or if the hosts file has it for the node's
+name. It is not the node's if another address of its subnet was there before it. Otherwise it is the node's,
+unless a release that wrote no records has started the service since the boot.
 """
 
 from __future__ import annotations

@@ -20,22 +20,22 @@ from opensvc_hb.linux.mounts import unescaped
 from opensvc_hb.linux.processes import boottime
 
 ETAB = Path("/var/lib/nfs/etab")
-LOCK_NAME = ".etab.lock"  # beside the list; the tools lock it by lockf while they read or write the list
+LOCK_NAME = ".etab.lock"  # next to etab; the tools take it with lockf while they read or write etab
 LOCK_WAIT_S = 10.0
 LOCK_STEP_S = 0.1
 # exportfs looks up the name of every client of the node, and without DNS each takes half a minute.
 QUICK_NAMES = ("env", "RES_OPTIONS=timeout:1 attempts:1")
-NOT_FOUND = 127  # how env says that there is no such program
+NOT_FOUND = 127  # env's exit status if the program does not exist
 
 _LINE = re.compile(r"(\S+)\s+(\S+?)\((\S*)\)\s*")
-# Words that mean the same as the one that the tools write.
+# Option spellings, each with the equivalent that the tools write.
 _SAME = {
     "auth_nlm": "secure_locks",
     "no_auth_nlm": "insecure_locks",
     "mp": "mountpoint",
     "fsid=root": "fsid=0",
 }
-# Words of which one always holds, the default first.
+# Pairs of opposite options, of which one always applies; the default comes first.
 _PAIRS = (
     ("rw", "ro"),
     ("sync", "async"),
@@ -51,7 +51,7 @@ _PAIRS = (
     ("no_pnfs", "pnfs"),
 )
 _QUESTIONS = {word: pair[0] for pair in _PAIRS for word in pair}
-# Questions to which each security flavour may have an answer of its own.
+# The settings that may differ for each security flavour.
 _BY_FLAVOUR = frozenset({"rw", "secure", "root_squash", "no_all_squash"})
 _NUMBERS = frozenset({"fsid", "anonuid", "anongid"})
 
@@ -141,7 +141,7 @@ def take_away(context: ResourceContext, etab: Path, exports: Sequence[Export]) -
     except OSError as error:
         names = ", ".join(sorted(export.target for export in left))
         raise ActionError(f"still exported: {names}: {etab}: {error.strerror}") from error
-    with contextlib.suppress(NotInstalledError):  # then nobody serves what the list had
+    with contextlib.suppress(NotInstalledError):  # without an NFS server nothing is exported
         exportfs(context, "-f")
 
 

@@ -26,9 +26,9 @@ from . import _exports as exports
 
 NAME_TIMEOUT_S = 5.0
 _CLIENT = re.compile(r"([^\s()]+)\(([^\s()]*)\)")
-# A line of our file: how the tools list a client, and how the section names it.
+# A line of our exports file, with the client's name in etab and its name in the section.
 _KEPT = re.compile(r"\S+ (\S+)\(\S*\) # (\S+)")
-# A path that an option can hold.
+# A path that can be the value of an export option.
 _PLAIN_PATH = re.compile(r"[^\s,()#\"\\]+")
 _HOST_NAME = re.compile(r"[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*")
 
@@ -74,7 +74,7 @@ class ShareNfs(Resource):
     proc_path: ClassVar[Path] = Path("/proc")
     etab: ClassVar[Path] = exports.ETAB
     exports_folder: ClassVar[Path] = Path("/etc/exports.d")
-    # Where exportfs is looked for; None for where the system's programs are.
+    # The search path for exportfs; None for the system's program directories.
     tools_path: ClassVar[Optional[str]] = None
 
     @property
@@ -98,7 +98,7 @@ class ShareNfs(Resource):
     def status(self) -> Status:
         place = self._place()
         here = self._of_clients(self._exports_of(place))
-        # the list outlives a power cut; an export of an empty mount point is not the service's
+        # etab survives a power cut; an export of an empty mount point is not the service's
         if not here or place.missing:
             return Status.DOWN
         status = Status.UP
@@ -170,7 +170,7 @@ class ShareNfs(Resource):
         if not ours:
             self.context.info(f"{self.path} is already down")
         try:
-            # first, so that a server that is started meanwhile does not read it
+            # first, so that a server that starts now does not read the file
             self.file.unlink(missing_ok=True)
         except OSError as error:
             self.context.warning(f"{self.file} stays, remove it: {error.strerror}")

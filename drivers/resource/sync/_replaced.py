@@ -12,10 +12,11 @@ from typing import Sequence
 from opensvc_hb.agent.resource import ActionError, ResourceContext, remote
 
 DAYS = 30
-AFTER_START = "-after-start"  # the first copy since a start: it may replace what only the other node had
+AFTER_START = "-after-start"  # the first copy since a start, which may replace data that only the peer had
 _CHANGED = re.compile(rb"^(?:\*deleting +|[<ch][fLDSd]\S+ )(.*[^/\n])/?$", re.MULTILINE)  # rsync's `%i %n`
 _ESCAPED = re.compile(rb"\\#(?!012)([0-3][0-7]{2})")
-# Reads names, and prints how many of these files exist and how many are kept. A file costs 4 KiB more.
+# Reads file names, and prints how many of these files exist and how many were backed up. Each file counts 4
+# KiB extra.
 _SCRIPT = rf"""set -e; dst=$1 home=$2 new=$2/$3 limit=$4
 test -e "$dst" || exit 0
 (umask 077; mkdir -p "$new"); list=$(mktemp); trap 'rm -f "$list"' EXIT

@@ -15,11 +15,11 @@ from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncRe
 
 FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
 KINDS = ("nodes", "drpnodes")
-KEPT = "var/lib/opensvc/replaced"  # below the root of the other node: its files that a copy has replaced
+KEPT = "var/lib/opensvc/replaced"  # below the other node's root: backups of replaced files
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
-VANISHED = 24  # exit status of rsync: files went away while it ran, and all that are left were sent
+VANISHED = 24  # rsync's exit status if files vanished while it ran; all others were sent
 
 _STATISTICS = re.compile(
     r"Number of regular files transferred: (?P<files>[\d,.]+).*?"
@@ -85,7 +85,7 @@ class RsyncCopy(SyncResource):
         name = synchronize.stamp_name(self.context.svcname, self.rid)
         return _stamp_in(f"{self.context.var}/sync/{node}/{name}")
 
-    # -- when -----------------------------------------------------------------------------
+    # -- schedule -------------------------------------------------------------------------
 
     def held_back(self) -> str:
         name = synchronize.last_sent_name(self.context.svcname, self.rid)

@@ -1,8 +1,8 @@
 """Images of a service's containers copied to the nodes that do not run it: `[sync#N] type = docker`.
 
-For containers of the node's own docker engine; images of a service's own one are in `docker_data_dir`, which
-moves with it. An image is sent where the other node has not the same one by its name; what has arrived is
-told by the image's id there, and by no exit status.
+For containers of the node's own docker engine; a private daemon's images are in `docker_data_dir`, which
+moves with the service. An image is sent if the other node has no identical image of that name. The image's id
+there proves that it has arrived; an exit status does not.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .rsync import Rsync
 if TYPE_CHECKING:
     from ..container.docker import DockerContainer
 
-# Keywords that only a copy of files has.
+# Keywords that apply only to a copy of files.
 _OF_FILES = frozenset({"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit"})
 
 
@@ -66,7 +66,7 @@ class DockerImages(Rsync):
 
     def _containers(self) -> Dict[str, DockerContainer]:
         """Map each image to a container that uses it in the node's own docker engine."""
-        from ..container.docker import DockerContainer  # every service has a sync driver, few have containers
+        from ..container.docker import DockerContainer  # imported late: few services have containers
 
         return {
             str(other.options["run_image"]): other

@@ -29,10 +29,10 @@ from opensvc_hb.agent.resource import (
 from ._rsync import KEPT, RsyncCopy
 
 FOLDERS = (".dir", ".d")
-# What belongs to a service in `etc/opensvc`, where it is there.
+# The suffixes of a service's files in `etc/opensvc`; those that exist are sent.
 SUFFIXES = (".env", ".conf", "", ".cluster", ".stonith", *FOLDERS)
 
-# What tells how this node was set up. Nothing secret.
+# The files that document this node's setup. None contains secrets.
 SYSTEM_FILES = (
     "/etc/hosts",
     "/etc/fstab",
@@ -159,7 +159,7 @@ class InternalSync(RsyncCopy):
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
 
 
-_REPLACED = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # a file that was there, and said something else
+_REPLACED = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # an existing file with other content
 
 
 def _replaced(node: str, kept: str, suffix: str, result: CommandResult) -> str:

@@ -43,17 +43,17 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.ownership import HoldingKind
 from opensvc_hb.paths import Root
 
-READY_S = 30.0  # behind the end of a start a resource has so long to be up
+READY_S = 30.0  # how long a resource may take to be up after the start has finished
 LAUNCHER_S = 8.0
-LAUNCHER_STOP_S = 60.0  # for the containers that a script's own stop has left
+LAUNCHER_STOP_S = 60.0  # time limit to stop the containers that a stop script left running
 _KEPT = (HoldingKind.ADDRESS, HoldingKind.MOUNT_POINT, HoldingKind.VOLUME_GROUP)
-NOT_RUNNING = (1, 3)  # exit statuses of a launcher's `status` that say down
+NOT_RUNNING = (1, 3)  # exit statuses of a start script's `status` that mean down
 
-RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptEnd]  # as `run_program`
+RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptEnd]  # like `run_program`
 
 
 class InstalledAdapter(InstalledServices):
-    """The installed agent, for the daemon of one node; `run` is for actions, `ask` for questions."""
+    """The installed agent, for the daemon of one node; `run` is for actions, `query` for status requests."""
 
     is_kept = False  # see `EmbeddedAgent`
 
@@ -67,7 +67,7 @@ class InstalledAdapter(InstalledServices):
     ) -> None:
         super().__init__(root, node, agent, ask)
         self._run = run
-        self._complaints: List[str] = []  # what the last action said of errors
+        self._complaints: List[str] = []  # the error lines of the last action
 
     # -- start and stop ------------------------------------------------------------------
 
@@ -91,14 +91,14 @@ class InstalledAdapter(InstalledServices):
     def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
         """Stop the service as with --cluster, even if the agent has frozen it."""
         if at_once:
-            with contextlib.suppress(OSError):  # the guardian does not rely on it
+            with contextlib.suppress(OSError):  # the guardian does not rely on this flag
                 run_file.add(self._unproven(svcname), b"")
         with self._thawed(svcname):
             status = self._act(svcname, "stop")
         log = ServiceLog(svcname)
         try:
             for each in self._applications(svcname).values():
-                if not each.units:  # a unit's launcher has done that
+                if not each.units:  # a unit's launcher has stopped its own belongings
                     each.stop(boottime() + (MOMENTS_S if at_once else LAUNCHER_STOP_S), log.warning)
         except HbError as error:
             log.error(str(error))
@@ -151,7 +151,7 @@ class InstalledAdapter(InstalledServices):
         def say(line: str) -> None:
             sys.stdout.write(f"{line}\n")
             complaint = commands.error_in(line)
-            if complaints and complaints[-1].endswith(":"):  # a heading: what was said stands below
+            if complaints and complaints[-1].endswith(":"):  # a heading: its text is on the next line
                 complaints[-1] += f" {complaint or line.strip()}"
             elif complaint:
                 complaints.append(complaint)
@@ -194,7 +194,7 @@ class InstalledAdapter(InstalledServices):
         """Do nothing: no agent can announce an address again."""
         return 0
 
-    # -- how it is -----------------------------------------------------------------------
+    # -- status --------------------------------------------------------------------------
 
     def verify(self, svcname: str) -> ProbeResult:
         """Wait for the agent's running action, then probe whether the service runs here.
@@ -206,7 +206,7 @@ class InstalledAdapter(InstalledServices):
         look = self._look(svcname, is_marked)
         for each in self._applications(svcname).values() if look.avail is not Avail.DOWN else ():
             each.adopt(svcname)
-        if look.avail is Avail.UP:  # also if adopted: our driver reads the mark while the daemon is down
+        if look.avail is Avail.UP:  # adopted too: our driver reads the flag if the daemon is down
             started_mark.set_mark(self._root, svcname)
         if look.avail is Avail.DOWN and os.access(self._unproven(svcname), os.F_OK):
             return ProbeResult(Avail.MIXED, "no stop through the agent has succeeded since the lease ended")
@@ -256,7 +256,8 @@ class InstalledAdapter(InstalledServices):
         document = self._completed(svcname, document, found)
         health = health_of(parts_of(document), is_marked)
         late = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
-        # The agent's "down" is no proof: 1.5 and 1.6 say so of a mounted file system whose `dev` is a link.
+        # The agent's "down" is no proof: 1.5 and 1.6 report it for a mounted file system whose `dev` is a
+        # link.
         look = found.left() if health.avail is Avail.DOWN else ProbeResult(health.avail)
         if look.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
@@ -271,7 +272,7 @@ class InstalledAdapter(InstalledServices):
         lock = self._agent.action_lock(svcname)
         in_hand = _is_held(lock)
         document = self._status(svcname)
-        document["in_hand"] = in_hand or _is_held(lock)  # what an action is changing has not failed
+        document["in_hand"] = in_hand or _is_held(lock)  # a resource in transition has not failed
         return self._completed(svcname, document, self.look_up(svcname))
 
     def _completed(self, svcname: str, document: Dict[str, Any], found: Unsectioned) -> Dict[str, Any]:

@@ -1,9 +1,9 @@
-"""What is an installed agent told, and how does it answer? Its command lines and its status, for each family.
+"""The command lines of each family of installed agents, and the format of their status.
 
-An exit status is no proof of anything: 1.5 ends with 0 after a failed launcher.
+An exit status is no proof of anything: 1.5 exits with 0 after a failed launcher.
 
-Facts about the agents: `--waitlock` counts in steps of 5 s in 1.5, and anything shorter fails at once; a
-copy to other nodes holds up a start there. 1.8 tells its errors as `HH:MM:SS,mmm RID ERROR text`, 1.5 as
+Facts about the agents: `--waitlock` counts in steps of 5 s in 1.5, and anything shorter fails at once; a copy
+to other nodes holds up a start there. 1.8 prints its errors as `HH:MM:SS,mmm RID ERROR text`, 1.5 as
 `HH:MM:SS ERROR RID text`, 2.1 as `E text`.
 """
 
@@ -16,7 +16,7 @@ from typing import Any, Dict, List, Mapping, Sequence
 from opensvc_hb.errors import HbError
 from opensvc_hb.installed_agent import Family, InstalledAgent, path_of
 
-CALLER = "OPENSVC_HB_CALLER"  # set in the environment of what we call: our hook in agent 2.1 lets it pass
+CALLER = "OPENSVC_HB_CALLER"  # set for the programs that we call: our hook in 2.1 lets them pass
 # Seconds that an action waits for another one of the same service; a start has waited already.
 WAIT_LOCK = {"start": "5", "stop": "300"}
 _ERROR = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
@@ -101,7 +101,7 @@ def read_status(svcname: str, printed: str, complaints: str = "") -> Dict[str, A
 def _resource(told: Mapping[str, Any]) -> Dict[str, Any]:
     log = told.get("log") or ""
     lines: Sequence[str] = log if isinstance(log, list) else str(log).splitlines()
-    # 1.5 and its like mark a message with #, and know no level
+    # Agent 1.5 and similar releases prefix a message with #, and have no levels.
     texts = [f"info: {line[2:]}" if line.startswith("# ") else str(line) for line in lines]
     return {
         "status": str(told.get("status", "undef")),
@@ -109,7 +109,7 @@ def _resource(told: Mapping[str, Any]) -> Dict[str, Any]:
         "log": "".join(f"{text}\n" for text in texts),
         "optional": bool(told.get("optional")),
         "disable": bool(told.get("disable")),
-        "monitor": False,  # `restarted` of the document names what the daemon watches
+        "monitor": False,  # the document's key `restarted` lists the monitored resources
     }
 
 

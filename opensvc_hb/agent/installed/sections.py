@@ -24,7 +24,7 @@ from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
 from opensvc_hb.paths import Root
 from opensvc_hb.values import Kind
 
-Evaluated = Callable[[str, str, str], str]  # asks the agent: the service or volume, a section, a keyword
+Evaluated = Callable[[str, str, str], str]  # queries the agent: service or volume, section, keyword
 _PRIVATE_ENGINE = ("docker_data_dir", "container_data_dir")
 _STAYS_UP = ("always_on", "standby", "disable", "disable_on")
 _NO = ("", "false", "no", "off", "0")
@@ -41,7 +41,7 @@ _WATCHED = (
     "share",
     "container",
     "app",
-)  # in order
+)  # in start order
 
 
 def refused_by_its_editor(root: Root, agent: InstalledAgent) -> Iterator[str]:
@@ -101,7 +101,7 @@ def holdings_of(
             with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
                 file = read(Path(reading.file.path).parents[bool(at)] / "vol" / f"{name}.conf", words=WORDS)
                 volume = ResolvedConfig(file, name, reading.node)
-                if value_of(volume, DEFAULT, "topology") != "flex":  # that may be up on every node
+                if value_of(volume, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
                     yield from holdings_of(volume, evaluated, path_of(name + at + namespace, "vol"))
         elif family == "container" and kind == "kvm":
             yield Holding(HoldingKind.MACHINE, value(section, "name") or own)

@@ -38,9 +38,9 @@ from opensvc_hb.linux.belongings import Belongings
 from opensvc_hb.ownership import NOT_LOOKED_UP, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.paths import Root
 
-PING_S = 4.0  # agents look for so long, 3.1 s as measured, whether anybody has an address before they take it
-STATUS_S = 50.0  # an agent that hangs is told before the runner gives up, after 60 s
-# Only a stop that succeeds proves that the agent has ended a service.
+PING_S = 4.0  # how long agents probe an address before they take it (measured: 3.1 s)
+STATUS_S = 50.0  # a hung agent is reported before the runner gives up, after 60 s
+# Only a successful stop proves that the agent has stopped a service.
 _THROUGH_AGENT = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
 DISKS_BEFORE_TWO = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
 
@@ -50,7 +50,7 @@ class AgentGone(HbError):
 
 
 class InstalledServices:
-    """The services of the installed agent on one node; `ask` runs the agent's questions."""
+    """The services of the installed agent on one node; `query` runs the agent's read-only commands."""
 
     def __init__(
         self, root: Root, node: str, agent: InstalledAgent, ask: Callable[..., CommandResult]
@@ -68,7 +68,7 @@ class InstalledServices:
         if self._agent.etc.resolve() != self._root.etc.resolve():
             what = f"has its services in {self._agent.etc}, where this daemon does not look"
             errors.append(f"{self._agent.name} {what}: make {self._root.etc} a link to it")
-        # of two files with one name in the heartbeat the one that has run goes on
+        # if two files have the same hb name, the one that has run here wins
         ran = {one.svcname for one in service_history.read(self._root).values()}
         for svcname in sorted(self._services(), key=lambda svcname: svcname not in ran):
             try:
@@ -82,7 +82,7 @@ class InstalledServices:
             except HbError as error:
                 errors.extend(error.each_line())
                 continue
-            except FAULTS as error:  # one file must hide no other service
+            except FAULTS as error:  # a bad file must not hide the other services
                 errors.append(f"{svcname}: its file cannot be read: {fault_text(error)}")
                 continue
             if one.name in found:
@@ -128,7 +128,7 @@ class InstalledServices:
         now = find_agent(self._root.top)
         if now is None or not self._agent.command.exists():
             what = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
-        elif now.library != self._agent.library:  # its package restarts this daemon when it is ready
+        elif now.library != self._agent.library:  # the new agent's package restarts this daemon
             what = f"was replaced by {now.name}: hbmgr agent install"
         else:
             return
@@ -208,9 +208,9 @@ class InstalledServices:
 
         try:
             reading = self._reading(svcname)
-        except HbError:  # reported elsewhere; the agent may read it
+        except HbError:  # reported elsewhere; the agent may still read the file
             return Unsectioned((*_THROUGH_AGENT, NOT_LOOKED_UP), {})
-        former = former_holdings.read(str(self._root.run), svcname)  # the agent no longer stops these
+        former = former_holdings.read(str(self._root.run), svcname)  # holdings that left the file
         in_file = dict.fromkeys((*_THROUGH_AGENT, *holdings_of(reading, evaluated), *former))
         return Unsectioned.of(tuple(in_file), self._applications(svcname))
 

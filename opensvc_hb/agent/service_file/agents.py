@@ -18,8 +18,8 @@ ANY = "every resource"
 class KeywordFate(NamedTuple):
     """How a keyword that none of our drivers declares is treated."""
 
-    is_refused: bool  # the service would be another one without it; else it changes nothing here
-    why: str  # follows its name in a sentence
+    is_refused: bool  # True if ignoring the keyword would change the service's behaviour
+    why: str  # the message that follows the keyword's name
 
 
 def _words(text: str) -> FrozenSet[str]:
@@ -62,7 +62,7 @@ WITHOUT_EFFECT: Mapping[str, FrozenSet[str]] = {
     "stonith": _words("target"),
 }
 
-# By family of section: keywords of drivers that the agents alone have; elsewhere they mean nothing.
+# By family of section: keywords of drivers that only the agents have. With other types they have no effect.
 OF_OTHER_TYPES: Mapping[str, FrozenSet[str]] = {
     "container": _words(
         """cf cloud_id container_origin delete_on_stop ip ip6s ips jailroot key_name prm_cores rcmd rootfs
@@ -88,7 +88,7 @@ _REQUIRES = "conditions between resources are not available: use subset to order
 _BLOCKING = "not available: a copy would be sent although the command failed"
 _LIMIT = "not available: call ulimit in the launcher"
 
-# By the family of the section: keywords that the agents know and whose absence would hurt, and why.
+# By the family of the section: the agents' keywords that would be harmful to ignore, each with the reason.
 REFUSED: Mapping[str, Mapping[str, str]] = {
     ANY: {
         "zone": _ZONE,
@@ -148,7 +148,7 @@ NEWER_TYPES: Mapping[str, FrozenSet[str]] = {
     "fs": _words("flag docker"),
 }
 
-# By family: what the agents up to 1.8 drive and nothing here does.
+# By family: types that the agents up to 1.8 support, and that have no driver here.
 OTHER_TYPES: Mapping[str, FrozenSet[str]] = {
     "container": _words("amazon esx hpvm jail ldom lxc openstack ovm srp vbox vcloud vz xen zone"),
     "disk": _words("amazon disk gandi gce rados raw vdisk veritas vmdg"),
@@ -163,7 +163,7 @@ OTHER_TYPES: Mapping[str, FrozenSet[str]] = {
 
 _ELSEWHERE = "has no driver here: with the OpenSVC agent installed, which has one, that runs the service"
 
-# Why a type of [stonith#N] that the agents have is none here.
+# The reason why the agents' type `ilo` of [stonith#N] is refused.
 RESETS = (
     "ilo resets a node, which then starts again: write fence_ilo4_ssh, which powers it off "
     "(hbmgr fence describe fence_ilo4_ssh)"

@@ -47,9 +47,9 @@ from opensvc_hb.ini import DEFAULT, Configuration, Entry, Notice
 from opensvc_hb.text_file import lookalike
 from opensvc_hb.values import Kind, meant
 
-LONG_VALUE = 120  # letters of a value that is quoted whole when something is wrong with it
+LONG_VALUE = 120  # the longest value that an error message quotes in full
 
-NODE_LISTS = ("nodes", "drpnodes", "drpnode", "encapnodes")  # keywords that say which nodes a service has
+NODE_LISTS = ("nodes", "drpnodes", "drpnode", "encapnodes")  # keywords that list a service's nodes
 
 _TRIGGER_NAMES = tuple(trigger.name for trigger in TRIGGERS)
 _LAUNCHED = ("simple", "forking")
@@ -89,8 +89,8 @@ class ServiceBuilder:
         finder: DriverFinder,
         context: ContextMaker,
         is_conf: bool = False,  # a `.conf` file, in which `service_type` may be left out
-        environment: str = "TST",  # kind of service that a `.conf` without `env` is
-        cluster_nodes: Sequence[str] = (),  # those of the cluster; () where there is none
+        environment: str = "TST",  # the service type of a `.conf` file without `env`
+        cluster_nodes: Sequence[str] = (),  # the cluster's nodes; () without a cluster
     ) -> None:
         self.name = name
         self.file = file
@@ -173,8 +173,8 @@ class ServiceBuilder:
         try:
             member = self._driven(section)
             if member is not None:
-                hash(member.resource.sort_key)  # sorting needs it later
-        except FAULTS as error:  # the driver boundary: any driver may break in any way
+                hash(member.resource.sort_key)  # fail here, and not later in the sort
+        except FAULTS as error:  # a driver may raise anything
             self._refuse(self.file.section_lines[section], section, f"its driver fails: {fault_text(error)}")
             return None
         return member
@@ -192,10 +192,10 @@ class ServiceBuilder:
             return None
         type_name = self._convert(TYPE, entry) if entry else self._implied_type(section)
         if type_name is None:
-            return None  # it cannot be read, which is said
+            return None  # the type is invalid, and already reported
         written = {entry.keyword for entry in self.file.entries(section)}
         if type_name.lower() in _LAUNCHED and "unit" in written and "script" not in written:
-            type_name = ""  # what a unit runs is its own matter
+            type_name = ""  # the unit's own Type= applies
         driver = self.finder.choose(family, type_name, written)
         served = () if isinstance(driver, Missing) else driver.types
         if type_name.lower() not in served and not (isinstance(driver, Missing) and driver.is_broken):
@@ -381,7 +381,7 @@ class ServiceBuilder:
                 self._refuse(line, f"{section}.{keyword.name}", what)
             return keyword.default
         if entry.section != section and entry.section == DEFAULT and keyword in SHARED:
-            return self._convert(keyword, entry, quiet=True)  # complained of once, with [DEFAULT]
+            return self._convert(keyword, entry, quiet=True)  # reported once, with [DEFAULT]
         return self._convert(keyword, entry)
 
     def _is_spared(self, section: str, keyword: Keyword) -> bool:

@@ -26,10 +26,10 @@ from opensvc_hb.files import replace_file
 from opensvc_hb.ini import parse, section_name
 from opensvc_hb.text_file import TextFile, read, within_limit
 
-LOCK_WAIT_S = 10.0  # how long another change of the same file is waited for; it takes a moment
+LOCK_WAIT_S = 10.0  # how long to wait for another change of the same file, which is quick
 
 NEW_FILE_MODE = 0o644
-SECRET_FILE_MODE = 0o600  # of a file with a password; who lets a group read one is left to it
+SECRET_FILE_MODE = 0o600  # for a file with a password; a mode that only lets a group read is kept
 
 
 class RefusedTextError(HbError):
@@ -68,7 +68,7 @@ class BadNameError(HbError):
 class FileText:
     """A service's file as it was read."""
 
-    path: Path  # where it really is, symbolic links followed
+    path: Path  # the real path, with symbolic links resolved
     file: TextFile
 
     @property

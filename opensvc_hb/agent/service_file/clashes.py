@@ -19,7 +19,7 @@ from opensvc_hb.ownership import HoldingKind, identity_of
 from opensvc_hb.service_history import NEVER_RAN, Standing
 
 SCRIPT, MOUNT_POINT = "the launcher", "the mount point"
-# By kind: the role, and the keyword that names it in a section of its own.
+# By kind of holding: its role in messages, and the keyword that names it in its own section.
 _MANAGED = {
     HoldingKind.CONTAINER: ("the container", "name"),
     HoldingKind.PROJECT: ("the compose project", "project"),
@@ -30,7 +30,7 @@ _MANAGED = {
 class SoleUse(NamedTuple):
     """An object, such as a mount point, that only one service can use on a node."""
 
-    role: str  # what it is to the service
+    role: str  # the object's use in the service, such as "the mount point"
     value: str
     place: str  # file, line and keyword
 
@@ -83,7 +83,7 @@ def claimant(
     for member in enabled:
         if member.group == "app":
             script = str(member.resource.options.get("script") or "")
-            if script.startswith("/"):  # another one lies in the service's own directory
+            if script.startswith("/"):  # a relative path is in the service's own directory
                 claims.append(SoleUse(SCRIPT, script, read.text(member.rid, "script")))
     is_booted = service.node in [name.lower() for name in service.autostart_nodes]
     return Claimant(svcname, tuple(claims), hb_name is not None or is_booted, standing)
@@ -123,7 +123,7 @@ def clashes(claimants: Sequence[Claimant]) -> Tuple[Clash, ...]:
                 places.append(at)
     pairs: Dict[Tuple[int, int], None] = {}
     for (role, _), places in owners.items():
-        # one line for each copy is enough, however many there are
+        # pair each duplicate only with the first claimant: one message for each
         for other in places[1:]:
             if role != SCRIPT or not _are_told_apart(claimants[places[0]], claimants[other]):
                 pairs[places[0], other] = None

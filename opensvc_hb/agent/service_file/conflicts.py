@@ -17,7 +17,7 @@ from opensvc_hb.agent.service_file.service import Service, ServiceResource, subs
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.ini import DEFAULT, Configuration, Notice
 
-# Types of file systems whose `dev` may be mounted more than once: it is no device of their own.
+# File system types whose `dev` may be mounted more than once, because it is not an exclusive device.
 SHARED_DEVICE_TYPES = ("tmpfs", "bind", "none", "nfs", "nfs4", "cifs", "btrfs", "proc", "sysfs")
 
 IPV4_BITS = 32
@@ -232,7 +232,7 @@ def _files_on_later_mounts(
 def _file_on(
     read: PlaceReader, member: ServiceResource, keyword: str, mounted: _Mounted, at: int
 ) -> Iterator[ConfigurationError]:
-    """Report a path that is on a file system mounted after position `at` in the mount order."""
+    """Report a path that is on a file system mounted after position `index` in the mount order."""
     path = str(member.resource.options.get(keyword) or "")
     later = [place for place, _ in mounted.above(path) if place > at]
     if path.startswith("/") and later:

@@ -105,7 +105,7 @@ def declared(finder: DriverFinder, reading: ResolvedConfig, section: str, keywor
     return known or Keyword(keyword, "", scopable=True)
 
 
-# What other programs call a keyword; the first that a section knows is meant.
+# Other programs' names for our keywords. The first candidate that the section knows is suggested.
 _MEANT: Mapping[str, Tuple[str, ...]] = {
     "address": ("ipname",),
     "addr": ("ipname",),

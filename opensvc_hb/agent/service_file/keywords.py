@@ -12,10 +12,10 @@ from typing import Any, Callable, Dict, NamedTuple, Optional, Tuple
 
 from opensvc_hb.values import Kind, meant, seconds
 
-PROSE = frozenset({"comment", "app"})  # keywords whose value is for people
+PROSE = frozenset({"comment", "app"})  # keywords whose value is free text
 
 _QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
-# What joins commands, sends output somewhere, or stands for something else.
+# Shell syntax: operators, redirections, expansions, and a leading variable assignment.
 _OF_A_SHELL = re.compile(r"[|;&<>$`*]|(\A|\s)~|\A\s*\w+=")
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?\Z")
 
@@ -53,7 +53,7 @@ class Keyword(NamedTuple):
     unless: Tuple[str, ...] = ()
 
 
-# A keyword that may be given for some nodes: almost all of a driver's.
+# Declares a keyword that may have a value for each node, as almost all of a driver's keywords may.
 scoped = functools.partial(Keyword, scopable=True)
 
 
@@ -69,7 +69,7 @@ def boolean(text: str) -> bool:
 
 def integer(text: str) -> int:
     try:
-        if "_" not in text:  # Python's own way to write a long one
+        if "_" not in text:  # int() would accept 1_000
             return int(text)
     except ValueError:
         pass

@@ -21,10 +21,10 @@ from opensvc_hb.text_file import columns_of, read
 
 SUFFIXES = (".env", ".conf")
 
-# Files of `etc/opensvc` that are no service's.
+# Files of `etc/opensvc` that do not define a service.
 NOT_SERVICES = frozenset({"node", "auth", "sec", "cluster", "nodes"})
 
-# Names under which the command is itself, not a service.
+# Names under which the command is plain svcmgr, and implies no service.
 COMMAND_NAMES = frozenset({"svcmgr", "svcmgr.py", "__main__.py", "__main__"})
 
 
@@ -95,7 +95,7 @@ def _leads_nowhere(path: Path) -> ConfigurationError:
 
 
 _LIKE_A_SERVICE = re.compile(r"\.(env|conf)\b", re.IGNORECASE)
-# A section that no file of a node or a cluster has.
+# A resource section, which a node's or cluster's file never has.
 _RESOURCE = re.compile(r"(?m)^\s*\[(app|container|disk|fs|ip|share|vg)#")
 
 

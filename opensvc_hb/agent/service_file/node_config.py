@@ -20,7 +20,8 @@ LATER_LOOK = "1.8"
 LOOKS: Tuple[str, ...] = ("2014-06", LATER_LOOK)
 
 
-# What people write for an environment: taken for a test node, one of production would start tests.
+# Common spellings of environments. A production node that is mistaken for a test node would start test
+# services.
 _MEANT = {
     "PRODUCTION": "PRD",
     "PROD": "PRD",
@@ -37,13 +38,13 @@ _MEANT = {
 class NodeConfiguration(NamedTuple):
     """Keywords of [node].
 
-    Args:
-        environment: `host_mode` or `env`: the kind of services that may run here.
-        status_look: whose `print status` and `svcmon` to look like, one of `LOOKS`.
-        is_environment_set: `environment` comes from the file, and is not the default.
-        reservation_key: `prkey`, the node's key for SCSI reservations; None: made of its name.
-        wrong: the errors in these keywords, or in the whole file.
-        wrong_key: the error that leaves `prkey` unknown; None if it is known.
+    `environment` is `host_mode` or `env`, the kind of services that may run here; `is_environment_set` tells
+    that it comes from the file. `status_look` is the style of `print status` and `svcmon`, one of
+    `STATUS_STYLES`.
+
+    `reservation_key` is `prkey`, the node's key for SCSI reservations; if None, the key is derived from the
+    node's name. `errors` has the errors in these keywords, or in the whole file. `key_error` is the error
+    that leaves `prkey` unknown, if there is one.
     """
 
     environment: str = "TST"
@@ -63,7 +64,7 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
     file, unread = read_some(path)
     values: Dict[str, str] = {}
     ours = {f"{SECTION}.{keyword}" for keyword in ("host_mode", "env", "status_look", KEY)}
-    # without a keyword: the whole file, or a line that may have been one of ours
+    # An error without a keyword concerns the whole file, or a line that may have been one of ours.
     wrong: List[ConfigurationError] = [error for error in unread if error.where in ("", *ours)]
     for target, keyword, allowed in (
         ("environment", "host_mode", ENVIRONMENTS),

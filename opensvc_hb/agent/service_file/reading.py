@@ -18,16 +18,17 @@ from opensvc_hb.agent.service_file.scopes import scopes_of
 from opensvc_hb.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.values import SIMPLE, Kind, Meant, is_impossible, meant
 
-ENV = "env"  # the section of the writer's own words, for references
+ENV = "env"  # the section of user-defined variables, for references
 
 ALL_NODES = ("*", "{clusternodes}")  # values of `nodes` that mean every node of the cluster
 
 _REFERENCE = re.compile(r"\{(?P<name>#?[A-Za-z_][\w#.-]*)(\[(?P<item>\d+)\])?\}")
 _DEPTH_MAX = 10
-_LONG = 4096  # a value that references make longer than this refers to itself in some way
-# So many letters may references of one file put in, those in other references counted: a second's work.
+_LONG = 4096  # a value that references expand beyond this length is taken to be recursive
+# The most characters that the references of one file may expand to, nested ones included: about a second's
+# work.
 _REFERRED_MAX = 2 << 20
-_REFERENCE_COSTS = 100  # letters that one takes as much time as, however short its value is
+_REFERENCE_COSTS = 100  # the fixed cost of one reference, in characters
 VALUE_MAX = 128 << 10  # the longest argument that the kernel gives a program: execve(2)
 
 
@@ -138,7 +139,7 @@ class ResolvedConfig:
                 if is_free:
                     return match[0]  # braces of a shell, of awk, of a template
                 reason = str(error) if isinstance(error, UnresolvedError) else "has no such item"
-                # one inside another has been named already
+                # a nested reference is already named in the reason
                 raise UnresolvedError(reason if "{" in reason else f"{match[0]} {reason}") from None
 
         text = _REFERENCE.sub(found, text)
@@ -204,6 +205,6 @@ def _like_an_option(text: str, kind: Optional[Kind]) -> str:
         return ""
     words = text.split()
     if kind is Kind.PATH and len(words) > 1 and words[0].startswith("/"):
-        return ""  # a command line, which the keyword tells about
+        return ""  # a command line: the keyword's own check reports that
     name = next((word for word in words if word.startswith("-")), "")
     return f"'{name}' begins with '-': the command that gets it would take it for an option" if name else ""

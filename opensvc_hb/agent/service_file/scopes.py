@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Sequence, Tuple
 
-# Scopes that are no node's name (`mnt@drpnodes`).
+# Scopes that name a group of nodes (`mnt@drpnodes`).
 SCOPE_GROUPS = ("nodes", "drpnodes", "encapnodes", "flex_primary")
 
 

@@ -33,7 +33,7 @@ SERVICE_TYPES = ("PRD", "PPRD", "REC", "INT", "DEV", "TST", "TMP", "DRP", "FOR",
 ENVIRONMENTS = (*SERVICE_TYPES, "PRJ", "STG", "UAT")  # what `env` may be: the later agents know three more
 
 
-# Behind the end of a start a resource has so long to be up, unless its file says otherwise.
+# The default time that a resource may take to be up after the start has finished.
 READY_LIMIT_S = 60.0
 
 
@@ -61,7 +61,7 @@ def data_directory(text: str) -> str:
     return path
 
 
-# Options of dockerd that are not the operator's, and who sets them.
+# Options of dockerd that the operator may not give, each with what sets it.
 _OF_THE_AGENT = {
     "-g": "docker_data_dir",
     "--graph": "docker_data_dir",
@@ -88,7 +88,7 @@ def daemon_arguments(text: str) -> Tuple[str, ...]:
     return arguments
 
 
-# The keywords of [DEFAULT] that have an effect here, those of every resource apart.
+# The keywords of [DEFAULT] that have an effect here, except those common to all resources.
 DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
     Keyword(
         "nodes",
@@ -304,7 +304,7 @@ SUBSET_KEYWORDS: Tuple[Keyword, ...] = (
     ),
 )
 
-STONITH = "stonith"  # family of sections that say how the other node is switched off
+STONITH = "stonith"  # the family of sections that configure fencing
 
 STONITH_KEYWORDS: Tuple[Keyword, ...] = (
     scoped(
@@ -345,8 +345,8 @@ def subset_name(section: str) -> str:
 
 
 _ALL = (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS, *SUBSET_KEYWORDS, *STONITH_KEYWORDS)
-# What tells an indented keyword from more of the value above; a keyword of a site's own driver needs blanks
-# around its sign for that.
+# The known keywords, which tell an indented keyword from a continuation line. A keyword of a site's own
+# driver is recognised only with blanks around its `=`.
 WORDS = Words(
     keywords=all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)),
     prose=PROSE,

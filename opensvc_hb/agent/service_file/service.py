@@ -13,7 +13,8 @@ from opensvc_hb.agent.service_file.sections import READY_LIMIT_S
 from opensvc_hb.errors import HbError
 from opensvc_hb.ini import Notice, section_name
 
-# The type of all reservations of a service. Their own step of each action: no other `disk` is one.
+# The type of SCSI reservations. They are a separate step of each action, apart from the other `disk`
+# resources.
 RESERVATIONS = "disk.scsireserv"
 
 
@@ -36,10 +37,10 @@ class ServiceResource(NamedTuple):
     monitor: bool = False
     standby: bool = False  # this node is one of `always_on`
     restart_count_max: int = 0
-    ready_limit_s: float = READY_LIMIT_S  # behind the end of a start it has so long to be up
+    ready_limit_s: float = READY_LIMIT_S  # how long it may take to be up after the start
     tags: Tuple[str, ...] = ()
-    former: bool = False  # the service was started with it, and its file says no more: it is only stopped
-    # commands by `pre_start`, `post_stop` ...; only those given
+    former: bool = False  # started, but since removed from the file: the resource is only stopped
+    # the trigger commands that are set, by keyword (`pre_start`, `post_stop` ...)
     triggers: Mapping[str, Tuple[str, ...]] = MappingProxyType({})
 
     @property
@@ -68,7 +69,7 @@ class Service(NamedTuple):
     parallel_sets: FrozenSet[str]
     defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
     notices: Tuple[Notice, ...] = ()
-    # commands that switch the other node off, of each [stonith#N] one
+    # the fence commands, one for each [stonith#N]
     fences: Tuple[Tuple[str, ...], ...] = ()
 
     @property
@@ -128,7 +129,7 @@ def _stops(now: ServiceResource, started: ServiceResource) -> bool:
         return False
     if (now.standby, "noaction" in now.tags) != (started.standby, "noaction" in started.tags):
         return False
-    # the same launcher does, even if its other options differ
+    # the same start script or unit stops the same things, even if other options differ
     is_launcher = one.group == "app" and not one.takes_more
     is_same_program = is_launcher and one.programs() == other.programs() != ()
     is_same_unit = is_launcher and one.options.get("unit") == other.options.get("unit") is not None

@@ -10,7 +10,7 @@ import operator
 import re
 from typing import Callable, Mapping, Type
 
-_LONG = 200  # a longer text is no sum of a person's
+_LONG = 200  # a longer expression is left unevaluated
 _SUM = re.compile(r"\$\((?P<sum>[\d\s.+*/%()-]+)\)")
 _OPERATORS: Mapping[Type[ast.operator], Callable[[float, float], float]] = {
     ast.Add: operator.add,

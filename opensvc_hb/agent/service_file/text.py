@@ -19,7 +19,7 @@ from opensvc_hb.ini import Configuration, Role, lines_of, parse, section_name
 _ASSIGNMENT = re.compile(r"(?P<key>\s*[^=:]*?)(?P<sign>\s*[=:][ \t]*)")
 _INDENT = "    "
 
-Values = Dict[Tuple[str, str], str]  # what a file says, by section and key
+Values = Dict[Tuple[str, str], str]  # a file's values, by section and key
 
 
 class MissingSectionError(HbError):
@@ -110,7 +110,7 @@ def delete_sections(text: str, sections: Sequence[str]) -> str:
         if not any(line.section == section for line in lines):
             raise MissingSectionError(section)
     kept: List[str] = []
-    goes = False  # we are between a header of these and the last thing that its section says
+    goes = False  # True from a deleted section's header to its last keyword
     for at, line in enumerate(lines):
         if line.section not in sections:
             kept.append(line.text)
@@ -120,12 +120,12 @@ def delete_sections(text: str, sections: Sequence[str]) -> str:
         elif goes and not any(each.counts for each in takewhile(lambda it: not it.heads, lines[at:])):
             goes = False
             if not line.text.strip() and (not kept or not kept[-1].strip()):
-                continue  # the blank line that stood behind it: one is there already
+                continue  # the blank line after the section: there is one already
         if not goes:
             kept.append(line.text)
     if [line.section for line in lines if line.counts][-1] in sections:
         while kept and not kept[-1].strip():
-            kept.pop()  # the blank line that stood between it and the section before
+            kept.pop()  # the blank line before the deleted last section
     gone = {place for place in _values(parse(text, "", WORDS)) if place[0] in sections}
     return _checked(text, "".join(kept), {}, gone)
 

@@ -41,7 +41,7 @@ _U, _D, _W, _T = Merged.UP, Merged.DOWN, Merged.WARN, Merged.TODO
 _SU, _SD, _8, _9 = Merged.STDBY_UP, Merged.STDBY_DOWN, Merged.STDBY_UP_WITH_UP, Merged.STDBY_UP_WITH_DOWN
 
 _ORDER = (_U, _D, _T, _SU, _SD, _8, _9)
-# What two statuses make together, row and column in the order of `_ORDER`.
+# The result of merging two statuses; rows and columns are in the order of `_ORDER`.
 _TABLE: Mapping[Merged, Tuple[Merged, ...]] = {
     _U: (_U, _W, _W, _8, _W, _8, _W),
     _D: (_W, _D, _W, _9, _SD, _W, _9),
@@ -71,7 +71,8 @@ def _merge(one: Merged, other: Merged) -> Merged:
     return _TABLE[one][_ORDER.index(other)]
 
 
-# A service's status takes dozens of merges, and a look at all services is thousands of statuses.
+# Precomputed: a service's status takes dozens of merges, and a poll of all services has thousands of
+# statuses.
 _MERGES = tuple(tuple(_merge(one, other) for other in Merged) for one in Merged)
 
 
@@ -94,8 +95,8 @@ class ResourceStatus(NamedTuple):
     optional: bool = False
     encap: bool = False
     tags: Tuple[str, ...] = ()
-    known: bool = True  # False when the evaluation hung or broke down: the status then is a guess
-    # it is up on this node wherever the service runs; the status does not always say so
+    known: bool = True  # False if the probe hung or crashed: the status is then a guess
+    # the resource stays up on this node wherever the service runs; `status` does not always show that
     standby: bool = False
 
 
@@ -124,7 +125,7 @@ class ServiceStatus(NamedTuple):
         return tuple(resource.rid for resource in self.resources if not resource.known)
 
 
-_Part = Tuple[str, str, Status, bool, bool]  # of a resource: group, set_name, status, disable, encap
+_Part = Tuple[str, str, Status, bool, bool]  # a resource's group, set_name, status, disable, encap
 
 
 def aggregate(resources: Iterable[ResourceStatus]) -> Aggregate:

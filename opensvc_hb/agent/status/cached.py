@@ -61,7 +61,7 @@ def made_current(
         kind = str(document["resources"][rid].get("type", "hb.openha")).partition(".")[2]
         driver = finder.choose("hb", kind)
         if isinstance(driver, Missing):
-            continue  # a site's own, which may ask for more than we know here: as it was kept
+            continue  # a site's driver may need more context than we have: keep its cached status
         resource = driver(rid, {}, _context(svcname, instance))
         heartbeats[rid] = (resource.status(), tuple(resource.messages))
     current = with_live_heartbeat(document, heartbeats)

@@ -21,19 +21,19 @@ from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, agg
 from opensvc_hb.agent.status.parallel import TaskAnswer, answer_all
 from opensvc_hb.linux.started_mark import is_marked
 
-STATUS_LIMIT_S = 30.0  # how long one resource may take to tell its status
+STATUS_LIMIT_S = 30.0  # time limit of one resource's probe
 
-_NO_STANDBY = ("app", "container", "hb", "sync")  # groups without standby; neither has disk.loop
+_NO_STANDBY = ("app", "container", "hb", "sync")  # groups never shown as standby; nor is disk.loop
 
 
-# Asks many at once; a test may answer in its own process.
+# Runs many probes at once; a test may run them in its own process.
 Ask = Callable[[Sequence[Callable[[], Any]], float], List[TaskAnswer]]
 
 
 def evaluate(
     loader: Loader,
     service: Service,
-    # if a service has only app resources, ask them even if the heartbeat says that nothing runs here
+    # if a service has only app resources, probe them even if the heartbeat says that nothing runs here
     evaluate_apps: bool = False,
     limit_s: float = STATUS_LIMIT_S,
     ask: Ask = answer_all,
@@ -56,13 +56,13 @@ def evaluate(
     take([member for member in first if member.rid not in known])
     rest = rest_of(known[member.rid] for member in first)
     apps = service.of_group("app")
-    may_run = evaluate_apps or is_marked(loader.root, service.name)  # somebody may have started it by hand
+    may_run = evaluate_apps or is_marked(loader.root, service.name)  # it may have been started by hand
     asks_apps = apps_are_asked(service, _needed(known[member.rid] for member in first), may_run)
-    take([member for member in apps if asks_apps or member.standby])  # a standby one is up on each node
+    take([member for member in apps if asks_apps or member.standby])  # standby apps run on every node
     apps = tuple(member for member in apps if member.rid not in known)
     if not asks_apps and not evaluate_apps:
         asked = [member for member in apps if member.resource.tells_elsewhere]
-        # any other may be up from when the service was here
+        # any other app may still be up from when the service ran here
         others = apps if stands_on_data(service.members) and is_due(loader.root, service.name) else ()
         stopped = [m for m in others if m not in asked and m.resource.options.get("stop") is not None]
         for member in (*asked, *stopped):
@@ -184,7 +184,7 @@ def _in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
         return _shown(member, Status.NA, ("disabled",))._replace(disable=True)
     try:
         status = _asked(member)
-    except FAULTS as error:  # the driver boundary: any driver may break in any way
+    except FAULTS as error:  # a driver may raise anything
         import traceback
 
         log.trace(traceback.format_exc())
@@ -194,7 +194,7 @@ def _in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
 
 def _asked(member: ServiceResource) -> Status:
     resource = member.resource
-    resource.messages.clear()  # of an action before
+    resource.messages.clear()  # left over from an earlier action
     status = resource.status()
     for danger in () if member.standby else _dangers(member):
         from opensvc_hb.core.health import ALARM
@@ -223,7 +223,7 @@ def _unknown(member: ServiceResource, problem: str) -> ResourceStatus:
 def _label_of(member: ServiceResource) -> str:
     try:
         return member.resource.label
-    except FAULTS as error:  # the driver boundary, as above
+    except FAULTS as error:  # a driver may raise anything
         return fault_text(error)
 
 
@@ -241,7 +241,7 @@ def _shown(member: ServiceResource, status: Status, messages: Tuple[str, ...]) -
         monitor=member.monitor,
         optional=member.optional,
         tags=member.tags,
-        # a launcher's check that says neither up nor down has not told
+        # a start script's check that reports neither up nor down leaves the status unknown
         known=not (member.group == "app" and status is Status.WARN),
         standby=member.standby,
     )

@@ -24,7 +24,7 @@ from opensvc_hb.ownership import compared
 
 def look_at(loader: Loader, svcname: str) -> Dict[str, Any]:
     """Return the status document of a service, with `in_hand` and `lacks`; raises HbError."""
-    began_s = time.time()  # before the file is read: a change meanwhile makes the document old
+    began_s = time.time()  # taken before the file is read, so a later edit outdates the document
     root = loader.root
     service = (loader.running if is_marked(root, svcname) else loader.service)(svcname)
     in_hand = is_in_hand(root, svcname)
@@ -42,7 +42,7 @@ def look_at(loader: Loader, svcname: str) -> Dict[str, Any]:
 
 def for_daemon(service: Service) -> Dict[str, Any]:
     """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
-    with contextlib.suppress(*FAULTS):  # the driver boundary; the status reports a silent manager
+    with contextlib.suppress(*FAULTS):  # a driver's error; the status reports a silent manager
         restarted = [member.rid for member in restarted_members(service)]
         return {"holds": compared(all_holds_of(service)), "restarted": restarted}
     return {}
@@ -53,7 +53,7 @@ def _remind(loader: Loader, service: Service) -> None:
         try:
             if not member.disable:
                 member.resource.remind()
-        except FAULTS as error:  # the driver boundary: any driver may break in any way
+        except FAULTS as error:  # a driver may raise anything
             loader.log(service.name).trace(f"{member.rid}: {type(error).__name__}: {error}")
 
 
@@ -63,7 +63,7 @@ def _lacks(loader: Loader, service: Service) -> str:
             continue
         try:
             missing = member.resource.lacks()
-        except FAULTS as error:  # the driver boundary: any driver may break in any way
+        except FAULTS as error:  # a driver may raise anything
             loader.log(service.name).trace(f"{member.rid}: {type(error).__name__}: {error}")
             continue
         if missing:

@@ -1,12 +1,12 @@
-"""How are many questions asked at once, each with a time limit that really holds?
+"""How are many tasks run at once, each with a time limit that really holds?
 
 By forked children: a thread that hangs in the kernel (a dead file system) would keep the whole process from
-ending. A child that hangs is killed with its process group, and kills itself soon after should we be dead by
-then.
+exiting. A child that hangs is killed with its process group. If the parent is dead by then, the child kills
+itself soon after.
 
-A child for each question would cost a fork, and a second copy of every page that it writes. So each child
-answers one question after another, and another child joins while none becomes free for a moment. What has no
-limit is an action, and has a child of its own.
+A child for each task would cost a fork, and a second copy of every page that it writes. So each child runs
+one task after another, and another child is forked if none becomes free for a moment. A task without a limit
+is an action, and has a child of its own.
 
 Runs in: a process without other threads (a command, or the runner's child).
 """
@@ -28,11 +28,11 @@ from opensvc_hb.linux.processes import boottime
 
 _CHUNK_BYTES = 65536
 _SELF_DESTRUCT_S = 1.0  # how much longer than its limit a child may live if its parent does not kill it
-_DEATH_S = 1.0  # how long a killed child is waited for; longer only in an uninterruptible sleep
-_CHILDREN_PER_PROCESSOR = 2  # at first: while one of two waits for its script, the other one works
-_PATIENCE_S = 0.03  # for so long no child became free: another one joins
+_DEATH_S = 1.0  # how long to wait for a killed child; only an uninterruptible sleep takes longer
+_CHILDREN_PER_PROCESSOR = 2  # initially: one child works while the other waits for its script
+_PATIENCE_S = 0.03  # if no child becomes free for this long, another one is forked
 
-# Answers one question with what JSON can hold; it may leave threads behind that hang.
+# A function that returns a JSON-serialisable result; it may leave hung threads behind.
 Task = Callable[[], Any]
 
 
@@ -45,7 +45,7 @@ class TaskAnswer(NamedTuple):
 
 
 class _Child:
-    """One child: `index` is that of its question, None between two; `deadline` in monotonic seconds."""
+    """One child: `index` is that of its task, None while it is idle; `deadline` in monotonic seconds."""
 
     def __init__(self, pid: int, orders: int, answers: int) -> None:
         self.pid = pid
@@ -96,7 +96,7 @@ class _Questions:
                     if not self._fork():
                         break
                 if not self._children:
-                    break  # no process left, and nobody who could answer
+                    break  # no child exists, and none can be forked
                 events = self._selector.select(self._pause_s())
                 for key, _ in events:
                     self._hear(self._children[key.fd])
@@ -139,7 +139,7 @@ class _Questions:
             return False
         for_orders, orders, answers, for_answers = opened
         if pid == 0:
-            for child in self._children.values():  # whose orders must end when its parent closes them
+            for child in self._children.values():  # a sibling must see EOF when the parent closes its pipe
                 os.close(child.orders)
                 os.close(child.answers)
             os.close(orders)
@@ -160,7 +160,7 @@ class _Questions:
         child.index = index
         if index is not None:
             child.deadline = boottime() + (self._limit_s or 0.0)
-            with contextlib.suppress(BrokenPipeError):  # it died: its pipe of answers tells so, too
+            with contextlib.suppress(BrokenPipeError):  # the child died: its result pipe shows that too
                 os.write(child.orders, b"%d\n" % index)
             if self._started is not None:
                 self._started(index, child.pid)
@@ -215,10 +215,10 @@ def _answer_orders(tasks: Sequence[Task], limit_s: Optional[float], orders: int,
         if limit_s is not None:
             _own_group(0)
             signal.signal(signal.SIGALRM, signal.SIG_DFL)
-            gc.disable()  # it ends soon, and its garbage with it
+            gc.disable()  # the child exits soon anyway
         hangs = False
         while not hangs:
-            order = os.read(orders, _CHUNK_BYTES)  # the only one in the pipe, and shorter than its atom
+            order = os.read(orders, _CHUNK_BYTES)  # a single request, written atomically
             if not order:
                 break
             signal.setitimer(signal.ITIMER_REAL, 0 if limit_s is None else limit_s + _SELF_DESTRUCT_S)
@@ -238,7 +238,7 @@ def _answer_orders(tasks: Sequence[Task], limit_s: Optional[float], orders: int,
 def answer_of(task: Task) -> TaskAnswer:
     try:
         return TaskAnswer(task())
-    except (Exception, SystemExit) as error:  # the driver boundary: any driver may break in any way
+    except (Exception, SystemExit) as error:  # a driver may raise anything
         import traceback
 
         return TaskAnswer(None, f"{type(error).__name__}: {error}", traceback.format_exc())

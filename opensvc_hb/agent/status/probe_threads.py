@@ -1,8 +1,8 @@
-"""How are the resources of one service asked inside a process that somebody else ends?
+"""How are the resources of one service probed inside a process that its parent can kill?
 
-By a thread each, with a time limit each. A process each (`parallel`) would cost a child of the daemon's
-runner a fork, and a second copy of every page that it then writes. Its own end deals with a thread that
-hangs: `os._exit` leaves none behind, except one in the kernel, of which the child tells (`Report.hangs`).
+Each in a thread, with a time limit. A process for each (`parallel`) would cost a child of the daemon's runner
+a fork, and a second copy of every page that it then writes. A hung thread ends with the process: `os._exit`
+leaves none behind, except one that hangs in the kernel, which the child reports (`Report.hangs`).
 
 Runs in: a process that ends with `os._exit`. Never in a command.
 """

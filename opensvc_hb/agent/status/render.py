@@ -15,7 +15,7 @@ FLAGS_AT, STATUS_AT, LABEL_AT, TREE_COLUMNS = 21, 26, 35, 78
 STATUS_WIDTH = 8
 
 TABLE_WIDTHS: Tuple[int, ...] = (7, 9, 9, 9, 10, 10, 10, 10, 9, 9, 10, 10, 6)
-# First header row, second, and dashes of each column behind the service's name.
+# For each column after the service's name: first header row, second header row, dashes.
 TABLE_HEADS: Tuple[Tuple[str, str, str], ...] = (
     ("service", "type", "-------"),
     ("container", "type", "---------"),

@@ -1,4 +1,4 @@
-"""The texts of `print status` and `svcmon` in the later agents' look, `status_look = 1.8`. Pure."""
+"""The texts of `print status` and `svcmon` in the later agents' style, `status_look = 1.8`. Pure."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ACCESSORY = ("sync", "hb")
 ACCESSORY_HEAD = "'- accessory"
 COLUMNS = 80
 NAME_WIDTH = 7
-ESCAPE = "\x1b[000m"  # stands before each message line, also when there is no terminal
+ESCAPE = "\x1b[000m"  # precedes each message line, even without a terminal
 
 
 def render_tree(status: ServiceStatus) -> str:

@@ -47,9 +47,9 @@ KINDS_OF_ACTION: Mapping[str, Tuple[str, ...]] = {
 # The triggers (`pre_syncnodes` ...) around the copies to each kind.
 TRIGGERED: Mapping[str, str] = {"nodes": "syncnodes", "drpnodes": "syncdrp"}
 
-VAR = "var/lib/opensvc"  # below the root of every node
+VAR = "var/lib/opensvc"  # relative to each node's root
 
-GRACE_S = 5.0  # how much longer a child may take than what it runs
+GRACE_S = 5.0  # how much longer a child may take than the command that it runs
 
 
 class _EndedError(BaseException):
@@ -60,8 +60,8 @@ def run_sync(
     loader: Loader,
     service: Service,
     action: str,
-    options: Options,  # `force` ignores the schedule, and nothing else
-    quiet: bool = False,  # say nothing of copies that are not sent now: a scheduler asks
+    options: Options,  # `force` overrides only the schedule
+    quiet: bool = False,  # for a scheduler: do not log the syncs that are skipped
     progress: Optional[Progress] = None,
 ) -> int:
     """Sync a service's files to the other nodes.
@@ -141,10 +141,10 @@ class _Copies:
 
     def do(self, action: str) -> int:
         kinds = KINDS_OF_ACTION[action]
-        evaluate(self.loader, self.service)  # each sync is told whether the service is up here
+        evaluate(self.loader, self.service)  # sets `rest` of each sync: is the service up here?
         for member in self.service.of_group("container"):
             if not (self.options.dry_run or member.disable):
-                member.resource.remind()  # a machine's firmware files do not wait for the schedule
+                member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
         wanted = [
             member
             for member in self._selected()
@@ -212,7 +212,7 @@ class _Copies:
                 name = last_sent_name(self.service.name, member.rid)
                 self._write(self.loader.root.var / name, sent[targets[0]][member.rid])
 
-    # -- the three conversations with other nodes -------------------------------------------
+    # -- the three exchanges with other nodes -----------------------------------------------
 
     def _introduced(self, nodes: Sequence[str]) -> List[Peer]:
         """Ask each node for its identity; nodes that cannot get a copy are logged."""
@@ -251,7 +251,7 @@ class _Copies:
         mine = [peer for peer in peers if peer.node in resource.targets(kind)]
         if not mine or not self._triggers("pre", kind, member):
             return {}
-        stamp = resource.stamp()  # what changes from now on may not be in the copy
+        stamp = resource.stamp()  # taken first: later changes may not be in the copy
 
         def task(peer: Peer) -> Callable[[], Any]:
             return lambda: resource.send(peer)
@@ -333,7 +333,7 @@ class _Copies:
 
         def guarded(task: Callable[[], Any]) -> Callable[[], Any]:
             def run() -> Any:
-                os.close(self.lock)  # whatever becomes of us, a child holds no lock
+                os.close(self.lock)  # a child must not keep the lock if the parent dies
                 try:
                     return task(), ""
                 except ActionError as error:

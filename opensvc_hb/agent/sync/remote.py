@@ -13,7 +13,7 @@ from typing import NamedTuple, Optional, Sequence, Tuple, Union
 
 from opensvc_hb.printable import printable
 
-# A node that is gone is noticed within 10 s while connecting, within a minute later on.
+# A dead node is noticed within 10 s while connecting, and within a minute afterwards.
 SSH: Tuple[str, ...] = (
     "ssh",
     *("-o", "BatchMode=yes"),
@@ -24,7 +24,7 @@ SSH: Tuple[str, ...] = (
     *("-o", "ControlMaster=no"),
 )
 
-SSH_FAILED = 255  # exit status of ssh itself, when it did not get as far as the command
+SSH_FAILED = 255  # ssh's own exit status if it could not run the command
 
 REASON_CHARS_MAX = 1000
 

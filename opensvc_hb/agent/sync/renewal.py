@@ -24,11 +24,11 @@ from opensvc_hb.agent.service_file.service import Service, ServiceResource
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.linux.started_mark import is_marked
 
-_NOTHING_RUNS = ("hb", "sync")  # families of which nothing is started
+_NOTHING_RUNS = ("hb", "sync")  # families whose resources start nothing
 
 
 class Renewal(NamedTuple):
-    """The changes in a file since its service was started; those in `later` apply from the next start."""
+    """The changes in a file since its service was started; those in `deferred` apply from the next start."""
 
     new: Tuple[str, ...] = ()
     gone: Tuple[str, ...] = ()
@@ -69,7 +69,7 @@ def renew(
 ) -> Optional[int]:
     """Adapt a running service to its changed file; return None if the sync may go on, else an exit code.
 
-    A replaced resource is restarted only if `options.rids` names it or `agrees` returns True.
+    A replaced resource is restarted only if `options.rids` names it or `confirm` returns True.
     """
     started = loader.started_otherwise(service.name)
     if started is None:

@@ -17,7 +17,7 @@ from opensvc_hb.values import Kind, number_of
 
 STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # a stamp's time; a dot, six digits of microseconds and the zone follow
 
-# How a refusal begins that is none to worry about: a copy was sent a moment ago.
+# The prefix of the harmless reason for a skip: a copy was sent a moment ago.
 TOO_SOON = "skip sync: too soon"
 
 # In the order of `tm_wday`.
@@ -36,12 +36,12 @@ Period = Tuple[str, str]  # begin and end as written, `HH:MM`; an end before the
 class Window(NamedTuple):
     """When a copy may be sent."""
 
-    periods: Tuple[Period, ...] = ()  # hours of the day; () for all of it
-    days: Tuple[int, ...] = ()  # places in `DAY_NAMES`; () for all of them
+    periods: Tuple[Period, ...] = ()  # hours of the day; () for the whole day
+    days: Tuple[int, ...] = ()  # indexes into `DAY_NAMES`; () for every day
     interval_min: float = INTERVAL_MIN  # minutes between two copies
 
 
-Schedule = Tuple[Window, ...]  # a copy may be sent when one of the windows says so
+Schedule = Tuple[Window, ...]  # a copy may be sent if any window allows it
 
 
 def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
@@ -79,7 +79,7 @@ def stamp_time(text: str) -> Optional[float]:
         read = time.strptime(moment.strip() + zone, STAMP_FORMAT + "%z" * bool(zone))
         if not zone:
             return time.mktime(read)
-        from calendar import timegm  # strptime has loaded it
+        from calendar import timegm  # already imported by strptime
 
         return timegm(read) - read.tm_gmtoff
     except (ValueError, OverflowError):

@@ -1,7 +1,7 @@
 """`hbmgr`, and `python -m opensvc_hb.cli.hbmgr`: the daemon, or a command.
 
-The daemon keeps what it has imported for months, and so do the processes that it forks: it begins without
-what only commands need.
+The daemon and the processes that it forks keep their imports for months, so the daemon starts without the
+modules that only commands need.
 """
 
 from __future__ import annotations

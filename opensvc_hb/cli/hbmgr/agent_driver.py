@@ -32,7 +32,7 @@ from opensvc_hb.paths import Root
 LEGACY = Path(opensvc_hb.__file__).parent / "drivers/legacy"
 DRIVER = "resHbOpenHA.py"
 SITE_FILE = "opensvc-hb-agent.pth"
-KEPT = ".opensvc-hb-kept"  # behind the name of the agent's own driver, while ours is in its place
+KEPT = ".opensvc-hb-kept"  # appended to the name of the agent's own driver while ours replaces it
 RECORD = "hb.agent-driver"
 OWNER = "opensvc-hb"  # the package in whose name dpkg diverts
 UNIT = "opensvc-hb.service"
@@ -67,13 +67,13 @@ class Changed:
     """The record of the changes that installing our driver made on this node."""
 
     path: str  # the link, or the file in the site directory
-    kept: str = ""  # the agent's own driver meanwhile; "" where there is none
-    diverted: bool = False  # dpkg was told
+    kept: str = ""  # the backup of the agent's own driver; "" if there is none
+    diverted: bool = False  # dpkg-divert was used
 
 
 def install(root: Root) -> str:
     """Install our driver into the agent; return a one-line summary."""
-    # Raises AgentRefused: this agent has no place for it, or does not load it: then nothing was changed.
+    # Raises AgentRefused if this agent has no place for the driver, or does not load it; nothing is changed.
     agent = find_agent(root.top)
     try:
         return _install(root, agent)
@@ -84,7 +84,7 @@ def install(root: Root) -> str:
 
 def _install(root: Root, agent: Optional[InstalledAgent]) -> str:
     before = _recorded(root)
-    drop_in.take_away(root, UNIT)  # earlier ones had our unit wait for the whole boot
+    drop_in.take_away(root, UNIT)  # earlier releases made our unit wait for the whole boot
     if agent is None:
         remove(root)
         return "no OpenSVC agent is installed: there is nothing to put the driver into"

@@ -34,7 +34,7 @@ VERBS: Mapping[str, str] = {
     "switch": "move a service to another node; with --to NODE, on any node",
 }
 
-# Verbs that speak of a service on all its nodes; there is nothing in them to be forced.
+# Verbs that apply to a service on all its nodes; they have no --force.
 WISHES = ("on", "off", "hold", "retry")
 
 EPILOGUE = """\
@@ -43,7 +43,7 @@ exit status:
   4 state unknown  5 refused  6 configuration error  8 timed out  9 partly done
 """
 
-# What most people need on most days, by what they want to do.
+# The commands that most people need on most days, grouped by purpose.
 DAILY: Sequence[Tuple[str, Sequence[str]]] = (
     ("show the state", ("status", "links", "check", "web")),
     ("show the history", ("events", "report")),
@@ -66,7 +66,7 @@ OTHERS: Sequence[Tuple[str, Sequence[str]]] = (
     ("from OpenHA, and tools", ("import", "migrate", "compat", "decode", "simulate", "replica")),
 )
 
-# Words of other programs.
+# Commands of other cluster programs, and ours for the same purpose.
 MEANT: Mapping[str, str] = {
     "freeze": "hold",
     "thaw": "unfreeze",
@@ -121,7 +121,7 @@ class Words(argparse.ArgumentParser):
 
 def make_parser(runs: Mapping[str, Run]) -> Words:
     """Return the parser of the command line."""
-    # `runs`: what carries out each command; the verbs on services have one, called `verb`.
+    # `runs`: the function for each command; the verbs on services share one, under the key `verb`.
     parser = Words(prog="hbmgr")
     parser.add_argument("--version", action="version", version=f"hbmgr {__version__}")
     commands = parser.add_subparsers(
@@ -366,7 +366,7 @@ _WITH_VALUE = frozenset({"--format", "--reason", "--last", "--since", "--interva
 
 def understood(words: Sequence[str], commands: Collection[str]) -> List[str]:
     """Return the arguments in the order that the parser expects: first the command."""
-    # Raises WrongInvocation: there is no such command; with what may have been meant.
+    # Raises WrongInvocation, with a suggestion, if there is no such command.
     at = 0
     while at < len(words) and words[at].startswith("-") and words[at] not in ("-h", "--help", "--version"):
         at += 2 if words[at] in _WITH_VALUE else 1

@@ -1,7 +1,7 @@
 """hbmgr: see and steer the heartbeat of this node.
 
-Carries out what `arguments` has understood: asks the daemon (or reads a file), prints, and turns an error
-into one line and an exit code. The daemon alone holds the cluster's state.
+Carries out the command that `arguments` has parsed: queries the daemon (or reads a file), prints, and turns
+an error into one line and an exit code. Only the daemon holds the cluster's state.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from opensvc_hb.cli.hbmgr.status.command import show_links, show_metrics, show_s
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.paths import Root, node_name, root
 
-# Commands that would complain of missing files one by one; the others ask the daemon first.
+# Commands that would complain of each missing file on a new node; the others query the daemon first.
 _OF_A_CLUSTER = ("add", "check", "guard", "remove")
 _STOPS = ("off", "stop", "freeze-stop")
 

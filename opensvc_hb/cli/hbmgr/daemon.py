@@ -13,7 +13,7 @@ def run_here() -> int:
 
 
 def run_daemon(place: Root) -> ExitCode:
-    # Before all the imports: what an earlier daemon left running ends if this one is not there in time.
+    # Before all imports: services that the previous daemon left running are stopped if this one is late.
     hurried = hurry_threads()
     lasting_mark.wash()
     from opensvc_hb.daemon.main import run

@@ -20,9 +20,9 @@ from opensvc_hb.links.lease_block import LeaseSeal, NoLease, read_clear_lease
 from opensvc_hb.links.openha_packet import STRUCTURE_BYTES, Structure
 from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BYTES, SLOT_MAGIC, SlotBeat, decode_slot
 
-READ_MAX_BYTES = 1 << 24  # so much of a file, or of a whole disk, is looked at
+READ_MAX_BYTES = 1 << 24  # the most that is read of a file, or of a whole disk
 
-# How files of tcpdump and wireshark begin.
+# The magic numbers of tcpdump's and wireshark's files.
 _PACKET_CAPTURES = (b"\xd4\xc3\xb2\xa1", b"\xa1\xb2\xc3\xd4", b"\x4d\x3c\xb2\xa1", b"\x0a\x0d\x0d\x0a")
 
 
@@ -32,7 +32,7 @@ class CannotDecode(HbError):
 
 def decode_file(path: Path, key_path: Path) -> Dict[str, Any]:
     """Return the contents of captured bytes: a datagram, a slot, or a piece of a disk."""
-    # Raises CannotDecode: it is none of them, with the reason.
+    # Raises CannotDecode, with the reason, if the bytes are none of these.
     try:
         with path.open("rb") as file:
             data = file.read(READ_MAX_BYTES)
@@ -106,7 +106,7 @@ def _slots(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> List[Dict
             found = _decode_native(data[at : at + length], key_path, keyring)
         elif data[at] and at + openha_packet.SLOT_BYTES <= len(data):
             found = _decode(data[at : at + openha_packet.SLOT_BYTES], key_path, keyring)
-            # Any text may pass for a node's name: a sender has a clock and a process, too.
+            # Any text may pass for a node's name, so also require a time and a pid.
             if isinstance(found, dict) and found["elapsed"] and found["pid"] > 0:
                 length = openha_packet.SLOT_BYTES
             else:
@@ -121,7 +121,7 @@ def _decode_native(
     data: bytes, key_path: Path, keyring: Optional[Keyring]
 ) -> Union[Dict[str, Any], Rejected]:
     whole = data[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if data.startswith(SLOT_MAGIC) else data
-    slot = decode_slot(whole, None)  # etcd keeps one without the zeros at its end
+    slot = decode_slot(whole, None)  # etcd stores a slot without its trailing zeros
     if isinstance(slot, SlotBeat):
         data = slot.datagram
     header = read_clear_header(data)

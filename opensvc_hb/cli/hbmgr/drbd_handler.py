@@ -30,9 +30,9 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root
 
 PAUSE_S = 0.2
-# A daemon that does not run for so long has no service that waits for this: its guardian has ended it.
+# If no daemon runs for this long, no service waits for the verdict: the guardian has stopped it.
 GIVES_UP_S = 60.0
-# Nor does one that has known no service with this disk for so long; it may have begun a moment ago.
+# The same if the daemon knows no service with this disk for this long; it may have just started.
 UNKNOWN_S = 10.0
 
 

@@ -161,7 +161,7 @@ def _nodes_for(status: NodeStatus, name: str) -> Tuple[str, str]:
         raise SetupRefused(
             f"no other node can take {name}, so nothing was moved: {reasons or 'it has one node'}"
         )
-    # This node's journal has the times, and the reason if it gives up the service itself.
+    # Prefer this node: its journal has the times, and the reason if it gives up the service itself.
     return running[0], status["node"] if status["node"] in ready else ready[0]
 
 

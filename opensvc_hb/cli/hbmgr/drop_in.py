@@ -16,7 +16,7 @@ from opensvc_hb.paths import Root
 
 def put(place: Root, unit: str, text: str) -> None:
     """Write our drop-in for a unit, unless it already has this text."""
-    # Raises ConfigurationError, WriteError: it cannot be written.
+    # Raises ConfigurationError or WriteError if the file cannot be written.
     path = _path(place, unit)
     if path.exists() and path.read_text(encoding="utf-8") == text:
         return

@@ -48,7 +48,7 @@ def _list(options: argparse.Namespace, place: Root) -> ExitCode:
     agents, status = installed(), ask_daemon(place, {"request": "status"}).get("status", {})
     try:
         named, wrong = _named(place), ""
-    except HbError as error:  # what is installed helps to mend it
+    except HbError as error:  # the list of agents helps to fix the error
         named, wrong = (), str(error).splitlines()[0]
     devices = known_devices(named, node_name(), status)
     if options.format == "json":
@@ -65,7 +65,7 @@ def _list(options: argparse.Namespace, place: Root) -> ExitCode:
 
 def known_devices(devices: Sequence[Device], own: str, status: NodeStatus) -> List[Dict[str, Any]]:
     """Return each node's fence devices and their last test result; this node comes last."""
-    # `own`: this node, whose devices the other ones ask.
+    # `own_node`: this node, whose devices are used by the other nodes.
     nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own})
     answers: Mapping[str, Mapping[str, object]] = status.get("fences", {})
     return [

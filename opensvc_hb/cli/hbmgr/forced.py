@@ -1,7 +1,7 @@
-"""After force-start and force-stop: the operator's declaration, kept for a later daemon.
+"""Persists the operator's force-start or force-stop for a later daemon.
 
-The state of a service that only scripts drive is known by the mark of its last start or stop. These two
-commands run nothing, so they have to change that mark.
+The state of a service that only scripts drive is known by the flag file of its last start or stop. These two
+commands run nothing, so they have to change that flag.
 
 Runs in: the process of a command.
 """
@@ -23,7 +23,7 @@ class NotKept(HbError):
 
 def keep_forced(place: Root, verb: str, services: Optional[Sequence[str]]) -> None:
     """After force-start or force-stop, update the started marks of script-driven services."""
-    # Raises NotKept: this user may not write the mark. Raises HbError: the daemon does not answer any more.
+    # Raises NotPersistedError if this user may not write the flag, HbError if the daemon no longer answers.
     if verb not in FORCED_VERBS:
         return
     from opensvc_hb.agent.lock import LockHeldError, service_lock
@@ -39,12 +39,12 @@ def keep_forced(place: Root, verb: str, services: Optional[Sequence[str]]) -> No
         if foreign_line(place, svcname) is None:
             continue
         try:
-            # The table may start it again at once: while we have the lock, no action changes the mark.
+            # The rules may restart the service at once; while we hold the lock, no action changes the flag.
             with service_lock(place, svcname, 0.0):
                 state = str(ask({"request": "instance", "service": name}).get("state"))
                 declare_states(place, {svcname: state})
         except LockHeldError:
-            continue  # an action runs, and leaves the mark that is right
+            continue  # the running action will leave the right flag
         except OSError as error:
             why = f"{error.filename}: {error.strerror}"
             raise NotKept(

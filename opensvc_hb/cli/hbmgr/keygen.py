@@ -44,8 +44,8 @@ def make_key(options: argparse.Namespace, place: Root) -> ExitCode:
 
 def _no_node_lags(place: Root, path: Path, ring: Any) -> None:
     """Refuse a step of a rotation if a node is known to have missed the previous one."""
-    # Such a node would not understand the others any more, or not be understood. Its beats say which keys
-    # it has; of a release that does not say so only the key with which it seals is seen.
+    # Such a node would no longer understand the others, or be understood. Its beats list its keys; an older
+    # release shows only the key with which it seals.
     from opensvc_hb.client import DaemonDown
     from opensvc_hb.links.keyring import Rotation
 

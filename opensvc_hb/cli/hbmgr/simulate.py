@@ -35,7 +35,7 @@ def simulate(
     nodes: int = 2,
 ) -> Dict[str, Any]:
     """Run trials for `steps` steps, or until an invariant is violated; return the result document."""
-    # `tell`: gets a message before a failing schedule is shortened, which is slow.
+    # `report`: gets a message before a failing schedule is shortened, which is slow.
     began = time.monotonic()
     done = run_trials(profile, seed, steps, nodes=nodes)
     took_s = time.monotonic() - began

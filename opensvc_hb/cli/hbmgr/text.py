@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # the daemon's modules would be most of what a status has to 
     from opensvc_hb.core.journal_entry import JournalRecord
 
 WIDTH = 80
-# What a node says at first, counted among what is no beat (`RejectReason.CALL`): nothing is wrong then.
+# A node's first message after a boot. It counts as rejected (`RejectReason.CALL`), but is no problem.
 CALL = "call of a machine just switched on"
 _NAME = "\0"
 # A command that takes several services: SVC,SVC.
@@ -131,7 +131,7 @@ def node_lines(document: st.NodeStatus) -> List[str]:
     for name, peer in document["peers"].items():
         lines += wrapped("", 7, _peer_words(name, peer))
         fence = document.get("fences", {}).get(name)
-        if fence and fence["ok"]:  # else an alarm has it
+        if fence and fence["ok"]:  # a failing device is shown as an alarm
             lines += wrapped("    ", 7, f"{fence['text']}, {duration_text(fence['asked_s_ago'])} ago")
     return lines
 
@@ -164,7 +164,7 @@ def duration_text(seconds: Optional[float]) -> str:
 
 def _node_line(document: st.NodeStatus) -> str:
     words = f"{document['node']}  {document['phase']} for {duration_text(document['running_for_s'])}"
-    if "other_alarms" in document:  # the page of some services does not have the others to count
+    if "other_alarms" in document:  # a page of some services lacks the others, so it cannot count them
         return words
     here = [name for name, service in document["services"].items() if document["node"] in st.runs_on(service)]
     return f"{words}, {len(here)} of {len(document['services'])} services run here"
@@ -183,7 +183,7 @@ def _lease_words(lease: st.LeaseStatus) -> str:
 def _peer_words(name: str, peer: st.PeerStatus) -> str:
     words = f"{name}  {peer_words(peer['liveness'])}, last beat {duration_text(peer['last_beat_age_s'])}"
     words += " ago" if peer["last_beat_age_s"] is not None else ""
-    if peer["restarting_for_s"]:  # a promise that has run out is none
+    if peer["restarting_for_s"]:  # an expired promise is not shown
         words += f", promised to be back within {duration_text(peer['restarting_for_s'])}"
     if peer["waiting_for_s"] is not None:
         words += f", waiting for it for another {duration_text(peer['waiting_for_s'])}"
@@ -276,7 +276,7 @@ def _below(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) -> List
     texts = [f"{rule['id']} {rule['sentence']}".strip()]
     if origin := own.get("origin"):
         texts.insert(0, _origin_words(origin, zone))
-    if len(service["nodes"]) > 2:  # of two, the other one
+    if len(service["nodes"]) > 2:  # with two nodes the successor is obvious
         texts.append(_next_words(service))
     if wish := service.get("wish"):
         texts.append(f"target: {wish['word']}{whose(wish, zone)}")

@@ -23,7 +23,7 @@ def moment_of(wall: str) -> Optional[datetime]:
 
 def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) -> str:
     """Convert a timestamp to local time with its offset, such as `2014-06-12 10:01:02 +02:00`."""
-    # `wall`: the text; any that tells no moment stays as it is.
+    # `wall`: the timestamp; an invalid one is returned unchanged.
     moment = moment_of(wall)
     if moment is None:
         return wall
@@ -35,8 +35,8 @@ def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) ->
 
 def since_of(text: str, now: datetime) -> datetime:
     """Parse a time that a user typed: `2h`, `03:12`, `2014-06-12 03:12`, or a journal's timestamp."""
-    # `text`: a length of time before now; a time of day, the last one that was; a day, or a day with a
-    # time. Raises ValueError: with what may be written.
+    # `text`: a duration before now; a time of day, meaning its last occurrence; a date, with or without a
+    # time. Raises ValueError with examples of valid input.
     try:
         return _since_of(text, now).astimezone(now.tzinfo)
     except (OverflowError, OSError):

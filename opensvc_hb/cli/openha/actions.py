@@ -36,7 +36,7 @@ class Action(enum.Enum):
 
 # States of the other node in which OpenHA starts a service.
 _PERMITTING = (State.STOPPED, State.FROZEN_STOP, State.UNKNOWN)
-# Actions in which OpenHA does not look at the resources.
+# Actions in which OpenHA does not check the resources.
 _FORCED = (Action.FREEZE_STOP, Action.FORCE_STOP, Action.FORCE_START)
 
 
@@ -126,8 +126,8 @@ class Actor:
     """Carries actions out."""
 
     console: Console
-    ask: Ask  # asks the daemon
-    look: Callable[[], Sequence[ServiceView]]  # gives the services as they are now
+    ask: Ask  # queries the daemon
+    look: Callable[[], Sequence[ServiceView]]  # returns the services in their current state
     node: str  # this node
 
     def act(self, action: Action, service: ServiceView) -> int:
@@ -165,7 +165,8 @@ class Actor:
             self.console.complain(f"{service.name}: the daemon does not care for it yet: hbmgr reload")
             return None
         target = Target(service, service.own_state(self.node), service.peer_state(self.node))
-        # OpenHA logs what it says of an action, but of this one: that is printed, terminal or none.
+        # OpenHA logs an action's messages, except those of freeze-start, which it prints even without a
+        # terminal.
         say = self.console.show if action is Action.FREEZE_START else self.console.info
         wrong = objection(action, target)
         if wrong and _starts(action, target) and action is Action.FREEZE_START:

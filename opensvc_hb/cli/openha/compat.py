@@ -26,7 +26,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.files import WriteError, replace_file
 from opensvc_hb.paths import Root
 
-PREFIX = "usr/local/cluster"  # OpenHA's own place, below the root
+PREFIX = "usr/local/cluster"  # OpenHA's usual directory, below the root
 RECORD = "openha_tree.json"
 SETTING = "openha_tree.conf"
 C_PROGRAM = "bin/nmond"  # only OpenHA's own installation has it
@@ -50,17 +50,17 @@ class PieceKind(enum.Enum):
 
 @dataclass(frozen=True)
 class Piece:
-    """One piece of the tree."""
+    """One file, link or directory of the tree."""
 
     path: str  # below the prefix, "" for the prefix itself
     kind: PieceKind
-    content: bytes = b""  # of a file
+    content: bytes = b""  # a file's content
     mode: int = 0o644  # its permissions
-    target: str = ""  # of a link
+    target: str = ""  # a link's target
 
     @property
     def mark(self) -> str:
-        """Return the fingerprint that distinguishes this piece from a modified or foreign one."""
+        """Return the fingerprint that distinguishes this entry from a modified or foreign one."""
         if self.kind is PieceKind.LINK:
             return self.target
         return hashlib.sha256(self.content).hexdigest() if self.kind is PieceKind.FILE else ""
@@ -68,7 +68,7 @@ class Piece:
 
 @dataclass(frozen=True)
 class Record:
-    """The record of an installed tree: its prefix, and the path, kind and mark of each piece."""
+    """The record of an installed tree: its prefix, and the path, kind and fingerprint of each entry."""
 
     prefix: Path
     pieces: Tuple[Tuple[str, PieceKind, str], ...]
@@ -79,7 +79,7 @@ class CompatError(HbError):
 
 
 def tree_pieces(place: Root, prefix: Path) -> Tuple[Piece, ...]:
-    """Return the pieces of a tree, each directory before its contents."""
+    """Return the entries of a tree, each directory before its contents."""
     # `prefix`: where the tree is to be.
     values = {
         "PREFIX": str(prefix),
@@ -113,9 +113,9 @@ def tree_pieces(place: Root, prefix: Path) -> Tuple[Piece, ...]:
 
 
 def install(place: Root, prefix: Optional[Path] = None) -> Record:
-    """Create the tree, or repair the existing one; return the record of its pieces."""
-    # Raises CompatError: something is in the way, and nothing was changed. Raises WriteError: a file could
-    # not be written; `remove` takes away what was made.
+    """Create the tree, or repair the existing one; return the record of its entries."""
+    # Raises CompatError if a foreign file is in the way; nothing is changed. Raises WriteError if a file
+    # cannot be written; `remove` then deletes what was created.
     before = read_record(place)
     prefix = (prefix or (before.prefix if before else place.top / PREFIX)).absolute()
     if before is not None and before.prefix != prefix:
@@ -149,8 +149,8 @@ def install(place: Root, prefix: Optional[Path] = None) -> Record:
 
 def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
     """Remove the tree from the daemon's settings; after a reload the daemon stops writing to it."""
-    # `prefix`: where the tree is said to be; None for wherever it is. Raises CompatError: no tree is laid
-    # out, or not there; nothing was changed.
+    # `prefix`: where the user expects the tree; None for wherever it is. Raises CompatError, and changes
+    # nothing, if there is no tree, or it is elsewhere.
     record = read_record(place)
     if record is None:
         raise CompatError("no tree with OpenHA's layout is laid out here (hbmgr compat install makes one)")
@@ -161,8 +161,8 @@ def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
 
 
 def remove(place: Root, record: Record) -> List[str]:
-    """Delete the recorded pieces of the tree; call this after `switch_off` and the daemon's reload."""
-    # What was changed since, or has something of others in it, stays; a line is returned for each such entry.
+    """Delete the recorded entries of the tree; call this after `disable_tree` and the daemon's reload."""
+    # An entry that was changed since, or contains foreign files, stays; a line is returned for each.
     prefix = record.prefix
     kept: List[str] = []
     services = prefix / "services"
@@ -211,7 +211,7 @@ def _refuse_others(prefix: Path, pieces: Sequence[Piece], before: Optional[Recor
         elif _is_ours(where, piece.kind, piece.mark):
             continue
         elif piece.path in known and _is_ours(where, *known[piece.path]):
-            continue  # of an earlier version
+            continue  # installed by an earlier version
         raise CompatError(
             f"{where} is there and is not as hbmgr compat install makes it: move it away, or choose another "
             "--prefix; nothing was changed"

@@ -1,4 +1,4 @@
-"""What OpenHA's commands share: where their words go, and how they ask the daemon.
+"""What OpenHA's commands share: where their output goes, and how they query the daemon.
 
 OpenHA prints log messages only if standard *input* is a terminal: errors to standard error, the rest to
 standard output. Tables, usage texts and some answers are always printed. Failures that OpenHA does not report
@@ -18,15 +18,15 @@ from opensvc_hb.cli.command_end import run_to_end
 from opensvc_hb.client import DaemonDown, DaemonError, request
 from opensvc_hb.paths import Root
 
-FAILED = 255  # OpenHA's exit code of everything that fails
+FAILED = 255  # OpenHA's exit code for every failure
 # Commands wait for the end of the actions that they cause, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0
 ANSWER_LIMIT_S = 10.0
-RELOAD_LIMIT_S = 90.0  # the agent is asked which services there are, which may take most of this
+RELOAD_LIMIT_S = 90.0  # most of this may be the agent's listing of the services
 # Set by the launchers of the compatible tree: the path by which the user called the command.
 CALLED_AS = "OPENHA_CALLED_AS"
 
-# Ask the daemon one thing, within so many seconds; raises `client.DaemonError`.
+# Sends one request to the daemon, with a timeout in seconds; raises `client.DaemonError`.
 Ask = Callable[[Mapping[str, object], float], Mapping[str, Any]]
 
 
@@ -82,8 +82,8 @@ class Command:
 
     def reload_daemon(self, removed: Sequence[str] = ()) -> None:
         """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
-        # A service that was `removed` is forgotten at once; of others it is believed that their files come
-        # back.
+        # A service in `removed` is forgotten at once; for other missing ones, the daemon waits for the file
+        # to come back.
         try:
             forgotten = {"removed": list(removed)} if removed else {}
             answer = self.ask({"request": "reload", **forgotten}, RELOAD_LIMIT_S)

@@ -53,7 +53,7 @@ class HbCommand(Command):
 
     usage: str
     wall_clock: Callable[[], float] = time.time  # seconds since 1970, for the times shown
-    machine: KnownMachine = THIS_MACHINE  # what the links' devices are looked up in
+    machine: KnownMachine = THIS_MACHINE  # checks the links' interfaces and devices
 
     def run(self, words: Sequence[str]) -> int:
         try:

@@ -74,7 +74,7 @@ class NotStarted(HbError):
 class DaemonStarter:
     """Starts the daemon of a root, in the background."""
 
-    # `place`: the root; systemd's unit is used for the machine's own alone.
+    # `node_root`: systemd's unit is used only if this is the machine's own root.
     def __init__(self, place: Root) -> None:
         self._place = place
         self._process: Optional[subprocess.Popen[bytes]] = None
@@ -121,7 +121,7 @@ def has_unit(place: Root) -> bool:
 
 def await_daemon(starter: DaemonStarter, ask: Ask) -> NodeStatus:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
-    # Raises NotStarted: it has ended, or does not answer in time.
+    # Raises NotStarted if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
         problem = starter.problem()
@@ -137,7 +137,7 @@ def await_daemon(starter: DaemonStarter, ask: Ask) -> NodeStatus:
                 raise NotStarted(str(error)) from error
         if time.monotonic() >= deadline:
             raise NotStarted(f"the daemon does not answer after {START_LIMIT_S:g} s")
-        time.sleep(_POLL_S)  # nothing tells when a daemon begins to answer
+        time.sleep(_POLL_S)  # no event reports that a daemon is ready
 
 
 def read_tunables(top: Path) -> Mapping[str, str]:
@@ -165,8 +165,8 @@ def assignment(line: str) -> Mapping[str, str]:
 class InitCommand(Command):
     """The init script and its dependencies."""
 
-    path: str  # by which it was called
-    starter: DaemonStarter  # starts the daemon; `problem` says why it has ended
+    path: str  # the path by which the script was called
+    starter: DaemonStarter  # starts the daemon; its `problem` says why the daemon has exited
     texts: Texts
     tunables: Mapping[str, str]
     # the console of the machine, None for a node that has none of its own
@@ -214,7 +214,7 @@ class InitCommand(Command):
                     self.complain(answer.get("error"))
                     continue
             elif service.own_state(node) is not State.FROZEN_STOP:
-                continue  # it runs here, or failed: an operator's matter
+                continue  # the service runs here, or has failed: an operator must decide
             self.console.show(f"set local secondary instance of service {service.name} in FROZEN_STOP state")
 
     def _stop(self) -> int:

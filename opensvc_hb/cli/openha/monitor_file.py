@@ -43,9 +43,9 @@ class LinkRefused(HbError):
     """A change of the monitor file was refused; the file is unchanged."""
 
     def __init__(self, part: str, *lines: str, shown: Sequence[str] = ()) -> None:
-        self.part = part  # of the link, which is wrong; "": none is
-        self.lines = lines  # OpenHA's for standard error
-        self.shown = tuple(shown)  # those for standard output
+        self.part = part  # the invalid part of the link; "" for none
+        self.lines = lines  # OpenHA's messages for standard error
+        self.shown = tuple(shown)  # OpenHA's messages for standard output
         super().__init__("\n".join((*shown, *lines)))
 
 
@@ -53,7 +53,7 @@ class LinkRefused(HbError):
 class KnownMachine:
     """The checks of this machine's interfaces and devices; tests substitute their own."""
 
-    interface_problem: Callable[[str], str]  # what is wrong with an interface, "" when it has an IPv4 address
+    interface_problem: Callable[[str], str]  # an interface's error; "" if it has an IPv4 address
     opens: Callable[[str], bool]  # tells whether a device can be opened
 
 
@@ -93,7 +93,7 @@ def add_link(place: Root, words: LinkWords, machine: KnownMachine) -> None:
 
 def remove_link(place: Root, words: LinkWords) -> None:
     """Remove the line of a link; if a timeout is given, it must match the line's timeout."""
-    # Raises LinkRefused: no line, or more than one, is meant. Raises ConfigurationErrors, WriteError: the
+    # Raises LinkRefused if no line matches, or more than one. Raises ConfigurationErrors or WriteError if the
     # file cannot be read or written.
     cannot = "Error: unable to remove HeartBeat link."
     if not place.hb.is_dir():
@@ -198,7 +198,7 @@ def _is_meant(line: str, words: LinkWords) -> bool:
 
 def _check_whole(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None:
     """Refuse the new line if the daemon would reject the resulting file."""
-    # A node without a line of its own is none of its errors: it may get one by the next command.
+    # A node without any line is no error here: the next command may add one.
     with tempfile.TemporaryDirectory() as directory:
         draft = Path(directory) / "monitor"
         draft.write_text("\n".join(lines), encoding="utf-8", errors="surrogateescape")

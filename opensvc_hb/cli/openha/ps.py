@@ -25,7 +25,7 @@ BINARIES = "/usr/lib/openha/bin"  # where the later layout has its programs; `EZ
 ASK_LIMIT_S = 2.0
 _ENDS = {"sender": ">", "listener": "<"}
 _PROGRAMS = {"sender": "heartd", "listener": "heartc"}
-# By link type, how the name of its program ends.
+# The suffix of OpenHA's program name, by link type.
 _SUFFIXES = {"net": "", "unicast": "_unicast", "dio": "_dio", "disk": "_raw", "etcd": "_etcd"}
 _THREAD_NAME_BYTES = 15
 
@@ -34,9 +34,9 @@ _THREAD_NAME_BYTES = 15
 class ThreadFacts:
     """What the kernel says of one thread."""
 
-    thread_id: int  # the same as the process's for the first one, which is the monitor
+    thread_id: int  # equal to the pid for the first thread, which is the event loop
     name: str
-    state: str  # a letter, and `<` where it has more than the usual priority
+    state: str  # a letter, followed by `<` if the priority is raised
     cpu_s: float  # processor time used
     began_at: float  # seconds since 1970
 
@@ -49,11 +49,11 @@ class DaemonFacts:
     parent: int
     user: str
     terminal: str
-    age_s: float  # since it was made
+    age_s: float  # since the process started
     # rss_bytes, vsz_bytes: its memory
     rss_bytes: int
     vsz_bytes: int
-    memory_share: float  # of the machine's, percent
+    memory_share: float  # percent of the machine's memory
     threads: Tuple[ThreadFacts, ...]
 
 
@@ -129,8 +129,8 @@ def named_threads(
     threads: Sequence[ThreadFacts], pid: int, links: Sequence[LinkView]
 ) -> List[Tuple[ThreadFacts, str]]:
     """Return the links' threads, then the monitor's thread, each with the command to show for it."""
-    # The kernel's names are cut, so two links may share one: their threads were made in the order of the
-    # monitor file. A link that nobody told us about goes by its thread's name.
+    # The kernel truncates thread names, so two links may share one; their threads were created in the order
+    # of the monitor file. A link that the daemon did not report is shown by its thread's name.
     waiting: List[LinkView] = list(links)
     found = []
     for thread in threads:

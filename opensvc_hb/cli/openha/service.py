@@ -79,7 +79,7 @@ class ServiceCommand(Command):
         try:
             services = self._services()
         except DaemonDown:
-            # It may be asked for what is nowhere named: that needs no daemon to be said.
+            # A name that is not even in the services file can be refused without a daemon.
             if all(line.name != name for line in service_lines(self.place)):
                 return None
             raise
@@ -158,7 +158,7 @@ class ServiceCommand(Command):
         try:
             service = self._find(name)
         except DaemonDown:
-            service = None  # nobody can say whether it runs; OpenHA does not ask
+            service = None  # unknown whether the service runs; OpenHA does not check either
         running = service is not None and service.is_ours and service.own_state(self.node) in RUNNING
         named = any(line.name == name for line in service_lines(self.place))
         if service is not None and running and named:

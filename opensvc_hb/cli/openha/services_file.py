@@ -19,13 +19,13 @@ from opensvc_hb.paths import Root
 from opensvc_hb.services_table import SERVICE_NAME_MAX_BYTES, name_problem, services_path
 from opensvc_hb.text_file import columns_of
 
-SERVICES_MAX = 128  # more than so many do not fit into the C program's structure
+SERVICES_MAX = 128  # OpenHA's packet has room for no more
 
 
 class ServiceEditRefused(HbError):
     """The services file stays as it is; `str(error)` is OpenHA's line, usually for standard error."""
 
-    # `is_alone`: neither `Creating service S :` nor `Failed.` is printed with it.
+    # `is_bare`: neither `Creating service S :` nor `Failed.` is printed with the line.
     def __init__(self, line: str, is_on_stdout: bool = False, is_alone: bool = False) -> None:
         self.is_on_stdout = is_on_stdout
         self.is_alone = is_alone
@@ -68,9 +68,8 @@ def add_service(
 
 def remove_service(root: Root, name: str) -> None:
     """Remove a service from the file; all other lines stay as they are."""
-    # Its instance, where one runs, is not stopped.
-    # Raises ServiceNotFound: the file does not name it. Raises ConfigurationError, WriteError: the file
-    # cannot be read or written.
+    # A running instance is not stopped. Raises ServiceNotFound if the file does not name the service,
+    # ConfigurationError or WriteError if the file cannot be read or written.
     with edited(root, services_path(root)) as services:
         doomed = {number for number, columns in columns_of(services.file.text) if columns[0] == name}
         if not doomed:
@@ -89,7 +88,7 @@ def _check(names: Tuple[str, ...], columns: Tuple[str, ...], resolves: Callable[
         too_long = f"Error : service name is too long. {length} out of {SERVICE_NAME_MAX_BYTES}"
         raise ServiceEditRefused(too_long, is_alone=True)
     problem = name_problem(name)
-    if problem:  # ours: OpenHA accepts such a name, and writes files outside of its tree afterwards
+    if problem:  # our own check: OpenHA accepts such a name, then writes files outside its tree
         raise ServiceEditRefused(f"Error : {problem}", is_alone=True)
     if name in names:
         raise ServiceEditRefused(f"Service {name} already created.", is_on_stdout=True)
@@ -97,7 +96,7 @@ def _check(names: Tuple[str, ...], columns: Tuple[str, ...], resolves: Callable[
         if not _is_readable(text):
             raise ServiceEditRefused(f"Error: unable to open {what} script file {text}")
         if not text.startswith("/") or any(c.isspace() or not c.isprintable() for c in text):
-            # ours: OpenHA's daemon finds a relative path or not, by where it was started
+            # our own check: whether OpenHA's daemon finds a relative path depends on where it was started
             raise ServiceEditRefused(
                 f"Error: {text} is not an absolute path: write it from / on, without blanks"
             )

@@ -23,16 +23,16 @@ class ServiceView:
 
     name: str
     svcname: str
-    # primary, secondary: "" for the second where a service has one node alone
+    # primary, secondary: the secondary is "" if the service has only one node
     primary: str
     secondary: str
-    states: Tuple[State, State]  # of primary and secondary; FROZEN_START is told from START_READY here
-    is_ours: bool = False  # this node is one of the two, and the daemon cares for the service
-    is_foreign: bool = False  # scripts are all there is of it; not a service of the agent
+    states: Tuple[State, State]  # of primary and secondary; unlike OpenHA's, they include FROZEN_START
+    is_ours: bool = False  # this node is one of the two, and the daemon manages the service
+    is_foreign: bool = False  # only scripts drive the service, not the agent
     # script, check_script: of its line in the services file, "" without one
     script: str = ""
     check_script: str = ""
-    detail: str = ""  # what the last action on this node left to say
+    detail: str = ""  # the detail of the last action on this node
 
     def own_state(self, node: str) -> State:
         return self.states[0] if node == self.primary else self.states[1]
@@ -52,8 +52,8 @@ class LinkView:
     port: int
     timeout_s: float
     is_up: bool  # beats come, or are sent
-    age_s: Optional[float]  # seconds since the last one; None when there was none
-    pid: int  # the process that sends on it, 0 when the beats do not tell
+    age_s: Optional[float]  # seconds since the last beat; None if there was none
+    pid: int  # the sender's process; 0 if the beats do not have it
 
 
 def state_word(state: State) -> str:
@@ -72,7 +72,7 @@ def services_view(document: NodeStatus, root: Root) -> Tuple[ServiceView, ...]:
     found: List[ServiceView] = []
     for line in lines:
         view = _told(line.name, document) if line.name in known else _untold(line)
-        files = (root.etc / f"{view.svcname}{end}" for end in (".env", ".conf"))  # of a service of the agent
+        files = (root.etc / f"{view.svcname}{end}" for end in (".env", ".conf"))  # of an agent's service
         is_foreign = agent_service(line.script) is None and not any(file.exists() for file in files)
         found.append(replace(view, is_foreign=is_foreign, script=line.script, check_script=line.check_script))
     named = {line.name for line in lines}

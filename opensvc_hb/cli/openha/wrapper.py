@@ -38,7 +38,7 @@ from opensvc_hb.cli.openha.ps import (
 from opensvc_hb.cli.openha.service import service
 from opensvc_hb.paths import Root, root
 
-WRONG = 1  # exit code of wrong words, and of what found no daemon
+WRONG = 1  # for a wrong command line, and if no daemon runs
 END_LIMIT_S = 30.0
 _POLL_S = 0.05
 _RULE = "----------------"
@@ -46,7 +46,7 @@ _RULE = "----------------"
 
 def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, int], None] = os.kill) -> bool:
     """End the daemon without stopping its services, and wait; tell whether a daemon was running."""
-    # Raises PermissionError: it is another user's.
+    # Raises PermissionError if the daemon is another user's.
     pid = daemon_pid(place)
     if pid is None:
         return False
@@ -64,7 +64,7 @@ def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, i
 class OpenhaCommand(Command):
     """The `openha` wrapper and its dependencies."""
 
-    path: str  # by which it was called
+    path: str  # the path by which the command was called
     hb: Callable[[Sequence[str]], int]
     service: Callable[[Sequence[str]], int]
     end: Callable[[Root], bool] = end_daemon

@@ -9,7 +9,7 @@ from opensvc_hb.core.rows.words import HEARD, IDLE, OFFERING, states
 from opensvc_hb.core.situation import Rule, Verdict, When
 from opensvc_hb.core.states import PERMISSIVE, RUNS, Role, State
 
-# Stopped here, the peer is heard.
+# The service is stopped here, and the peer is heard.
 PEER_HEARD: Tuple[Rule, ...] = (
     Rule(
         "W1",
@@ -70,7 +70,7 @@ PEER_HEARD: Tuple[Rule, ...] = (
     ),
 )
 
-# An offer of ours is out.
+# This node has offered to start the service (START_READY).
 OFFERED: Tuple[Rule, ...] = (
     Rule(
         "N1",

@@ -7,13 +7,13 @@ from typing import Tuple
 from opensvc_hb.core.rows.words import ANY_PEER, IDLE, OFFERING
 from opensvc_hb.core.situation import DuplicateNode, Rule, Verdict, When
 
-# This daemon goes: nothing new is begun.
+# This daemon is stopping: no service starts.
 GOING: Tuple[Rule, ...] = (
     Rule("G1", Verdict.WITHDRAW, "this daemon is stopping: withdraw", When(own=OFFERING, going=True)),
     Rule("G2", Verdict.HOLD, "this daemon is stopping: it starts nothing", When(own=IDLE, going=True)),
 )
 
-# Another machine may have this node's name: nothing is said, and nothing begun.
+# Another machine may have this node's name: no beat is sent, and no service starts.
 NOT_ALONE: Tuple[Rule, ...] = (
     Rule(
         "T1",
@@ -30,7 +30,7 @@ NOT_ALONE: Tuple[Rule, ...] = (
     ),
 )
 
-# What had to end has not ended: the leave to run comes back when it has.
+# The lease has expired and its services have not stopped yet: nothing starts until they have.
 NOT_ENDED: Tuple[Rule, ...] = (
     Rule(
         "L3",
@@ -47,7 +47,7 @@ NOT_ENDED: Tuple[Rule, ...] = (
     ),
 )
 
-# Its file does not say how to start it, or its data here are not what they should be.
+# The service's file is missing or invalid, or its replica here is unusable.
 NO_FILE: Tuple[Rule, ...] = (
     Rule(
         "F1",

@@ -18,11 +18,11 @@ from opensvc_hb.core.situation import (
 )
 from opensvc_hb.core.states import RUNS, State
 
-# The row by which a start that failed is tried again, and the one by which it waits for that.
+# IDs of the row that retries a failed start, and of the row that waits for the retry.
 AGAIN = "O14"
 TRIED_AGAIN = "O15"
 
-# What runs here has no leave any more: the peer has started it, or may soon.
+# A running service has lost its permit: the peer has started it, or may soon.
 NO_LEAVE: Tuple[Rule, ...] = (
     Rule(
         "P1",
@@ -57,7 +57,7 @@ NO_LEAVE: Tuple[Rule, ...] = (
     ),
 )
 
-# Both run it: exactly one of the two yields, by an order that both compute alike.
+# Both nodes run the service: exactly one yields, by an order that both compute alike.
 TWICE: Tuple[Rule, ...] = (
     Rule(
         "H1",
@@ -192,7 +192,7 @@ AS_IT_IS: Tuple[Rule, ...] = (
     ),
 )
 
-# It ended here since another node took its disks, and that one lives.
+# The service stopped here because another node, which is alive, took its disks.
 AWAY: Tuple[Rule, ...] = (
     Rule(
         "K2",

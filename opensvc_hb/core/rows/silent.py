@@ -9,10 +9,10 @@ from opensvc_hb.core.rows.words import IDLE, OFFERING, SILENT
 from opensvc_hb.core.situation import ProofState, Rule, Verdict, When
 from opensvc_hb.core.states import PERMISSIVE
 
-CLAIM_REFUSED = "U13"  # the row that holds a service whose silent peer's lease could not be had
-NOT_FENCED = "U18"  # the row that holds a service whose silent peer is not known to be off
+CLAIM_REFUSED = "U13"  # the row that blocks a start because the peer's lease could not be acquired
+NOT_FENCED = "U18"  # the row that blocks a start because the silent peer is not known to be off
 
-# Stopped here, the peer is not heard.
+# The service is stopped here, and the peer is not heard.
 PEER_SILENT: Tuple[Rule, ...] = (
     Rule(
         "U0",

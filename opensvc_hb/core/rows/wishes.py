@@ -8,7 +8,7 @@ from opensvc_hb.core.rows.words import HELD, OFF, ON, states
 from opensvc_hb.core.situation import Rule, Verdict, When
 from opensvc_hb.core.states import State
 
-# The service is to be off.
+# The service's target is off, and the service still runs here.
 TO_BE_OFF: Tuple[Rule, ...] = (
     Rule(
         "D1",
@@ -24,7 +24,7 @@ TO_BE_OFF: Tuple[Rule, ...] = (
     ),
 )
 
-# What else the service's wish asks of this node.
+# The remaining rows that follow from the service's target.
 TO_BE: Tuple[Rule, ...] = (
     Rule(
         "D3",

@@ -10,7 +10,7 @@ from opensvc_hb.daemon.slow_actions import long_actions
 
 def long_ones(sight: AlarmInput) -> Iterator[Alarm]:
     """Report each start or stop that takes unusually long."""
-    # One that has ended well, and waits for a resource to be ready, is none.
+    # A successful start that only waits for a resource to be ready does not count.
     for name, _, action, limit_s in long_actions(sight.state, sight.now):
         if action.awaits:
             continue

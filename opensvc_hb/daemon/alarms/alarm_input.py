@@ -47,10 +47,10 @@ class Alarm(NamedTuple):
 class FenceLook(NamedTuple):
     """The latest answers of a node's fence devices."""
 
-    text: str  # what they said, one line
-    at: float  # when, seconds since boot
-    is_well: bool  # nothing is wrong with them
-    is_able: bool  # the node could be switched off, by one of its levels at least
+    text: str  # the devices' answer, as one line
+    at: float  # the time of the answer, in seconds since boot
+    is_well: bool  # all devices work
+    is_able: bool  # at least one level of devices could power the node off
 
 
 @dataclass(frozen=True)
@@ -58,32 +58,32 @@ class Notices:
     """Problems that the daemon reports in addition to those of the core."""
 
     store: str = ""  # why states are not stored, "" when they are
-    spared: str = ""  # why states are kept in memory alone, "" when they are on the disk
+    spared: str = ""  # why states are kept in memory only; "" if they are on the disk
     room: str = ""  # why programs cannot write their files here, "" when they can
     processes: str = ""  # why no process can be created here, "" when one can
     former_links: Sequence[Link] = ()  # to and from nodes that were removed from the cluster
-    agent: str = ""  # why the installed agent can start nothing here, "" when it can, or none drives
-    slow_agent: str = ""  # that the installed agent answers late, "" when it does not
-    damaged: str = ""  # why what an earlier daemon had stored could not be read, "" when it could
+    agent: str = ""  # why the installed agent can start nothing; "" if it can, or is not in use
+    slow_agent: str = ""  # a text if the installed agent answers late, else ""
+    damaged: str = ""  # why the previous daemon's store was unreadable; "" if it was readable
     services: Sequence[str] = ()  # one line per service whose file cannot be read
     journal: str = ""  # why the journal cannot be written, "" when it can
-    warnings: Sequence[str] = ()  # about data that will not move; they are notes, and no alarms
+    warnings: Sequence[str] = ()  # about data that will not move; shown as notes, not as alarms
     differences: Sequence[Sequence[str]] = ()  # svcname, standby node, and why a start there would fail
     realtime: str = ""
-    # the marks of the keys in use by their ids, the sealing one first
+    # the fingerprints of the keys in use, by ID; the sealing key comes first
     keys: Mapping[int, bytes] = field(default_factory=dict)
-    reset: str = ""  # how the guardian ended the last boot, "" when it did not, or when that was told before
-    guardian: str = ""  # why nothing that needs the guardian can start, "" when it answers
-    state_files: str = ""  # why OpenHA's state files are not kept in step, "" when they are, or none are kept
-    openha: Sequence[Alarm] = ()  # where OpenHA runs on this node, or would after a boot
+    reset: str = ""  # the guardian's reset that ended the last boot; "" if none, or reported before
+    guardian: str = ""  # why services that need the guardian cannot start; "" if it answers
+    state_files: str = ""  # why OpenHA's state files are outdated; "" if current, or not kept
+    openha: Sequence[Alarm] = ()  # warnings that OpenHA runs on this node, or would after a boot
     pid: int = 0  # the daemon's process
-    # by hb name, why the reserved disks of what runs here may not be this node's alone
+    # by hb name: why a running service's disks may not be reserved for this node
     disks: Mapping[str, str] = field(default_factory=dict)
-    fences: Mapping[str, FenceLook] = field(default_factory=dict)  # by node, what its devices said last
+    fences: Mapping[str, FenceLook] = field(default_factory=dict)  # the devices' last answer, by node
     # by hb name, the program that a long start or stop waits for
     work: Mapping[str, str] = field(default_factory=dict)
-    takeovers: int = 0  # begun here since the daemon began
-    # how telling the site's command goes, None where there is none
+    takeovers: int = 0  # takeovers begun here since the daemon started
+    # statistics of the `notify` command; None if there is none
     notify: Optional[NotifyStatus] = None
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
     # the alarms that resources report, whatever their status

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 
-# The status of the action adds nothing to what it complained of.
+# The action's exit status adds nothing to its error message, and is dropped.
 _COMPLAINT = re.compile(r"exit status \d+: (?P<said>.+)", re.DOTALL)
 # A line of the agent's log: `SHOP.APP:WORKERS#W2 start done ...`.
 _LOGGED = re.compile(r"\S+\.(?P<family>[A-Z]+)(?::[^\s#]+)?#(?P<number>\S+) (?P<said>.+)", re.DOTALL)

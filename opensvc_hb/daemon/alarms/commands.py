@@ -59,7 +59,7 @@ COMMANDS: Mapping[str, Tuple[str, str]] = {
 }
 
 
-# Rows whose sentence ends with advice that the command gives better.
+# Rules whose sentence ends with advice; the command replaces that part.
 _SAYS_WHAT_TO_DO = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
 
 
@@ -98,7 +98,7 @@ def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> Advice:
     }
     when, command = COMMANDS.get(rule.id, ("", ""))
     if rule.id == "O9" and state.instances[name].health.force_started:
-        # what was only declared to run is not started there
+        # a service that was only declared to be running is not started there
         when, command = "to have it started:", "hbmgr stop {name}"
     elif rule.id == "O9" and UNREACHED in cause:
         when, command = "to have it where users reach it:", "hbmgr switch {name}"

@@ -6,7 +6,7 @@ from typing import Iterator
 
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 
-STALL_SHOWN_S = 600.0  # a stall stays among the alarms for so long
+STALL_SHOWN_S = 600.0  # how long a stall stays among the alarms
 
 RESET_SHOWN_S = 3600.0  # and a reset or a damaged store, from the daemon's start on
 

@@ -6,7 +6,7 @@ from typing import Iterator
 
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
-# Another machine of a node's name stays among the alarms for so long after its last trace.
+# How long a duplicate node stays among the alarms after its last sign.
 TWIN_SHOWN_S = 60.0
 _END = "systemctl stop opensvc-hb"
 

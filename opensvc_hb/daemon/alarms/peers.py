@@ -28,7 +28,7 @@ def speaks_openha(link: Link, counters: Optional[LinkCounters], now: float) -> b
 def not_understood(sight: AlarmInput) -> Iterator[Alarm]:
     """Report each node that runs OpenHA while this node has `protocol = native`."""
     links = sight.state.config.links
-    # With the C program there is no lease: who has one has to say that it may go.
+    # With OpenHA there is no lease, so an operator who has one must confirm its loss.
     insists = " --force" if sight.state.config.lease_links else ""
     for node in dict.fromkeys(
         link.node for link in links if speaks_openha(link, sight.counters.get(link.id), sight.now)

@@ -15,7 +15,7 @@ from opensvc_hb.core.states import RUNNING
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.commands import only_if_dead
 
-SETTLES_S = 5.0  # a connection that is lost for less is no matter of a person's
+SETTLES_S = 5.0  # a shorter loss of the connection needs no operator
 _SPLIT = (
     "its copies on {here} and {there} have both changed and stay disconnected (split brain); "
     "what saves the data of both, and what ends this: hbmgr replica split-brain"

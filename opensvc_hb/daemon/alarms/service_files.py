@@ -77,7 +77,7 @@ def newer_copies(state: NodeState, instance: Instance) -> List[str]:
 
 def absent(state: NodeState, peer: Peer) -> Tuple[str, ...]:
     """Return the services that another node does not have, although it should."""
-    # A daemon that has just started tells of none before it has looked.
+    # A daemon that has just started reports no service until it has probed them.
     is_told = peer.heard and bool(peer.config_digest) and not may_tell_soon(state.config, peer, state.last_at)
     if not is_told or peer.liveness not in _TELLING or peer.is_legacy:
         return ()
@@ -126,7 +126,7 @@ def _wrong_there(state: NodeState, instance: Instance, peer: Peer, file: str) ->
     runs_there = entry.state in _RUNS and instance.state not in _RUNS
     who = f"{node}, where it runs," if runs_there else node
     sync = _SYNC.format(service.svcname)
-    tells_times = entry.file_at or peer.cards  # a node of an older release tells neither
+    tells_times = entry.file_at or peer.cards  # a node of an older release sends neither
     if service.file_at == entry.file_at or not tells_times:
         if runs_there:
             what = f"{who} has another version of {file}; if that is right, there:"

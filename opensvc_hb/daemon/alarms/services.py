@@ -22,7 +22,7 @@ from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.causes import cause_of
 from opensvc_hb.daemon.alarms.commands import advised
 
-SETTLES_S = 10.0  # who is asked again has so long for an answer
+SETTLES_S = 10.0  # time for a repeated probe to answer, before an alarm is raised
 _STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})
 _UP = frozenset({Avail.UP, Avail.MIXED})
 _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
@@ -37,8 +37,8 @@ def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
             yield _of_tries(state, instance, sight.now)
         elif rule.alarm:
             if instance.state.name.endswith("FAILED"):
-                # what is down after that is down because of it
-                cause = f"hbmgr events {name} tells why"  # that was an earlier daemon
+                # resources that are down after a failure are its result, and are not listed
+                cause = f"hbmgr events {name} tells why"  # an earlier daemon saw the failure
                 if instance.health.detail:
                     cause = cause_of(instance.health.detail, state.config.services[name].svcname)
                 advice = advised(state, name, rule, cause)

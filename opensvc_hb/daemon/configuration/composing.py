@@ -36,18 +36,18 @@ class Loaded:
 
     config: Config
     files: ClusterFiles
-    problems: Tuple[str, ...]  # one line for each thing that is wrong with the files of now
-    refused: bool = False  # the cluster's files of now are not in force, because they are wrong
-    answered: bool = True  # the agent said which services there are
-    is_whole: bool = True  # and what each file is
+    problems: Tuple[str, ...]  # one line for each error in the current files
+    refused: bool = False  # the current cluster files are invalid, and so not in force
+    answered: bool = True  # the agent has listed the services
+    is_whole: bool = True  # the agent has also read every service's file
     # keywords of hb.conf that have changed, and are in force after a restart of the daemon
     waiting: Tuple[str, ...] = ()
-    # by svcname, what a service may hold on this node while it runs
+    # by svcname: the resources that a service may hold on this node while it runs
     held: Mapping[str, Tuple[Holding, ...]] = field(default_factory=dict)
-    # by name in the heartbeat, since when a service's file is gone
+    # by hb name: since when the service's file is missing
     gone: Mapping[str, float] = field(default_factory=dict)
-    lost: Tuple[str, ...] = ()  # what protection the files of now would take away: they are not in force
-    seen: Look = frozenset()  # how the services' files were before they were read
+    lost: Tuple[str, ...] = ()  # protections that the refused files would remove
+    seen: Look = frozenset()  # the services' files just before they were read
 
 
 def combine(
@@ -61,8 +61,8 @@ def combine(
     is_final: bool = False,
 ) -> Loaded:
     """Combine the cluster's files and the declared services with the current configuration."""
-    # `before`: what is in force; None as the daemon begins. `is_final`: an operator takes the services'
-    # files as they stand.
+    # `previous`: the configuration in force; None when the daemon starts. `is_final`: an operator accepts the
+    # services' files as they are.
     in_force = before.config.services if before is not None else {}
     held_before = before.held if before is not None else {}
     if isinstance(answer, NotEvaluated):
@@ -78,14 +78,14 @@ def combine(
     gone = before.gone if before is not None else {}
     kept = keep({} if is_final else in_force, answer.services, known, now, gone, forget_s)
     held = {name: held_before.get(name, ()) for name in (s.svcname for s in kept.services)}
-    # One whose file is bad, or gone, says nothing of what it holds: what it said last counts.
+    # A service whose file is invalid or gone declares no holdings, so its last known ones count.
     declared = {service.svcname for service in answer.services}
     said = {name for name in declared & set(held) if name in answer.held or name not in by_name}
     held.update((name, answer.held.get(name, ())) for name in said)
     problems = (*unread(root), *files.settings.late, *one_for_each_file(answer.errors), *kept.problems)
     problems = (*problems, *left_out(files, kept.services))
     config = compose(node, files, kept.services)
-    # As a daemon begins, a file may only be late: what it was before is not forgotten at once.
+    # When a daemon starts, a file may just be late, so a service's stored state is not dropped at once.
     is_whole = before is not None and not answer.errors and not kept.gone
     return Loaded(config, files, problems, is_whole=is_whole, held=held, gone=kept.gone)
 
@@ -155,7 +155,8 @@ def _digest(files: ClusterFiles, known: Mapping[str, Service]) -> bytes:
         digest = hashlib.blake2b(protocol + digest, digest_size=len(digest)).digest()
     fenced = sorted({device.node for device in files.settings.fences})
     if fenced:
-        # Who is switched off without being able to do the same is not safe from a start of its services here.
+        # Nodes must agree on fencing: a node that can be powered off, but cannot do the same, is not safe
+        # from a start of its services here.
         words = f"fenced {' '.join(fenced)}\n".encode()
         digest = hashlib.blake2b(words + digest, digest_size=len(digest)).digest()
     if files.settings.policies.lease is not LeasePolicy.NO:

@@ -34,7 +34,7 @@ class ClusterFiles:
     keyring: keys.Keyring
     settings: Settings
     notes: Tuple[str, ...] = field(default=(), compare=False)  # accepted, but worth saying
-    services: Services = NO_SERVICES  # the services file. What is wrong with it keeps back nothing else.
+    services: Services = NO_SERVICES  # the services file; its errors do not block the other files
 
     @property
     def service_lines(self) -> Tuple[ServiceLine, ...]:
@@ -49,8 +49,8 @@ def read_cluster_files(
     may_be_late: Optional[Callable[[Link], bool]] = None,
 ) -> ClusterFiles:
     """Read nodes, monitor, key, hb.conf and services, and check them against this machine."""
-    # `may_be_late`: tells whether the disk or interface of a link may be missing now; None: nothing may,
-    # nor may a group. Raises ConfigurationErrors: every error found, in the order of the files.
+    # `may_be_late`: tells whether a link's disk or interface may be missing now; with None, nothing may be
+    # missing, not even a group. Raises ConfigurationErrors with every error, in the order of the files.
     errors: List[ConfigurationError] = []
 
     def attempt(read: Callable[[], T]) -> Optional[T]:

@@ -17,7 +17,7 @@ from typing import AbstractSet, Callable, Dict, List, Mapping, Optional, Sequenc
 from opensvc_hb.agent_wording import TO_REMOVE
 from opensvc_hb.core.config import Service
 
-# A stopped service is forgotten so long after its file was gone: who moves files about needs less.
+# A stopped service is forgotten this long after its file has gone; moving files about takes less.
 FORGET_S = 60.0
 
 DISABLED = "its file disables it, or its heartbeat: nobody takes it over"
@@ -28,12 +28,12 @@ _TOLD = "to take it as it stands there: hbmgr reload --force"
 class Files:
     """What is known of the services' files besides the services that they declare."""
 
-    # the first thing that is wrong with a service's file, "" for nothing, by svcname
+    # given a svcname, returns the first error in its file, or ""
     error_of: Callable[[str], str]
     exists: Callable[[str], bool]  # tells whether a service has a file, or a line of the services file
     # services whose files say that the heartbeat does not drive them
     disabled: AbstractSet[str] = frozenset()
-    nodes: Tuple[str, ...] = ()  # those of the cluster; () where nobody asks
+    nodes: Tuple[str, ...] = ()  # the cluster's nodes; () skips the check of a service's nodes
 
 
 @dataclass(frozen=True)
@@ -41,8 +41,8 @@ class KeptServices:
     """The services that are managed."""
 
     services: Tuple[Service, ...]
-    problems: Tuple[str, ...] = ()  # one line for each that its file does not declare as it is
-    # by name in the heartbeat, since when a service's file is gone, clock seconds
+    problems: Tuple[str, ...] = ()  # one line for each service that is kept unlike its file declares it
+    # by hb name: since when the service's file is missing, in clock seconds
     gone: Mapping[str, float] = field(default_factory=dict)
 
 
@@ -65,7 +65,7 @@ def keep(
             service = _joined(known, service, files.nodes, problems)  # noqa: PLW2901  # the same service
         holder = before.get(service.name)
         if holder is not None and holder.svcname != service.svcname and files.exists(holder.svcname):
-            continue  # two files want one name: what ran before goes on
+            continue  # two files claim one hb name: the existing service keeps it
         services[service.name] = service
     since: Dict[str, float] = {}
     for name, known in before.items():
@@ -83,7 +83,7 @@ def keep(
                 del since[name]
                 continue
             why = "its file is gone: put it back"
-        # forgotten while it runs, it has no lease, and another node starts it beside this one
+        # a service that is forgotten while it runs has no lease, so another node would start it too
         way_out = _TOLD if forget_s(name) < math.inf else f"{TO_REMOVE} hbmgr off {name}"
         problems.append(
             f"{known.svcname}: {why}; until then it stays as it was, and is not started; {way_out}"
@@ -109,7 +109,7 @@ def _joined(known: Service, service: Service, cluster: Sequence[str], problems: 
     if strange or missing:
         service = replace(service, nodes=known.nodes)
     if service.obstacle and not (service.fences or service.reserves or service.replicates):
-        # its file cannot tell
+        # a broken file cannot declare these, so keep the known values
         service = replace(service, fences=known.fences, reserves=known.reserves, replicates=known.replicates)
     return service
 

@@ -18,7 +18,7 @@ def losses(
     before: Config, after: Config, keys_before: Keyring, keys_after: Keyring, without_key: Sequence[str] = ()
 ) -> Tuple[str, ...]:
     """Return one line for each protection that the new configuration would remove."""
-    # Nodes `without_key` live, and do not open what the first key afterwards seals.
+    # `without_key`: live nodes that could not open beats sealed with the new first key.
     found: List[str] = []
     gone = [node for node in before.nodes if node not in after.nodes]
     if gone:

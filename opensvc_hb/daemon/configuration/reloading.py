@@ -39,7 +39,7 @@ from opensvc_hb.runner.client import DeclareAnswer, NotEvaluated, Runner
 log = logging.getLogger("configuration")
 
 DECLARE_WAIT_S = 60.0
-# After the agent did not say which services there are, it is asked again so much later.
+# If the agent did not list the services, the request is repeated after this time.
 DECLARE_RETRY_S = 10.0
 LINKS_CLOSE_S = 2.0
 # If one of these changes, the links are made again.
@@ -90,12 +90,12 @@ class _Request(NamedTuple):
     done: Callable[[Loaded], None]
     is_final: bool
     forget: Tuple[str, ...]
-    only_services: bool = False  # the cluster's files stay as they are in force: nobody has asked for them
+    only_services: bool = False  # reread only the services; the cluster's files stay as they are
 
 
 @dataclass(eq=False)
 class Configuration:
-    """Reads the configuration again when asked (`reload`), and hands it to the monitor."""
+    """Reads the configuration again on request (`reload`), and hands it to the event loop."""
 
     root: Root
     loaded: Loaded
@@ -104,17 +104,17 @@ class Configuration:
     inbox: Inbox
     make_links: Callable[[Config, ClusterFiles], Links]
     start_links: Callable[[Links], None]
-    changed: Callable[[Loaded], None]  # told what is in force now, on the configuration thread
-    clock: Callable[[], float]  # tells the time, in seconds
-    forget_s: Callable[[str], float]  # of a service, by its name in the heartbeat, as `keep` has it
-    has_run: Callable[[str], bool]  # tells of one whether it has run, here or elsewhere
-    # names the nodes that are heard, and say that they have not the key with a mark
+    changed: Callable[[Loaded], None]  # gets the configuration in force, on the configuration thread
+    clock: Callable[[], float]  # returns the time, in seconds
+    forget_s: Callable[[str], float]  # given an hb name, as `merge_services` expects it
+    has_run: Callable[[str], bool]  # tells whether a service has run, here or elsewhere
+    # given a key's fingerprint, returns the live peers that report that they lack the key
     who_lacks: Callable[[bytes], Sequence[str]]
 
     def __post_init__(self) -> None:
         self._at_start = self.loaded.files.settings
         self._has_read_again = False
-        self._compared: Dict[str, Tuple[List[str], List[str]]] = {}  # of the statuses thread
+        self._compared: Dict[str, Tuple[List[str], List[str]]] = {}  # used by the statuses thread
         self._requests: TimedQueue[Optional[_Request]] = TimedQueue()
         self._thread = threading.Thread(target=self._run, name="configuration", daemon=True)
 
@@ -129,8 +129,8 @@ class Configuration:
         only_services: bool = False,
     ) -> None:
         """Request a reload of the whole configuration; safe in a signal handler."""
-        # `is_final`: take what the files say although protection is lost, or services are forgotten.
-        # `forget`: these services, by name in the heartbeat, were removed, and are not waited for.
+        # `is_final`: accept the files even if protection is lost, or services are forgotten. `forget`: hb
+        # names of services that were removed, and are not waited for.
         self._requests.put(_Request(done, is_final, forget, only_services))
 
     def compare_holdings(self, svcname: str, found: List[str]) -> None:
@@ -187,7 +187,7 @@ class Configuration:
         before = replace(self.loaded, gone=gone)
         self._has_read_again = True
         try:
-            # A line that is new is as its author wants it only if its parts are there.
+            # Only a known link may lack its disk or interface; on a new line that is probably a mistake.
             known = {link.id for link in before.files.links}
             files = before.files
             if not only_services:
@@ -198,7 +198,7 @@ class Configuration:
             self._refuse(error)
             return
         seen = look_of(self.root)
-        keep_ran(self.root, before.config, self.has_run)  # who declares the services asks it
+        keep_ran(self.root, before.config, self.has_run)  # the declaration reads this history
         answer = declare_now(self.runner)
         node, now = before.config.node, self.clock()
         loaded = combine(self.root, node, files, answer, before, now, self.forget_s, is_final)
@@ -216,7 +216,7 @@ class Configuration:
             loaded = replace(loaded, problems=before.problems, refused=True, lost=before.lost)
         links: Optional[Links] = None
         if _OF_LINKS(files) != _OF_LINKS(before.files):
-            # No beat leaves until the new links are there, however long a hung disk holds its thread.
+            # No beat leaves until the new links exist, so wait only briefly for a thread on a hung disk.
             shortest_s = min((link.timeout_s for link in before.files.links), default=LINKS_CLOSE_S)
             self.links.give_up({link.id for link in before.files.links} - {link.id for link in files.links})
             self.links.close(min(LINKS_CLOSE_S, shortest_s / 5))
@@ -230,11 +230,11 @@ class Configuration:
             event = ConfigurationChanged(loaded.config, loaded.is_whole, is_final, links is not None)
             self.inbox.put(Reconfigured(event, links))
         if links is not None:
-            self.start_links(links)  # behind their configuration: what they tell is not known before
+            self.start_links(links)  # after the core has their configuration, or it would ignore their events
 
     def _judge_fences(self, fences: Sequence[Device], before: Sequence[Device]) -> None:
         """Let the fence agents check each section of hb.conf that is new or changed."""
-        # Raises RefusedFenceError: they would not take it.
+        # Raises RefusedFenceError if an agent rejects its settings.
         known = {replace(device, line=0) for device in before}
         wrong = judge([device for device in fences if replace(device, line=0) not in known])
         if wrong:

@@ -39,23 +39,23 @@ class Settings:
     status_max_age_s: float = 120.0
     monitor_interval_s: float = 10.0
     max_parallel: Optional[int] = None  # the most actions at a time, None for no bound
-    control_group: Optional[str] = None  # group that may look over the control socket, None for root alone
+    control_group: Optional[str] = None  # the group that may read the control socket; None: only root
     control_admin_group: Optional[str] = None  # group that may act, too; None: `control_group` may act
     reset: ResetKind = ResetKind.AUTO  # how the guardian resets this node
-    watchdog: str = ""  # its device, "" for none
-    protocol: Protocol = Protocol.NATIVE  # what beats look like on the wire
-    # the tree in which OpenHA's state files are kept in step, None for none
+    watchdog: str = ""  # the watchdog device, "" for none
+    protocol: Protocol = Protocol.NATIVE  # the wire format of heartbeats
+    # the tree in which OpenHA's state files are kept up to date, None for none
     openha_tree: Optional[Path] = None
-    notify: Optional[Path] = None  # command that is told what happens, None for none
-    notify_user: str = ""  # as whom, "" for root
-    metrics_directory: Optional[Path] = None  # where the file of metrics is kept fresh, None for nowhere
-    agent: str = AUTO  # who drives the services, see `installed_agent.choose`
-    fences: Tuple[Device, ...] = ()  # what switches other nodes off
-    etcd: Access = NO_ACCESS  # how etcd lets us in
-    # what may only not be there yet, one line each: a group of a directory server, a certificate
+    notify: Optional[Path] = None  # the site's notification command, None for none
+    notify_user: str = ""  # the user that runs the `notify` command, "" for root
+    metrics_directory: Optional[Path] = None  # the directory of the metrics file, None for none
+    agent: str = AUTO  # the agent that drives the services, see `installed_agent.choose`
+    fences: Tuple[Device, ...] = ()  # the devices that power other nodes off
+    etcd: Access = NO_ACCESS  # the credentials for etcd
+    # one line for each thing that may just be unavailable so far: a directory server's group, a certificate
     late: Tuple[str, ...] = field(default=(), compare=False, repr=False)
-    # what is wrong, and stops no daemon: keywords that a file has twice, with different values, of which
-    # the last holds; devices that prove nothing, and are asked for nothing
+    # Errors that do not stop the daemon: a keyword that a file has twice with different values (the last one
+    # counts), and fence devices that prove nothing, and so are never used.
     contradictions: Tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     @property
@@ -69,7 +69,7 @@ class Settings:
         )
 
 
-# Keywords that a running daemon does not take up: threads and the socket are made by them.
+# Keywords that a running daemon cannot apply, because its threads and its socket were made from them.
 READ_AT_START = ("status_interval_s", "monitor_interval_s", "max_parallel", "agent")
 
 
@@ -293,9 +293,9 @@ OPTIONS: Tuple[Option, ...] = (
 
 def read_settings(directory: Path, under_root: bool = False, takes_late: bool = False) -> Settings:
     """Read hb.conf and conf.d/*.conf of a directory."""
-    # `under_root`: the node has a root directory of its own (OSVC_ROOT), and shares its machine.
-    # `takes_late`: a group or a certificate that is unavailable now is no error, but `late`. Raises
-    # ConfigurationErrors: every error of all files, with file, line and keyword.
+    # `under_root`: the node has its own root directory (OSVC_ROOT), and shares its machine. `allows_late`: an
+    # unavailable group or certificate is no error, but goes into `late`. Raises ConfigurationErrors with
+    # every error of all files, each with file, line and keyword.
     values: Dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
     values.update(etcd=NO_ACCESS, fences=())
     errors: List[ConfigurationError] = []

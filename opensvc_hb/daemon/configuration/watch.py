@@ -1,7 +1,6 @@
-"""Tell when something changes in a directory: the kernel's inotify, so nobody polls.
+"""Reports changes in directories through the kernel's inotify, so that nobody polls.
 
-A burst of changes (an editor, a copied directory) gives one call, once it has been quiet for
-a moment.
+A burst of changes (an editor, a copied directory) gives one call, after a quiet moment.
 
 Runs in: watch thread.
 """
@@ -30,7 +29,7 @@ _MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
 _UNNOTICED = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
 
 
-# By path, size and time the services' files, as they were at a moment.
+# Path, size and mtime of each of the services' files at one moment.
 Look = FrozenSet[Tuple[str, int, int]]
 
 
@@ -53,7 +52,7 @@ class DirectoryWatch:
         self,
         directories: Sequence[Path],
         changed: Callable[[], None],  # called on the watch thread after a burst of changes; must not wait
-        begun: Callable[[], None] = lambda: None,  # called there once no change is missed any more
+        begun: Callable[[], None] = lambda: None,  # called on that thread once all watches are set
         more: Callable[[], Sequence[Path]] = tuple,  # returns directories that come and go
     ) -> None:
         self._directories = tuple(directories)
@@ -74,7 +73,7 @@ class DirectoryWatch:
     def _run(self) -> None:
         try:
             self._tell_changes()
-        except Exception:  # the top of the thread: the daemon does its work without it
+        except Exception:  # the top of the thread: the daemon works without the watch
             log.exception("the watch thread ended; the configuration is read again by hbmgr reload only")
 
     def _tell_changes(self) -> None:
@@ -108,6 +107,6 @@ class DirectoryWatch:
         for directory in (
             *self._directories,
             *self._more(),
-        ):  # a second watch changes nothing
+        ):  # watching a directory twice is harmless
             if libc.inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
                 log.warning(_UNNOTICED, f"{directory}: {os.strerror(ctypes.get_errno())}")

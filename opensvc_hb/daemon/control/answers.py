@@ -1,7 +1,7 @@
 """The requests of the control socket, and their answers.
 
-Questions are answered from the state that the monitor published last; what an operator orders
-goes into the monitor's inbox, and its answer comes back when core gives it.
+Queries are answered from the state that the event loop published last. An operator's order goes into the
+event loop's inbox, and is answered when the core replies.
 
 Runs in: threads of the control socket, one at a time.
 """
@@ -42,7 +42,7 @@ from opensvc_hb.status_types import NodeStatus
 
 JOURNAL = "journal"  # sent before reading the journal; answered when all entries are written
 
-# Verbs after which this node may start what runs on a node that it does not understand.
+# Verbs that could start a service here while it runs on a peer whose protocol we cannot read.
 _LETS_START = frozenset({Verb.UNFREEZE, Verb.START, Verb.ON})
 
 NAMES_MAX = 10_000  # the longest list in a request
@@ -61,14 +61,14 @@ class Sources:
     notices: Callable[[], Notices]
     fresh: Callable[[], Mapping[str, FreshStatus]]
     clock: Callable[[], float]
-    # has the configuration read again, and calls back when that is done; with True it is taken as it
-    # stands, whatever is lost; then the services that were removed
+    # Requests a reload. Arguments: a callback for the result; True to accept the files even if protection is
+    # lost; the services that were removed.
     reload: Callable[[Callable[[Loaded], None], bool, Tuple[str, ...]], None]
-    # tells whether a service's file has changed since they were read
+    # tells whether a service's file has changed since the last reload
     is_behind: Callable[[], bool] = lambda: False
-    # returns until when another node had a service, seconds since 1970; None: never
+    # returns when a service last ran on another node, in seconds since 1970; None: never
     ran_elsewhere: Callable[[str], Optional[float]] = lambda _name: None
-    look_again: Callable[[str], None] = lambda _svcname: None  # has a service's status evaluated soon
+    look_again: Callable[[str], None] = lambda _svcname: None  # requests a status check of a service
     compare: Callable[[ReplyTo], None] = lambda reply: reply({"ok": True})  # see `Comparisons.refresh`
     # rewrites the commands in an answer for this node's agent
     worded: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
@@ -136,7 +136,7 @@ class Answers:
             raise _Refused(ExitCode.TIMED_OUT, "the daemon is starting")
         return state
 
-    # -- questions -----------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------
 
     def _status(self, state: NodeState, request: Mapping[str, object]) -> Dict[str, Any]:
         return {"ok": True, "status": whole_status(self._sources, state)}
@@ -216,7 +216,7 @@ class Answers:
             self._give(verb, names, services, request, peer, reply)
 
         strangers = set(names) - _hb_names(services).keys()
-        if strangers and self._sources.is_behind():  # the file of one may be there since a moment
+        if strangers and self._sources.is_behind():  # the service's file may have just been created
             self._sources.reload(lambda loaded: give(loaded.config.services), False, ())
         else:
             give(services)
@@ -313,7 +313,7 @@ class Answers:
 
 
 class _Collector:
-    """Joins the replies of one request into one answer. `add` runs only in the monitor thread."""
+    """Joins the replies of one request into one answer. `add` runs only in the event loop."""
 
     def __init__(self, wanted: int, reply: ReplyTo) -> None:
         self._wanted = wanted

@@ -1,6 +1,4 @@
-"""What does one client of the control socket want, and how far is it?
-
-Lines become requests or reasons, and answers become lines.
+"""One client of the control socket: parses its request lines, and encodes the answers.
 
 Runs in: the client's thread; answers come from any thread.
 """
@@ -27,7 +25,8 @@ READ_BYTES = 65536
 _CREDENTIALS = struct.Struct("iII")
 _SO_PEERGROUPS = 59  # from asm-generic/socket.h; the socket module does not name it
 _GROUPS_MAX_BYTES = 1024  # the most that `getsockopt` takes here
-# `status`, `services`, each one: while the encoder works no other thread runs, not even one that beats.
+# `status`, `services`, then each service: during one call of the encoder no other thread runs, not even one
+# that sends heartbeats.
 PIECES_DEPTH = 3
 
 
@@ -86,7 +85,7 @@ class ClientConnection:
     def __init__(self, accepted: socket.socket) -> None:
         self.socket = accepted
         self.peer = credentials_of(accepted)
-        self.idle_since: Optional[float] = time.monotonic()  # None: something is under way
+        self.idle_since: Optional[float] = time.monotonic()  # None while a request is in progress
         self._unread = bytearray()
         self._requests = 0
         self._answers: TimedQueue[Tuple[int, Optional[Mapping[str, object]]]] = TimedQueue()
@@ -127,7 +126,7 @@ class ClientConnection:
     def end(self, how: int = socket.SHUT_RD) -> None:
         """Shut the socket down and end the client's thread; an answer already queued is taken first."""
         self._answers.put((0, None))
-        with contextlib.suppress(OSError):  # it is gone
+        with contextlib.suppress(OSError):  # the client has disconnected
             self.socket.shutdown(how)
 
     def is_gone(self) -> bool:
@@ -135,14 +134,14 @@ class ClientConnection:
         poll = select.poll()
         try:
             poll.register(self.socket, 0)
-        except ValueError:  # its thread has just closed it
+        except ValueError:  # the client's thread has just closed the socket
             return True
         return any(event & (select.POLLHUP | select.POLLERR) for _, event in poll.poll(0))
 
 
 def credentials_of(accepted: socket.socket) -> PeerCredentials:
     """Return the client's pid, uid, gid and groups. Source: unix(7), SO_PEERCRED and SO_PEERGROUPS."""
-    # Of a user in more than 256 groups only the first is known.
+    # For a user in more than 256 groups, only the primary group is known.
     data = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     groups = b""
     with contextlib.suppress(OSError):

@@ -1,9 +1,9 @@
-"""What does the daemon know? The documents that commands ask for, as JSON-ready values.
+"""Builds the documents that commands request, as JSON-ready values.
 
-Pure: the core's frozen state and the links' counters in, plain dictionaries out. The state
-names are ours (FROZEN_START); the OpenHA commands map them.
+Pure: the core's frozen state and the links' counters in, plain dictionaries out. The state names are ours
+(FROZEN_START); the OpenHA commands map them.
 
-Runs in: control thread, on the state that the monitor thread published last.
+Runs in: control thread, on the state that the event loop published last.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ SCHEMA = "opensvc.hb.status/1"
 _Traffic = Tuple[
     str, Optional[float], List[str]
 ]  # a link's status, its last beat, and the peers that miss it
-_KNOWN = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # a peer whose states count
+_KNOWN = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # their states count
 
 
 def status_document(
@@ -127,8 +127,8 @@ def link_document(
     state: NodeState, link: Link, counters: Optional[LinkCounters], now: float, pid: int = 0
 ) -> st.LinkStatus:
     """Return the state of one line of the monitor file on this node."""
-    # Its `pid` is the sender's process: ours, `pid`, on a link of ours; of others where they say it, as the
-    # C program does.
+    # `pid` in the result is the sender's process: this daemon on our own links; on a peer's link only if the
+    # peer sends it, as OpenHA does.
     own = link.node == state.config.node
     counted = counters or LinkCounters(link.id, LinkRole.SENDER if own else LinkRole.LISTENER)
     status, at, deaf = _sender(state, link, counted.last_at, now) if own else _listener(state, link, now)
@@ -169,7 +169,7 @@ def _sender(state: NodeState, link: Link, at: Optional[float], now: float) -> _T
     """Return the status of one of our sending links, and the peers that do not hear it."""
     tag = link_tag(link.id)
     alive = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
-    # The C program does not say what it hears.
+    # OpenHA does not report which links it hears.
     deaf = sorted(
         p.node
         for p in alive
@@ -296,8 +296,8 @@ def instance_document(state: NodeState, instance: Instance) -> Dict[str, Any]:
 
 def _cards(state: NodeState, service: str) -> Dict[str, Dict[str, Any]]:
     """Return the peers by MAC address, and whether each has released the service or is stopping it."""
-    # `gone`: it is proven not to run the service any more, whatever answers for its addresses there.
-    # `leaves`: it lives, and stops the service now.
+    # `gone`: the peer is proven not to run the service any more, even if its addresses still answer.
+    # `leaves`: the peer is alive, and is stopping the service now.
     return {
         peer.cards[at : at + CARD_BYTES].hex(":"): {
             "node": peer.node,

@@ -1,11 +1,11 @@
 """Who may read this daemon's status, and who may give it commands?
 
-Root may do both. `hb.conf` names a group for each: `control_group` looks, `control_admin_group` looks and
-acts. Where the second is not named, members of the first act too, as in the first release. The user of
-`hbmgr web` may look, where there is one.
+Root may do both. `hb.conf` names a group for each: `control_group` reads, `control_admin_group` reads and
+acts. If the second is not named, members of the first act too, as in the first release. The user of `hbmgr
+web` may read, if that user exists.
 
-The kernel keeps everybody else from the control socket and from the event journal, by the modes that
-`share` sets; what is asked over the socket is judged again, by who the kernel says is at the other end.
+The kernel keeps everybody else from the control socket and the event journal, by the modes that
+`restrict_access` sets. Each request is checked again, against the client's credentials from the kernel.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from opensvc_hb.linux.names import NotToldError, group_number
 
 log = logging.getLogger(__name__)
 
-# No group has this number, and no process: it stands for a group that is not known now.
+# No group or process has this ID: it stands for a group that cannot be resolved now.
 NO_GROUP = 0xFFFFFFFF
-WEB_USER = "opensvc-web"  # `hbmgr web` runs as this user, whose group may look
+WEB_USER = "opensvc-web"  # `hbmgr web` runs as this user, whose group may read
 READ = 0o4
 READ_AND_WRITE = 0o6
 
@@ -82,11 +82,11 @@ def _number_of(group: Optional[str]) -> Optional[int]:
 
 def share(file: Path, groups: Tuple[int, ...], permission: int) -> None:
     """Restrict access to a file to its owner and these groups; raises OSError."""
-    # `groups`: the first becomes the file's own; none leaves it to the group of its owner. `permission`: of
-    # the groups, `READ` or `READ_AND_WRITE`; 0 for none.
+    # `groups`: the first becomes the file's group; with none, the file gets this process's group.
+    # `permission`: for the groups, `READ` or `READ_AND_WRITE`; 0 for none.
     os.chown(file, -1, groups[0] if groups else os.getegid())
     if len(groups) <= 1:
-        with contextlib.suppress(OSError):  # it has none, as a rule
+        with contextlib.suppress(OSError):  # usually the file has no ACL
             os.removexattr(file, _ACL)
         file.chmod(0o600 | permission << 3)
         return

@@ -48,7 +48,7 @@ class ControlError(HbError):
     """The control socket could not be made."""
 
 
-# Give the answer, an object without its `version`. Any thread may, once; later ones are ignored.
+# Takes the answer, an object without its `version`. Any thread may call it; only the first call counts.
 Reply = Callable[[Mapping[str, object]], None]
 Handler = Callable[[Mapping[str, object], PeerCredentials, Reply], None]
 
@@ -58,7 +58,7 @@ class Limits:
     """The limits for each client."""
 
     line_bytes: int = 1024 * 1024  # length of a request
-    connections: int = 256  # at a time; the longest idle one makes place for one more
+    connections: int = 256  # open at once; the one idle for longest is dropped for a new one
     idle_s: float = 60.0  # a connection without a request is closed after this
     slow_s: float = 10.0  # a client must have written its line, or read its answer, within this
 
@@ -170,7 +170,7 @@ class ControlServer:
         except ConnectionError:
             return
         except OSError as error:
-            # Out of descriptors or memory: the caller waits in the queue. Trying at once would spin.
+            # Out of descriptors or memory: the caller waits in the queue. Retrying at once would spin.
             if not self._is_stopping.is_set():
                 log.warning("control socket: no more callers for %g s: %s", ACCEPT_PAUSE_S, error.strerror)
                 self._is_stopping.wait(ACCEPT_PAUSE_S)
@@ -225,7 +225,7 @@ class ControlServer:
                 if only_once or len(line) > limits.line_bytes:
                     return  # after a line that was too long, the start of the next request is unknown
         except OSError:
-            return  # it is gone, or too slow
+            return  # the client is gone, or too slow
         finally:
             self._clients.pop(client, None)
             client.socket.close()

@@ -1,9 +1,9 @@
-"""An entry of the event journal is a line of the daemon's log, too: `journalctl` finds it by its service.
+"""Each entry of the event journal also goes to the daemon's log, where `journalctl` finds it by service.
 
-`journalctl OPENSVC_SVC=web` shows what was decided for a service, and what its actions printed: `fields_of`
-says with which fields the system's journal keeps a line.
+`journalctl OPENSVC_SVC=web` shows the decisions for a service, and the output of its actions.
+`journald_fields` returns the fields that journald keeps with a line.
 
-Runs in: monitor thread; `fields_of` in any.
+Runs in: event loop; `journald_fields` in any thread.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from opensvc_hb.core.journal_entry import JournalRecord
 
 log = logging.getLogger("monitor")
 
-SERVICE_LOG = "service."  # loggers of this name, with the service's behind it, have what actions print
+SERVICE_LOG = "service."  # followed by a svcname: the logger for the output of actions
 
 
 def log_entry(record: JournalRecord, svcname: str = "") -> None:

@@ -1,10 +1,10 @@
-"""Which events deserve a notification?
+"""Selects the events that deserve a notification.
 
-Each change of a service's state, as the event journal has it; the begin and the end of a takeover among
-them; each alarm of `hbmgr status` as it begins and as it ends. An event carries one sentence that can be
-sent as it is.
+These are each change of a service's state in the event journal, including the begin and the end of a
+takeover, and each alarm of `hbmgr status` when it begins and when it ends. An event carries one sentence that
+can be sent as it is.
 
-Pure. Called by the monitor thread (`Happenings.of_record`) and the observer thread (`AlarmChanges`).
+Pure. Called by the event loop (`EventFilter.event_for`) and the observer thread (`AlarmChanges`).
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from opensvc_hb.printable import printable
 from opensvc_hb.status_types import AlarmStatus
 
 VERSION = 1
-TEXT_MAX = 2000  # letters of a sentence, which is one line: it may become the subject of a mail
+TEXT_MAX = 2000  # characters in an event's text, which is one line: it may become a mail's subject
 STATE, ALARM, ALARM_OVER = "state", "alarm", "alarm-over"
-TAKEOVER = "takeover"  # from a node that is gone: the start begins here, or has ended, well or not
-# States of a service whose start is tried again: its alarm says so, and nobody is told of each try.
+TAKEOVER = "takeover"  # a start here after a node is gone: its begin, its success or its failure
+# States of a service whose start is being retried. Its alarm reports that, so a single try sends no event.
 _TRIES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"})
-_KEPT = 16  # so many runs and failures of a service are enough to know its last outage
+_KEPT = 16  # this many runs and failures of a service are enough to find its last outage
 
 Event = Dict[str, Any]  # the object that the command reads from its standard input
 _Key = Tuple[
@@ -99,7 +99,7 @@ class AlarmChanges:
         self._node = node
         self._told: Dict[_Key, AlarmStatus] = {}
         self._seen: Dict[_Key, AlarmStatus] = {}
-        self.is_in_doubt = False  # something was seen once: another look is due soon
+        self.is_in_doubt = False  # an alarm was seen only once, so another check is due soon
 
     def look(self, alarms: Sequence[AlarmStatus], at_s: float, wall: str) -> List[Event]:
         """Return events for the new alarms, then for the cleared alarms."""

@@ -26,7 +26,7 @@ from opensvc_hb.status_types import NodeStatus
 log = logging.getLogger("observer")
 
 PERIOD_S = 15.0
-SETTLE_S = 2.0  # from a change to the look at what has come of it
+SETTLE_S = 2.0  # the delay from a change to the check of its result
 
 
 @dataclass(eq=False)
@@ -37,13 +37,13 @@ class Observer:
     # gives the document of `hbmgr status`, None before there is one
     status: Callable[[], Optional[NodeStatus]]
     teller: Teller  # gets the alarms
-    directory: Optional[Path]  # where the file of metrics belongs, None for nowhere
+    directory: Optional[Path]  # the directory of the metrics file, None for none
     settle_s: float = SETTLE_S  # see `SETTLE_S`
 
     def __post_init__(self) -> None:
         self._alarms = AlarmChanges(self.node)
         self._changed = threading.Condition()
-        self._left: List[Path] = []  # files to be taken away
+        self._left: List[Path] = []  # metrics files to delete
         self._has_news = False
         self._stopping = False
         self._thread = threading.Thread(target=self._run, name="observer", daemon=True)
@@ -85,7 +85,7 @@ class Observer:
                         self._left.pop().unlink()
                 if self._is_wanted():
                     self._look()
-        except Exception:  # top of the thread: the status can still be asked for
+        except Exception:  # top of the thread: the status can still be queried
             log.exception("the observer thread ended: alarms are not told, and metrics grow old")
 
     def _is_wanted(self) -> bool:
@@ -95,7 +95,7 @@ class Observer:
         """Wait until the next check is due; return False if the thread is to stop."""
         with self._changed:
             pause_s = self.settle_s if self._alarms.is_in_doubt else PERIOD_S
-            if not self._is_wanted():  # `use` wakes it
+            if not self._is_wanted():  # `use` ends this wait
                 self._changed.wait_for(lambda: self._stopping or self._left or self._is_wanted())
             self._changed.wait_for(lambda: self._has_news or self._stopping, pause_s)
             if self._has_news:

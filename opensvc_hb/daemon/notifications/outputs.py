@@ -1,9 +1,9 @@
 """The daemon's single interface to all recipients of events other than the event journal.
 
-An entry of the event journal goes to the daemon's log and, where hb.conf names a command, to that; the
-observer adds alarms, and keeps the file of metrics.
+A journal entry goes to the daemon's log, and to the `notify` command if hb.conf names one. The observer adds
+alarms, and keeps the metrics file.
 
-Runs in: `hear` in the monitor thread; the rest in any.
+Runs in: `dispatch` in the event loop; the rest in any thread.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ class Audience:
         self,
         node: str,
         settings: Settings,
-        notify: Notify,  # has the command run
+        notify: Notify,  # has the runner run the command
         # gives the document of `hbmgr status`, None before there is one
         status: Callable[[], Optional[NodeStatus]],
-        # returns the name of a service's file, given its name in the heartbeat
+        # returns a service's svcname, given its hb name
         svcname_of: Callable[[str], str],
     ) -> None:
         self._svcname_of = svcname_of
         self._happenings = Happenings()
         self._teller = Teller(settings.notify, notify, settings.notify_user)
         self._observer = Observer(node, status, self._teller, settings.metrics_directory)
-        self.takeovers = 0  # Begun here since the daemon began. Written by the monitor thread.
+        self.takeovers = 0  # begun here since the daemon started; written by the event loop
 
     def start(self) -> None:
         self._observer.start()

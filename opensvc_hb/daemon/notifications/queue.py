@@ -1,10 +1,10 @@
 """Sends events to the site's command: `notify` in hb.conf.
 
-`tell` puts an event into a bounded queue and returns. The runner, which has a few events ahead, runs the
+`put` adds an event to a bounded queue and returns. The runner gets a few events in advance, and runs the
 command for one after the other (`runner/notices`). If the queue is full, the oldest events are dropped and
-counted: the next event says how many there were, and so does `hbmgr status`.
+counted: the next event says how many, and so does `hbmgr status`.
 
-Runs in: any thread; the command's end is heard in the runner thread.
+Runs in: any thread; the command's result arrives in the runner thread.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from opensvc_hb.runner.wire import Finished, Request
 log = logging.getLogger("notify")
 
 QUEUE_MAX = 10_000
-AHEAD_MAX = 64  # so many events the runner has at a time
+AHEAD_MAX = 64  # the most events that the runner has at a time
 LIMIT_S = 30.0
-PAUSES_S = (10.0, 60.0, 300.0)  # after each the command that failed is tried again
+PAUSES_S = (10.0, 60.0, 300.0)  # the delay before each retry of a failed command
 
 Notify = Callable[[Request, Callable[[Finished], None]], None]  # `Runner.notify`
 
@@ -37,21 +37,21 @@ Notify = Callable[[Request, Callable[[Finished], None]], None]  # `Runner.notify
 class Told:
     """Statistics of the notifications since the daemon started."""
 
-    told: int = 0  # events for which the command ended well
-    failed: int = 0  # those given up
-    dropped: int = 0  # those that found no room
-    problem: str = ""  # why the last try failed, "" when it ended well
+    told: int = 0  # events that were delivered: the command succeeded
+    failed: int = 0  # events that were given up
+    dropped: int = 0  # events that did not fit into the queue
+    problem: str = ""  # why the last attempt failed, "" if it succeeded
 
 
 @dataclass(eq=False)
 class Teller:
     """The queue of events that the command has not received yet."""
 
-    command: Optional[Path]  # of the site, None for none: then nothing is kept
+    command: Optional[Path]  # the site's command; with None, no event is queued
     notify: Notify
-    user: str = ""  # as whom the command runs, "" for root
+    user: str = ""  # the user that runs the command, "" for root
     queue_max: int = QUEUE_MAX  # events that may wait
-    pauses_s: Sequence[float] = PAUSES_S  # see `PAUSES_S`
+    pauses_s: Sequence[float] = PAUSES_S  # see `RETRY_DELAYS_S`
     limit_s: float = LIMIT_S  # how long the command may take
 
     def __post_init__(self) -> None:
@@ -59,7 +59,7 @@ class Teller:
         self._queue: Deque[Event] = deque()
         self._ahead = 0
         self._number = 0
-        self._unsaid = 0  # events dropped since the last one that was told
+        self._unsaid = 0  # events dropped since the last submitted one
         self._figures = Told()
         self._lost: Optional[Event] = None  # the last event, if it was given up
         self._resend_at = 0.0  # the earliest time to send it again, because reloads can be frequent

@@ -1,8 +1,8 @@
-"""Does OpenHA's C program run on this node beside our daemon, or would it after a boot?
+"""Detects whether OpenHA's C program runs on this node next to our daemon, or would after a boot.
 
-It starts services by states of its own: a second time, or on both nodes. `hbmgr import` switches it off: its
-programs lose the right to be run, whatever calls them, a unit, an init script or a person. So that right
-tells whether it would run.
+OpenHA starts services by its own states: a second time, or on both nodes. `hbmgr import` disables it by
+removing the execute permission of its programs, which stops a unit, an init script and a person alike. So
+that permission tells whether it would run.
 
 Called by the control thread, `hbmgr check` and `hbmgr import`. Reads only.
 """
@@ -22,7 +22,7 @@ from opensvc_hb.paths import Root
 
 log = logging.getLogger("daemon")
 
-Programs = Sequence[Tuple[int, str]]  # pid and name of each of OpenHA's daemons that run
+Programs = Sequence[Tuple[int, str]]  # pid and name of each running OpenHA daemon
 
 # OpenHA's daemons, by the name the kernel knows them by.
 PROGRAMS = frozenset(
@@ -31,7 +31,7 @@ PROGRAMS = frozenset(
         *(f"heart{end}{kind}" for end in "dc" for kind in ("", "_unicast", "_dio", "_raw")),
     }
 )
-# Where its programs are, below the root: the later layout, the legacy one.
+# The directories of OpenHA's programs, below the root: the later layout, then the legacy one.
 PLACES = ("usr/lib/openha/bin", "usr/local/cluster/bin")
 # The program that starts services; our own tree with OpenHA's layout has none of that name.
 MONITOR = "nmond"
@@ -40,7 +40,7 @@ START_LINKS = (
     "etc/rc[2-5].d/S*openha",
     "etc/rc[2-5].d/S*ezha",
 )
-LOOK_S = 10.0  # a look at all processes is good for so long
+LOOK_S = 10.0  # how long a scan of all processes is cached
 
 
 def running_programs(proc: Path = Path("/proc")) -> Tuple[Tuple[int, str], ...]:
@@ -73,7 +73,7 @@ def can_run(directory: Path) -> bool:
 
 def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[Alarm]:
     """Return a warning with a remedy if OpenHA runs on this node, or would start at boot."""
-    # `we_run`: so does our daemon; where it does not, OpenHA cares for the services, and is to go on.
+    # `daemon_runs`: our daemon runs too. If it does not, OpenHA manages the services, and must keep running.
     if programs and not we_run:
         what = "OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"
         return [Alarm("openha-runs", what)]
@@ -107,7 +107,7 @@ class Lookout:
     """Caches the last check for OpenHA, because the status is requested often, and logs new findings."""
 
     place: Root  # the tree of this node
-    programs: Callable[[], Programs] = running_programs  # tells OpenHA's daemons that run
+    programs: Callable[[], Programs] = running_programs  # lists the running OpenHA daemons
     clock: Callable[[], float] = time.monotonic  # seconds, monotonic
 
     def __post_init__(self) -> None:

@@ -47,8 +47,8 @@ def write_state(path: Path, state: State) -> None:
 
 def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> Tuple[bool, Tuple[Path, ...]]:
     """Create a new service's state files, with FROZEN_STOP for each node; existing files are kept."""
-    # whether the service's directory was made, and the files that were.
-    # Raises OSError: one could not be made.
+    # Returns whether the service's directory was created, and the created files. Raises OSError if a file
+    # cannot be created.
     directory = state_file(tree, service, "").parent
     is_new = not directory.is_dir()
     directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)

@@ -24,7 +24,7 @@ log = logging.getLogger("state-files")
 
 THREAD_NAME = "state-files"
 REPEAT_S = 60.0  # all files are rewritten this often: somebody may have removed or overwritten a file
-RETRY_S = 5.0  # after a failure, the same
+RETRY_S = 5.0  # the interval of the rewrite after a failure
 CLOSE_S = 2.0
 
 Key = Tuple[str, str]  # service and node
@@ -99,7 +99,7 @@ class StateFiles:
         try:
             while not self._turn():
                 pass
-        except Exception:  # the top of a thread: scripts read old states, and nothing else happens
+        except Exception:  # the top of the thread: the only harm is that scripts read old states
             log.exception("the state files are no longer kept up to date")
             self.problem = "the thread failed, see the daemon's log"
 
@@ -148,7 +148,7 @@ class StateFiles:
     def _forget_gone(self, tree: Path, current: Set[str]) -> None:
         """Remove the files of services that were taken out of the configuration."""
         for service in self._services - current:
-            with contextlib.suppress(OSError):  # what is not empty, or not ours any more, stays
+            with contextlib.suppress(OSError):  # a directory with foreign files stays
                 remove_state_files(tree, service)
         for key in [key for key in self._written if key[0] not in current]:
             del self._written[key]

@@ -30,8 +30,8 @@ BLOCK_BYTES = 4096
 BYTES_PER_SERVICE = 768
 BYTES_FOR_PEERS = 4096
 SERVICES_MIN = 64
-# Who froze an instance or gave a wish, and why, are for people: shortened, then left out, before a state is
-# refused.
+# Who froze an instance or set a target, and why, matters only to people. These texts are shortened, then
+# omitted, before a state is refused for lack of room.
 PEOPLE_TEXT_LENGTHS = (None, 80, 0)
 _WORDS = {word.value: word for word in TargetState}
 
@@ -67,7 +67,7 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> D
         "highest_epoch": instance.highest_epoch,
     }
     fields.update(_texts_of(instance, ("frozen_by", "frozen_reason", "frozen_wall"), text_length))
-    if instance.frozen_taken:  # that it is there decides, so something of it is always kept
+    if instance.frozen_taken:  # its presence drives decisions, so it is never shortened to ""
         fields["frozen_taken"] = instance.frozen_taken[:text_length] or "taken"
     if instance.excused:
         fields["excused"] = True
@@ -119,7 +119,7 @@ class RecordTexts:
         names, new = list(instances), list(instances.values())
         changed: Iterable[int] = range(len(names))
         if names == self._names:
-            # no loop of ours: a takeover of a thousand services compares them all at every write
+            # no Python loop: a takeover of a thousand services compares them all at every write
             changed = compress(changed, map(is_not, self._instances, new))
         else:
             self._texts = [""] * len(names)
@@ -210,7 +210,7 @@ def encode_copy(
     stored: Stored, generation: int, copy_bytes: int, texts: Optional[RecordTexts] = None
 ) -> Optional[bytes]:
     """Encode one copy in at most `copy_bytes`; None if it does not fit even with shortened texts."""
-    # `texts` is what is kept between the writes to one store.
+    # `cache` is kept between the writes to one store.
     texts = RecordTexts() if texts is None else texts
     for text_length in PEOPLE_TEXT_LENGTHS:
         payload = _payload(stored, text_length, texts)
@@ -246,9 +246,9 @@ def decode_copy(data: bytes) -> Union[Copy, Unreadable]:
 
 @dataclass(frozen=True)
 class Content:
-    """What a file holds: the newest copy and which of the two it is, or the damage.
+    """A store file's content: the newest copy and which of the two it is, or the damage.
 
-    `whole` tells whether the file has the size that its copies say.
+    `has_right_size` tells whether the file has the size that its copies state.
     """
 
     copy_bytes: int

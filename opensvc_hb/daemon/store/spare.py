@@ -29,7 +29,7 @@ from opensvc_hb.linux.kernel_files import bytes_of
 log = logging.getLogger("store")
 
 STORE_NAME = "hb.store"  # below `var/lib/opensvc`, and the spare below `run/opensvc`
-RETRY_S = 10.0  # a disk that failed is tried again so much later: each attempt may take long
+RETRY_S = 10.0  # the delay before a failed disk is tried again: each attempt may take long
 
 
 def look(path: Path, spare: Path) -> Stored:
@@ -43,27 +43,27 @@ class SpareStore:
     """The store of one daemon, and its spare."""
 
     path: Path  # the store's file
-    spare: Path  # that in /run
-    services: int  # how many are configured now
+    spare: Path  # the spare file in /run
+    services: int  # the number of configured services
     clock: Callable[[], float] = time.monotonic
     sync: Callable[[int], None] = os.fdatasync  # see `Store.open`
 
     def __post_init__(self) -> None:
-        # None, or why the record read is empty, or may be old. One line, for an alarm.
+        # Why the loaded record is empty or may be old, as one line for an alarm; None if it is sound.
         self.damaged: Optional[str] = None
         self._retry_at = 0.0
         self._disk: Optional[Store] = None
         self._stored = Stored()
-        self._on_disk: List[Stored] = []  # a power cut brings back one of these
+        self._on_disk: List[Stored] = []  # the records of which a power cut would bring back one
         self._generation = 0
         self._has_spare = self.spare.exists()
         is_forgotten = not self.path.exists()
-        self.spared = self._open()  # why the disk does not take what is stored, "" when it does
+        self.spared = self._open()  # why the disk cannot be written, "" if it can
         if self._disk is not None:
             self.damaged, self._stored = self._disk.damaged, self._disk.read()
             self._generation = self._disk.generation
             self._on_disk = [self._stored]
-            if is_forgotten:  # who removes the store wants that
+            if is_forgotten:  # an operator who removes the store wants the states forgotten
                 self.spare.unlink(missing_ok=True)
         else:
             log.error("%s: %s; states are kept in %s meanwhile", self.path, self.spared, self.spare)
@@ -78,7 +78,7 @@ class SpareStore:
 
     def write(self, stored: Stored) -> None:
         """Store a record on the disk, or in the spare file if the disk cannot be written."""
-        # Raises StoreError: it may not be announced.
+        # Raises StoreError if the record may not be announced.
         covered = all(is_covered(kept, stored) for kept in self._on_disk)
         problem = self.spared
         if not covered or not problem or self.clock() >= self._retry_at:

@@ -46,7 +46,7 @@ class Store:
     def __init__(self, path: Path, sync: Callable[[int], None]) -> None:
         self.path = path
         self.fresh = False  # nothing was ever written here: this node is new
-        # None, or why the record read is empty, or may be old. One line, for an alarm.
+        # Why the loaded record is empty or may be old, as one line for an alarm; None if it is sound.
         self.damaged: Optional[str] = None
         self._sync = sync
         self._descriptor = -1
@@ -87,7 +87,7 @@ class Store:
 
     def write(self, stored: Stored) -> None:
         """Write `stored` in place and sync it, so that it survives a power cut; blocks on a slow disk."""
-        # Raises StoreError: it may not be announced. The record before it still counts, and still would
+        # Raises StoreError if the record may not be announced. The previous record then still counts, also
         # after a power cut.
         encoded = encode_copy(stored, self._generation + 1, self._copy_bytes, self._texts)
         if encoded is None:
@@ -96,12 +96,12 @@ class Store:
                 f"{len(stored.instances)} services do not fit in {self._copy_bytes} bytes: "
                 "free some space on its file system, then reload the daemon",
             )
-        # A write that failed may have left a valid copy of its number: never use one twice.
+        # A failed write may have left a valid copy with its generation, so never use one twice.
         self._generation += 1
         target = 1 - self._newest
         try:
             if os.fstat(self._descriptor).st_nlink == 0:
-                # Someone removed the file, or put another in its place. What we know is newer.
+                # Somebody removed or replaced the file. Our record is newer.
                 self._replace(self._copy_bytes, stored)
                 return
             if not self._name_is_settled:
@@ -169,8 +169,8 @@ class Store:
         except OSError as error:
             raise StoreError(self.path, f"cannot be opened: {error.strerror or error}") from error
         try:
-            # What a killed daemon wrote may not be on the disk yet. And after a failed write the
-            # kernel's cache may hold what the disk never got: drop it, believe the disk.
+            # A killed daemon's last write may not be on the disk yet. And after a failed write, the page
+            # cache may hold data that the disk never got: drop the cache, and believe the disk.
             self._sync(self._descriptor)
             os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
             with open(self._descriptor, "rb", buffering=0, closefd=False) as file:
@@ -191,7 +191,7 @@ class Store:
             self._name_is_settled = True
         except WriteError as error:
             problem = error
-        # Whether it failed before or after its rename shows in what the name leads to now.
+        # The file that the path names now shows whether a failure came before or after the rename.
         if not self._adopt_file(copy_bytes):
             what = problem.error.strerror if problem else "it was replaced meanwhile"
             raise StoreError(self.path, f"cannot be made with {2 * copy_bytes} bytes: {what}") from problem

@@ -1,9 +1,9 @@
-"""Writes states to the disk, so that the monitor need not wait for a slow one.
+"""Writes states to the disk, so that the event loop need not wait for a slow one.
 
-The monitor waits for a few milliseconds, which a healthy disk needs, and learns of a later end by an event.
-Of several waiting records only the newest is written.
+The event loop waits for the few milliseconds that a healthy disk needs, and learns of a later completion by
+an event. Of several queued records only the newest is written.
 
-Runs in: a thread of its own, which owns the `SpareStore`; `write` and `answer` in the monitor thread.
+Runs in: a thread of its own, which owns the `SpareStore`; `write` and `answer` in the event loop.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from opensvc_hb.daemon.store.store_file import StoreError
 
 log = logging.getLogger("store")
 
-SLOW_S = 0.1  # a write that takes longer is told: what was decided meanwhile had to wait
+SLOW_S = 0.1  # a longer write is logged, because decisions had to wait for it
 THREAD_NAME = "store"
 
 
@@ -30,14 +30,14 @@ THREAD_NAME = "store"
 class StoreThread:
     """Writes the records of a store."""
 
-    store: SpareStore  # used by this thread alone from now on
-    # called with an event when a record is stored for which the monitor did not wait
+    store: SpareStore  # from now on used only by this thread
+    # gets an event when a record is stored that the event loop did not wait for
     tell: Callable[[Event], None]
     quick_s: float = QUICK_S  # how long `write` waits at most
     clock: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
-        # why what was stored before could not be read, one line; "" when it could
+        # why the previous daemon's store was unreadable, as one line; "" if it was readable
         self.damaged = self.store.damaged or ""
         self._changed = threading.Condition()
         self._next: Optional[Tuple[int, Stored]] = None
@@ -128,10 +128,10 @@ class StoreThread:
                     continue
                 self._note_problem(problem)
                 if record[0] == self._written[0]:
-                    continue  # again
+                    continue  # a rewrite of the same record
                 self._written = (self._written[0], record[0]) if problem else (record[0], 0)
                 self._changed.notify_all()
-                is_news = not self._is_awaited and not problem  # what fails is tried again with the next beat
+                is_news = not self._is_awaited and not problem  # the next beat retries a failed write
             if is_news:
                 self.tell(StatesStored())
 
@@ -141,7 +141,7 @@ class StoreThread:
             self.store.write(stored)
         except StoreError as error:
             return str(error)
-        except Exception as error:  # top of the thread: without it nothing would start here any more
+        except Exception as error:  # top of the thread: if it died, nothing would start here any more
             log.exception("a record could not be written")
             return f"{self.store.path}: {error!r}"
         return ""

@@ -42,9 +42,9 @@ class NewService:
     def __init__(self, place: Root, node: str, request: Mapping[str, Any]) -> None:
         self.name: str = request["service"]
         self.text: str = request["text"]
-        self.loader = Loader(place, node, write_log=lambda _lines: None)  # the service's log file has them
+        self.loader = Loader(place, node, write_log=lambda _lines: None)  # the service's log has the lines
         choice = choose(place)
-        self.agent = choice.driving  # None for the embedded one
+        self.agent = choice.driving  # None for the embedded agent
         self.path = place.etc / f"{self.name}{SUFFIXES[0] if choice.agent is None else ending(choice.agent)}"
         self.reading = ResolvedConfig(parse(self.text, str(self.path), WORDS), self.name, node)
         self.service = None if self.agent else self.loader.judge_text(self.name, self.path, self.text).service
@@ -85,7 +85,7 @@ class NewService:
             self._in_file(), [belongings.Belongings(it, runtime, run) for it in of_units if self.agent]
         )
         homes = inventory.homes(self.units)
-        # A stopped unit shows nothing by its processes, and a new project has no containers.
+        # A stopped unit has no processes that show its data, and a new project has no containers.
         more = [
             Place(it, "its unit names it") for it in homes if it.startswith("/var/") and content_of(it).files
         ]

@@ -37,17 +37,17 @@ from opensvc_hb.paths import Root
 
 @dataclass
 class Plan:
-    """What an interrupted command had decided."""
+    """The decisions of `hbmgr add`, saved as JSON so that an interrupted command can continue."""
 
-    text: str = ""  # of the service's file
+    text: str = ""  # the text of the service's file
     called: str = "the application"
-    definition: str = ""  # of a virtual machine
+    definition: str = ""  # a virtual machine's XML definition
     device: str = ""
-    directories: List[str] = field(default_factory=list)  # that go to the disk, the mount point first
-    source: str = ""  # whose data count, if the operator had to say it
-    restarts: Dict[str, List[List[str]]] = field(default_factory=dict)  # by node: what undoes its stop
+    directories: List[str] = field(default_factory=list)  # those that go to the disk, the mount point first
+    source: str = ""  # the node (or disk) whose data count, if the operator had to choose
+    restarts: Dict[str, List[List[str]]] = field(default_factory=dict)  # by node: commands that undo the stop
     renamed: Dict[str, List[str]] = field(default_factory=dict)  # by node: the directories with old data
-    suffix: str = ""  # of their new names
+    suffix: str = ""  # the suffix of the renamed directories
 
 
 def add(options: argparse.Namespace, place: Root) -> ExitCode:
@@ -58,7 +58,7 @@ def add(options: argparse.Namespace, place: Root) -> ExitCode:
         asks = all_nodes(place)
         named = [each.partition("=")[2].split() for each in options.kw if each.startswith("DEFAULT.nodes=")]
         if named and next(iter(asks)) in named[-1] and asks.keys() >= set(named[-1]):
-            asks = {node: ask for node, ask in asks.items() if node in named[-1]}  # the others never run it
+            asks = {node: ask for node, ask in asks.items() if node in named[-1]}  # only these run it
         with service_lock(place, "hbmgr add", 0.0):
             return Adding(options, place, run, asks).do()
 

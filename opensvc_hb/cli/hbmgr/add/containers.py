@@ -84,7 +84,7 @@ def _of_project(file: str) -> Dict[str, str]:
     if len(names) > 1:
         remedy = "run only the one that the service is to have, then repeat this command"
         raise ContainersUnclear(f"the projects {' and '.join(names)} were made from {file}: {remedy}")
-    if not Path(file).exists():  # it may be on the service's disk
+    if not Path(file).exists():  # the file may be on the service's disk
         return {"project": names[0]} if names else {}
     compose = Compose(_run_as_daemon, file, socket=SYSTEM_SOCKET)
     if made:  # the youngest container tells how compose was last called
@@ -117,7 +117,7 @@ def _profiles(compose: Compose, config: Mapping[str, Any], made: Sequence[Contai
         return {profile for name in names for profile in services.get(name, {}).get("profiles", ())}
 
     found = sorted(of(map(service_of, made)) - of(services.keys() - map(service_of, project)))
-    if found and not made[0].is_alive:  # it may be a job, such as a restore, that no start may repeat
+    if found and not made[0].is_alive:  # maybe a one-off job, such as a restore: no start may repeat it
         what = f"{compose.project} is stopped, and has containers of the profile {found[0]}"
         raise ContainersUnclear(f"{what}: start the project as usual, then repeat this command")
     return found

@@ -13,14 +13,14 @@ from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.setup.questions import size_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 
-DISK = "disk"  # a holder of files, beside the nodes
+DISK = "disk"  # stands for the shared disk among the holders, next to the nodes' names
 
 
 class Data(NamedTuple):
     """The files of a service's directories, before the service exists."""
 
-    own: str  # this node
-    held: Mapping[str, Mapping[str, Content]]  # by holder and directory; each holder has all directories
+    own: str
+    held: Mapping[str, Mapping[str, Content]]  # by holder and directory; each has all directories
 
     def holders(self, directory: str = "") -> List[str]:
         """Return who has files in a directory, or in any."""

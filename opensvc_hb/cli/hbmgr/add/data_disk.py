@@ -26,14 +26,14 @@ from opensvc_hb.linux.processes import look_at
 from opensvc_hb.linux.written_places import is_below, written_files
 from opensvc_hb.paths import Root
 
-_UNFINISHED = f"{OURS}/unfinished"  # the node, the mount point, and the directories that are being copied
-_FURTHER = f"{OURS}/directories"  # a line for each further directory
+_UNFINISHED = f"{OURS}/unfinished"  # the node, the mount point, and the directories being copied
+_FURTHER = f"{OURS}/directories"  # one line for each directory besides the mount point
 
 
 class Survey(NamedTuple):
     """What a disk holds; a copy that will be made again counts as empty."""
 
-    contents: Dict[str, Content]  # by directory, also for the further ones of an earlier service
+    contents: Dict[str, Content]  # by directory, including the extra ones of an earlier service
     free_bytes: int
 
 
@@ -52,8 +52,8 @@ class DataDisk:
     service: str
     device: str
     mount: str
-    is_mounted: bool  # the operator has mounted it on its mount point
-    suffix: str  # of the new names of the directories that were copied
+    is_mounted: bool  # the operator has already mounted the disk on its mount point
+    suffix: str  # appended to the name of each directory that was copied
 
     @property
     def _source(self) -> Dict[str, str]:
@@ -139,7 +139,7 @@ class DataDisk:
 
     def _end(self, top: Path) -> None:
         (top / _UNFINISHED).unlink()
-        with contextlib.suppress(OSError):  # it has further directories
+        with contextlib.suppress(OSError):  # the disk has extra directories
             (top / OURS).rmdir()
         must("sync", "--file-system", str(top))
 

@@ -10,7 +10,7 @@ from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, mount_point, networks_of
 from opensvc_hb.cli.hbmgr.setup import questions
 from opensvc_hb.linux.written_places import Place, is_of_the_node, volume_of
 
-Looked = Mapping[str, Mapping[str, Any]]  # what each node sees, this node first
+Looked = Mapping[str, Mapping[str, Any]]  # the facts of each node, this node first
 
 
 def program(service: str, programs: Mapping[str, Sequence[str]]) -> Tuple[str, str]:

@@ -21,7 +21,7 @@ from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.mounts import mounts_at, read_mounts
 from opensvc_hb.paths import Root
 
-OURS = ".hbmgr"  # on a data disk: the further directories of the service, and notes
+OURS = ".hbmgr"  # on a data disk: holds the service's extra directories, and our notes
 NO_DATA = ("lost+found", OURS)
 COMPARED_BYTES = 16 << 20  # directories up to this size are compared by their content
 PROGRESS_S = 5.0
@@ -32,11 +32,11 @@ class StepFailed(HbError):
 
 
 class Content(NamedTuple):
-    """What a directory holds."""
+    """The size, age and digest of a directory's files."""
 
     files: int = 0
     size_bytes: int = 0
-    needs_bytes: int = 0  # on a disk, with its directories
+    needs_bytes: int = 0  # the space needed on a disk, directories included
     changed_at: float = 0.0  # the wall time of the newest file
     digest: str = ""  # equal for equal files; "" if they were not compared
 
@@ -52,7 +52,7 @@ def content_of(folder: str) -> Content:
     for entry in _entries(folder, NO_DATA) if Path(folder).is_dir() else ():
         try:
             found = entry.stat(follow_symlinks=False)
-        except FileNotFoundError:  # the application is at work
+        except FileNotFoundError:  # the running application has deleted it
             continue
         needs += found.st_blocks * 512 // (1 if stat.S_ISDIR(found.st_mode) else found.st_nlink or 1)
         if stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):

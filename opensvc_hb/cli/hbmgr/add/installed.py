@@ -62,7 +62,7 @@ def errors_of(place: Root, agent: InstalledAgent, new: ResolvedConfig) -> Iterat
         elif not script.startswith(mounts) and problem_with(script):
             yield f"{script} {problem_with(script)}"
     for svcname in (each for each in list_services(place) if each != new.svcname):
-        with contextlib.suppress(HbError):  # nobody can start that service
+        with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
             other = ResolvedConfig(read(service_file(place, svcname), words=WORDS), svcname, new.node)
             shared = units & {unit for _, each in applications_of(other) for unit in each.units}
             shared |= {each.name for each in held.intersection(holdings_of(other))}
@@ -113,7 +113,7 @@ def _links(agent: InstalledAgent, new: ResolvedConfig) -> Tuple[Dict[Path, str],
     links.update({folder: f"{name}.dir"} if is_first(agent) else {})
     stubs = {}
     for number, (script, is_unit) in enumerate(scripts_of(new), 10):
-        if is_unit and agent.family is Family.ONE:  # it resolves a link, and hbmgr would not learn the unit
+        if is_unit and agent.family is Family.ONE:  # 1.x resolves links, which would hide the unit's name
             links[folder / script] = f"{script}.d/hbmgr"
             line = f'{LAUNCHER_MARK}={shlex.quote(str(folder / script))} exec {shlex.quote(hbmgr)} "$@"'
             stubs[folder / links[folder / script]] = f"#!/bin/sh\n{line}\n"

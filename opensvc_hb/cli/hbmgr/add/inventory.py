@@ -27,8 +27,8 @@ from opensvc_hb.paths import Root
 
 LOOK_S = 20.0
 VIRSH = ("virsh", "--connect", "qemu:///system")
-_APPLICATIONS = ("unit", "script", "name", "container_name", "file")  # the keywords that name one
-# Units that begin so run on each node for itself.
+_APPLICATIONS = ("unit", "script", "name", "container_name", "file")  # keywords that name an application
+# Units with these prefixes belong to the node, and run on each one.
 _OF_THE_SYSTEM = (
     *("systemd-", "user@", "getty@", "serial-getty@", "dbus", "ssh", "cron", "rsyslog", "polkit", "opensvc"),
     *("docker", "containerd", "libvirt", "virt", "multipath", "iscsi", "NetworkManager", "chrony"),
@@ -154,7 +154,7 @@ def free_disks(place: Root, node: str) -> Dict[str, Dict[str, Any]]:
 
 def _named_by_services(place: Root, node: str, *keywords: str) -> Iterator[str]:
     for svcname in list_services(place):
-        with contextlib.suppress(HbError):  # nobody can start that service
+        with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
             reading = ResolvedConfig(read(service_file(place, svcname), words=WORDS), svcname, node)
             for section in reading.file.sections:
                 yield from filter(None, (value_of(reading, section, keyword) for keyword in keywords))

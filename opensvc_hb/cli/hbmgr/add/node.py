@@ -47,7 +47,7 @@ from opensvc_hb.text_file import read as read_text
 from opensvc_hb.values import Kind
 
 Request = Mapping[str, Any]
-_DONE_BY_ADD = (": hbmgr reload", ": move that away while it is not mounted")  # the ends of advice
+_DONE_BY_ADD = (": hbmgr reload", ": move that away while it is not mounted")  # advice that `add` follows
 _NEEDED_HERE = re.compile(r"(sshd?|dbus(-broker)?|systemd-.*)(\.(service|socket))?")
 
 
@@ -75,7 +75,7 @@ def _file_of(place: Root, name: str) -> Optional[Path]:
     return next((path for suffix in SUFFIXES if (path := place.etc / f"{name}{suffix}").exists()), None)
 
 
-# -- questions ------------------------------------------------------------------------------
+# -- queries --------------------------------------------------------------------------------
 
 
 def _look(place: Root, node: str, request: Request) -> Dict[str, Any]:
@@ -92,7 +92,7 @@ def _look(place: Root, node: str, request: Request) -> Dict[str, Any]:
     disk = inventory.disk_facts(request["disk"]) if request["disk"] else {}
     former = inventory.former(place, node, program)
     known = {} if file else inventory.known(kind, program)
-    if former and not Path(program).exists():  # the compose file is on the disk, and cannot be asked
+    if former and not Path(program).exists():  # the compose file is on the unmounted disk
         known = {**known, **former["keywords"]}
     is_other = former.get("disk") and inventory.device_of(former["disk"]) != inventory.device_of(
         request["disk"] or ""
@@ -108,7 +108,7 @@ def _look(place: Root, node: str, request: Request) -> Dict[str, Any]:
         "known": known,
         "stops_within_s": min(inventory.stop_limit_s(program), 3600.0) if kind == "unit" else 0.0,
         "disk": disk,
-        # as the command of release 0.2.0 reads it
+        # for the command of release 0.2.0, which reads these two keys
         "disk_problem": disk.get("problem", ""),
         "file_system": [disk.get("uuid"), disk.get("type")],
     }
@@ -135,9 +135,9 @@ def _judge(place: Root, node: str, request: Request) -> Dict[str, Any]:
 
 def _findings(new: NewService, request: Request) -> tuple[List[str], List[str]]:
     """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
-    # If the service `starts` on this node, the start removes what else would start the application;
-    # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and
-    # sends it later.
+    # If the service `starts` on this node, its start disables whatever else would start the application;
+    # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and sends
+    # it later.
     found = concerns_of_text(new.loader, new.name, new.path, new.text)
     found = tuple(it._replace(prevents=it.prevents and UNIT_NEEDS not in it.text) for it in found)
     errors = [finding.text for finding in found if finding.prevents]
@@ -148,7 +148,7 @@ def _findings(new: NewService, request: Request) -> tuple[List[str], List[str]]:
             line for line in warnings if "compose cannot use" not in line
         ]  # the disk replaces that file
     application = new.application
-    # The stop of the application on another node removes it, too.
+    # Stopping the application on another node disables its autostart there too.
     is_removed = application is not None and "podman" not in application.types
     is_removed = is_removed and (request["starts"] or new.runs())
     # Undeclared work prevents no start; it is an alarm until its line is written.
@@ -175,7 +175,7 @@ def _findings(new: NewService, request: Request) -> tuple[List[str], List[str]]:
 
 def _users_of_disk(_place: Root, _node: str, request: Request) -> Dict[str, Any]:
     """Return who uses a disk on this node."""
-    # The disk is not mounted for that: another node may have it, and its file system would be damaged.
+    # The disk is not mounted for this check: another node may have it mounted, which would damage it.
     device = inventory.device_of(request["disk"])
     mounts = [each for each in read_mounts() if os.path.realpath(each.source) == device]
     facts = device_facts(device)
@@ -278,7 +278,7 @@ def _remove(place: Root, node: str, request: Request) -> Dict[str, Any]:
         with contextlib.suppress(HbError):  # an invalid file names no links
             if agent is not None:
                 installed.remove_links(agent, ResolvedConfig(read(path, words=WORDS), name, node))
-        if request.get("keep"):  # a later `add` learns from it where the data are
+        if request.get("keep"):  # a later `add` reads the kept file to find the data
             inventory.removed_files(place).mkdir(0o700, parents=True, exist_ok=True)
             replace_file(inventory.removed_files(place) / path.name, path.read_bytes(), 0o600)
         path.unlink()
@@ -312,7 +312,7 @@ def _forget(place: Root, _node: str, request: Request) -> Dict[str, Any]:
 
 def _stop(place: Root, node: str, request: Request) -> Dict[str, Any]:
     NewService(place, node, request).stop()
-    if NewService(place, node, request).runs():  # a driver remembers what it has seen
+    if NewService(place, node, request).runs():  # a new object: drivers cache their findings
         raise StepFailed("the application has not ended yet: repeat this command when it has")
     return {}
 

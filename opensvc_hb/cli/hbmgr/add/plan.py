@@ -18,9 +18,9 @@ from opensvc_hb.values import SIMPLE
 class Program(NamedTuple):
     """A kind of application."""
 
-    what: str  # it is, for people
-    section: str  # where it stands in the file
-    keywords: Mapping[str, str]  # how it stands there
+    what: str  # the kind's name, for people
+    section: str  # the application's section in the service's file
+    keywords: Mapping[str, str]  # the section's keywords; "{}" stands for the application
 
 
 _SEQUENCE = {"start": "10", "stop": "10", "check": "10"}
@@ -43,15 +43,15 @@ class Wanted(NamedTuple):
     nodes: Sequence[str]
     environment: str
     kind: str = ""  # one of `PROGRAMS`
-    program: str = ""  # its value
-    known: Mapping[str, str] = {}  # what else its section says, by keyword
-    disk: str = ""  # of its data
+    program: str = ""  # the application's name or path
+    known: Mapping[str, str] = {}  # further keywords of the application's section
+    disk: str = ""  # the device for the service's data
     fs_type: str = ""
     mount: str = ""
-    interfaces: Mapping[str, Mapping[str, str]] = {}  # of each of its addresses, by node
-    dialect: str = ""  # of the installed agent, as `installed.dialect` returns it; "" for the embedded one
+    interfaces: Mapping[str, Mapping[str, str]] = {}  # by address, then by node
+    dialect: str = ""  # the installed agent's, as `installed.dialect` returns it; "" for the embedded agent
     further: Sequence[str] = ()  # directories that are mounted from the disk, too
-    stops_within_s: float = 0.0  # the limit of the application's unit; 0 for none known
+    stops_within_s: float = 0.0  # the stop timeout of the application's unit; 0 if unknown
 
 
 def file_text(wanted: Wanted) -> str:
@@ -113,8 +113,8 @@ def _interface_lines(by_node: Mapping[str, str]) -> str:
 
 def interfaces_of(typed: str, looked: Mapping[str, Mapping[str, Any]]) -> Tuple[str, Dict[str, str]]:
     """Return an address without its prefix length, and the interface of each node in its network."""
-    # `looked`: what each node sees: its `addresses`, as interface, address and prefix length. Raises
-    # ValueError: it is no address of a host, or a node's own, or a node is not in its network.
+    # `node_facts`: each node's `addresses`, as interface, address and prefix length. Raises ValueError if the
+    # text is no host address, or is a node's own address, or a node is not in its network.
     try:
         with_length = ipaddress.ip_interface(typed)
     except ValueError:
@@ -148,6 +148,6 @@ def networks_of(looked: Mapping[str, Mapping[str, Any]]) -> str:
         }
         for seen in looked.values()
     ]
-    # where all have one address, such as docker's bridge, each has a network of its own
+    # If all nodes have the same address, such as docker's bridge, each has a network of its own.
     shared = [each for each in found[0] if len({other.get(each) for other in found} - {None}) == len(found)]
     return " or ".join(shared) or "no network: the nodes have none in common"

@@ -12,7 +12,7 @@ from typing import Any, Dict, Iterator, List, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
 
-# By setting: the option, which is repeated for each item of a list or a table.
+# Docker setting=option. The option is repeated for each item of a list or a table.
 _PAIRS = """
     Env=env Labels=label User=user WorkingDir=workdir Hostname=hostname Domainname=domainname
     StopSignal=stop-signal StopTimeout=stop-timeout Binds=volume NetworkMode=network CapAdd=cap-add

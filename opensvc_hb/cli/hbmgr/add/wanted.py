@@ -1,4 +1,4 @@
-"""Which service does the operator want? The options say it, or the answers to questions. Changes nothing."""
+"""The service that the operator wants, from the options or from answers to questions. Changes nothing."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Request:
         except ValueError as error:
             raise WrongInvocation(f"add --mount: {error}") from None
         self.addresses: List[str] = options.ip
-        self.further: List[str] = []  # directories that go to the disk besides the mount point
+        self.further: List[str] = []  # those that go to the disk besides the mount point
         self._asks_all = run.may_ask and not self.kind and not options.kw
         self.looked: Dict[str, Dict[str, Any]] = {}
 

@@ -42,7 +42,7 @@ from opensvc_hb.printable import one_for_each_file
 from opensvc_hb.services_table import ServiceLine, services_path
 from opensvc_hb.status_types import NodeStatus, runs_on
 
-# So many errors of one file are shown: who mends it needs them, and a page of the web has hundreds.
+# Errors shown per file: whoever fixes the file needs several, but a web page saved by mistake has hundreds.
 LINES_OF_A_FILE = 10
 
 
@@ -50,14 +50,14 @@ LINES_OF_A_FILE = 10
 class Findings:
     """What a check found."""
 
-    errors: Tuple[str, ...]  # of the configuration, one line each
-    notes: Tuple[str, ...]  # accepted, but worth knowing
+    errors: Tuple[str, ...]  # errors in the configuration, one line each
+    notes: Tuple[str, ...]  # about things that are accepted, but worth knowing
     summary: str  # what was checked
-    obstacles: Tuple[str, ...] = ()  # what would make a takeover fail although the configuration is right
-    # what protects the services, and what would happen; None where that cannot be told
+    obstacles: Tuple[str, ...] = ()  # problems that would fail a takeover although the configuration is valid
+    # the services' guards and the outcome of each failure; None if unknown
     grade: Optional[Grade] = None
-    services: Mapping[str, str] = field(default_factory=dict)  # by their hb names
-    hints: Tuple[str, ...] = ()  # those of the notes that name a line to change
+    services: Mapping[str, str] = field(default_factory=dict)  # svcnames by hb name
+    hints: Tuple[str, ...] = ()  # the notes that name a line to change
     warnings: Tuple[str, ...] = ()  # the notes about data that will not move, and nodes that differ
     caveats: Tuple[str, ...] = ()  # those of the notes that say why a takeover may not happen now
 
@@ -78,7 +78,7 @@ class _Check:
         self._obstacles: List[str] = []
         self._notes: List[str] = []
         self._shown: List[str] = []  # the notes of resources that are hints
-        # How the errors of the cluster's files begin, which the services' readers repeat.
+        # Prefixes of the errors in the cluster's files, which the readers of the services repeat.
         self._told: Tuple[str, ...] = ()
         self._caveats: List[str] = []
         self._grade: Optional[Grade] = None
@@ -123,7 +123,7 @@ class _Check:
         files = None
         try:
             files = read_cluster_files(self._place, self._node, self._with_machine)
-            # the daemon continues in spite of them; an operator who asks whether all is right must fix them
+            # the daemon tolerates contradictions, but a check reports them as errors
             self._errors += files.settings.contradictions
             self._notes += [note for note in files.notes if note not in self._errors]
         except ConfigurationErrors as found:
@@ -271,7 +271,7 @@ def missing_scripts(place: Root, lines: Sequence[ServiceLine], svcnames: Mapping
     for line in lines:
         scripts = {"script": line.script, "check_script": line.check_script}
         if foreign_line(place, svcnames.get(line.name, line.name)) is None:
-            del scripts["script"]  # the agent starts it
+            del scripts["script"]  # the agent starts this service
         for column, script in scripts.items():
             problem = problem_with(script)
             if problem:

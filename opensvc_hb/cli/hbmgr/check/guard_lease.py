@@ -30,7 +30,7 @@ from opensvc_hb.links.slot import SlotProblem
 from opensvc_hb.links.slot_watch import SlotWatch
 from opensvc_hb.status_types import LinkStatus, NodeStatus
 
-_READ_ONLY = 0x125E  # BLKROGET, from linux/fs.h
+_READ_ONLY = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
 
 
 class LookShown(NamedTuple):
@@ -50,8 +50,8 @@ def look_at_lease(
     config: Config, keyring: Keyring, access: Access, late: Sequence[str], status: NodeStatus
 ) -> LookShown:
     """Read the slots of all nodes, and find out whether ours can be written."""
-    # `late`: the needed files that cannot be read now, each with its place in hb.conf. `status`: what the
-    # daemon knows; {} where none runs.
+    # `late`: the needed files that cannot be read now, each with its line in hb.conf. `status`: the daemon's
+    # status; {} if no daemon runs.
     known = {link["id"]: link for link in status.get("links", ())}
     written: List[str] = []
     for node, link in config.lease_links.items():

@@ -26,7 +26,7 @@ INDENT = 16
 _KEPT = "\N{NO-BREAK SPACE}"
 _TYPED = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # a command, which stays on one line
 
-# A guard, what a look at it has shown, and how many seconds that took.
+# A guard, the result of its test, and how many seconds that took.
 Tried = Tuple[GuardStep, GuardLook, float]
 
 
@@ -43,7 +43,7 @@ def run(options: argparse.Namespace, place: Root) -> ExitCode:
             look = guard.look()
             took_s = time.monotonic() - began_at if look.took_s is None else look.took_s
             tried.append((guard, look, took_s))
-        if not is_json:  # a device may take a minute: what is known is shown meanwhile
+        if not is_json:  # a device may take a minute, so print each result at once
             print(visible("\n".join(lines_of(*tried[-1], width_of(sys.stdout)))), flush=True)
     is_well = around.is_guarded and all(look.verdict is not GuardVerdict.FAILS for _, look, _ in tried)
     if is_json:

@@ -15,7 +15,7 @@ from opensvc_hb.paths import Root
 
 _FIRST = ("/dev/watchdog", "/dev/watchdog0")  # two names of one device
 
-Holder = Tuple[int, str]  # number and name of a process
+Holder = Tuple[int, str]  # pid and name of a process
 
 
 def holder_of(device: str) -> Optional[Holder]:
@@ -37,7 +37,7 @@ def look_at_watchdog(
     runs_here: bool = False,
 ) -> LookShown:
     """Tell whether a watchdog device resets this node in time, and which program has it open."""
-    # `runs_here`: a service does, so the guardian should.
+    # `runs_here`: a service runs on this node, so the guardian should have the device open.
     if place.top != Path("/"):
         return LookShown(False, "not used by a node with a root directory of its own (OSVC_ROOT)")
     known = facts(device)

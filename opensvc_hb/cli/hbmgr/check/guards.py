@@ -38,7 +38,7 @@ from opensvc_hb.paths import Root
 from opensvc_hb.services_table import find_agent_service, services_path
 from opensvc_hb.status_types import NodeStatus
 
-SLACK_S = 2.0  # a process that looks has so much longer than the guard: this machine may be busy
+SLACK_S = 2.0  # extra time for the checking process, beyond the guard's limit: this machine may be busy
 
 
 class GuardVerdict(enum.Enum):
@@ -54,9 +54,9 @@ class GuardLook:
     """The result of testing one guard."""
 
     verdict: GuardVerdict
-    said: str  # what was tried, and what came of it; one line for people
-    todo: Tuple[str, ...] = ()  # what to do next
-    took_s: Optional[float] = None  # how long the answer took, where that is not all that was done
+    said: str  # the test and its outcome, as one line for people
+    todo: Tuple[str, ...] = ()  # advice for the operator
+    took_s: Optional[float] = None  # the duration of the answer alone, if the test did more than wait for it
 
 
 @dataclass(frozen=True)
@@ -64,9 +64,9 @@ class GuardStep:
     """One guard, in the order of a takeover."""
 
     kind: str  # daemon, lease, device, script, disks or watchdog
-    name: str  # what people call it
-    look: Callable[[], GuardLook]  # tries it
-    limit_s: float = 0.0  # so long it may take, 0 where nobody waits for it
+    name: str  # the guard's name in the output
+    look: Callable[[], GuardLook]  # tests the guard
+    limit_s: float = 0.0  # the guard's time limit; 0 if a takeover does not wait for it
 
 
 @dataclass(frozen=True)
@@ -77,8 +77,8 @@ class GuardContext:
     node: str
     files: ClusterFiles
     config: Config
-    status: NodeStatus  # what its daemon knows; {} where none answers
-    services: Tuple[Service, ...]  # those whose own guards are asked
+    status: NodeStatus  # the daemon's status; {} if no daemon answers
+    services: Tuple[Service, ...]  # the services whose own guards are tested
 
     @property
     def is_guarded(self) -> bool:
@@ -108,8 +108,8 @@ class GuardContext:
 
 def read_surroundings(place: Root, node: str, wanted: Optional[Sequence[str]]) -> GuardContext:
     """Read the files of this node, and ask its daemon."""
-    # `wanted`: services whose own guards are asked; None for all. Raises HbError: a file is wrong, or there
-    # is no such service.
+    # `requested`: the services whose own guards are tested; None for all. Raises HbError if a file is
+    # invalid, or a service is unknown.
     files = read_cluster_files(place, node, may_be_late=lambda _link: True)
     config = compose(node, files, declared_here(place, node).services)
     services = [service for service in config.services.values() if len(service.nodes) > 1]
@@ -197,7 +197,7 @@ def _within(limit_s: float, look: Callable[[], LookShown]) -> GuardLook:
     return GuardLook(GuardVerdict.PASSES if is_well else GuardVerdict.FAILS, said, tuple(todo), took_s)
 
 
-# -- devices that switch the other node off ------------------------------------------------------
+# -- devices that power the other node off -------------------------------------------------------
 
 
 def _devices(around: GuardContext) -> List[GuardStep]:
@@ -240,7 +240,7 @@ def _look_at_device(around: GuardContext, device: Device, is_first: bool) -> Gua
     trial = tried.trial(device, around.config) if is_first else DeviceTrial("", is_bad=False)
     if trial.is_bad:
         return GuardLook(GuardVerdict.FAILS, trial.text, took_s=took_s)
-    # No command to type stands here: somebody would type it, and the node would be off.
+    # No command is suggested here: somebody would type it, and power the node off.
     return GuardLook(GuardVerdict.PASSES, "; ".join(filter(None, (said, trial.text))), took_s=took_s)
 
 
@@ -305,7 +305,7 @@ def look_at_disks(loader: Loader, svcname: str) -> LookShown:
         concerns = resource.concerns()
         prevented = [text for text in concerns if isinstance(text, Concern) and text.prevents]
         todo += prevented
-        if not prevented and resource.status() is not Status.NA:  # n/a: it lies on another one's disks
+        if not prevented and resource.status() is not Status.NA:  # n/a: it is on another resource's disks
             said += resource.messages or [f"{resource.label} is reserved by nobody"]
     if not todo and not said:
         return LookShown(False, "none of them is found here", ("hbmgr check",))

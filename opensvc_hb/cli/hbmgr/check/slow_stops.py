@@ -19,12 +19,12 @@ from opensvc_hb.linux.started_mark import is_marked
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
 
-_TIME_SHARE = CUT_SHARE - STOP_SHARE  # of the timeout: so long a stop may take behind the end of a lease
+_TIME_SHARE = CUT_SHARE - STOP_SHARE  # the share of the timeout that a stop has after the lease has expired
 
 
 def slow_stops(place: Root, config: Config, holds: Mapping[str, Sequence[Holding]]) -> List[str]:
     """Return a line for each running service whose stop is so slow that this node would be reset."""
-    # One that was never stopped here is not among them: nobody knows how long that takes.
+    # A service that was never stopped here is omitted, because its stop time is unknown.
     running = [service for service in config.services.values() if is_marked(place, service.svcname)]
     began = began_by(str(place.run)) if running else {}
     unseen = {it.name: _unseen(holds.get(it.svcname, ()), began.get(it.svcname, set())) for it in running}

@@ -14,11 +14,11 @@ from opensvc_hb.core.config import Config
 from opensvc_hb.daemon.silence_history import DISK, HOUR_S, path_of, read_silences
 from opensvc_hb.paths import Root
 
-# No less is proposed; and no less than the other before a week has been seen.
+# The shortest timeout that is proposed, and the shortest before a week of silences is recorded.
 LEAST_S, LEAST_AT_FIRST_S = 2.0, 5.0
 WEEK = 7 * 24
 STEPS_S = (2, 3, 4, 5, 7, 10, 15, 20, 30, 45, 60, 90, 120, 180)
-STOP_SHARE = 0.15  # of the timeout: so long a node that is cut off has for a clean stop (docs/lease.md)
+STOP_SHARE = 0.15  # the share of the timeout that an isolated node has for a clean stop (docs/lease.md)
 
 
 def fitting(place: Root, config: Config) -> List[str]:
@@ -41,7 +41,7 @@ def fitting(place: Root, config: Config) -> List[str]:
     floor_s = LEAST_S if len(hours) >= WEEK else LEAST_AT_FIRST_S
     least_s = _step(max(floor_s, worst.timeout_s, stop_s / STOP_SHARE))
     is_guarded = bool(config.lease_links) or config.fenced >= set(config.peers)
-    if timeout_s < 2 * least_s or not is_guarded:  # else each false takeover has services run twice
+    if timeout_s < 2 * least_s or not is_guarded:  # without a guard, a false takeover runs services twice
         return []
     return [
         f"a timeout of {least_s} s would be enough, and restore a dead node's services "

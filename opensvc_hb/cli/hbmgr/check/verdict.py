@@ -30,7 +30,6 @@ def verdict_lines(found: Findings) -> List[str]:
 
 def further_lines(found: Findings, command: str, is_all: bool) -> List[str]:
     """Return the notes and the failure forecast if `is_all`, else the hints and how to see the rest."""
-    # `is_all`: the rest is asked for.
     table = [] if found.grade is None else found.grade.table()
     warnings = [f"warning: {warning}" for warning in found.warnings]
     if is_all:
@@ -52,7 +51,7 @@ def _services(found: Findings, wrong: Sequence[str]) -> Dict[str, str]:
         path = PurePath(subject)
         name = found.services.get(subject, subject)
         if path.suffix in SUFFIXES and path.parent.name != "hb" and is_service_name(path.stem):
-            name = path.stem  # perhaps of a file that says nothing else yet
+            name = path.stem  # the file may be too broken to declare a service
         elif name not in services:
             continue
         services[name] = TO_MEND

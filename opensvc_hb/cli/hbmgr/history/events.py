@@ -1,4 +1,4 @@
-"""`hbmgr events`: when a service moved; or all that the journal says, since a moment, or as it happens."""
+"""`hbmgr events`: when a service moved; or all journal entries, since a given time or as they come."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from opensvc_hb.paths import Root
 if TYPE_CHECKING:
     from opensvc_hb.core.journal_entry import JournalRecord
 
-# Writing a journal takes milliseconds: one that hangs, or its disk, is not waited for longer.
+# A flush of the journal takes milliseconds; a hung daemon or disk is not waited for longer.
 WRITE_WAIT_S = 2.0
-LAST = 50  # so many entries are shown where nothing else is asked for
+LAST = 50  # the number of entries shown by default
 
 
 class NoEntry(HbError):
@@ -45,7 +45,7 @@ def show_events(options: argparse.Namespace, place: Root) -> ExitCode:
     since = None if options.since is None else since_option("events", options.since, now)
     names = _hb_names(options.service.strip(), place) if options.service else None
     have_written(place)
-    follower = Follower(path) if options.follow else None  # before the first look: nothing is missed
+    follower = Follower(path) if options.follow else None  # before the first read, to miss no entry
     entries = read_entries(path)
     if follower is not None:
         follower.skip(entries)
@@ -93,7 +93,7 @@ def have_written(place: Root) -> None:
     """Ask the daemon to flush its buffered entries to the journal."""
     from opensvc_hb.client import request
 
-    with contextlib.suppress(HbError):  # the journal is read without a daemon too, and beside a hung disk
+    with contextlib.suppress(HbError):  # the journal is read even without a daemon, or with a hung disk
         request(str(place.socket), {"request": "journal"}, WRITE_WAIT_S)
 
 

@@ -25,9 +25,9 @@ from opensvc_hb.linux.limited import finished
 from opensvc_hb.printable import visible
 from opensvc_hb.status_types import NodeStatus
 
-ENTRIES_MAX = 5000  # so many entries are asked of another node: enough for the last move
+ENTRIES_MAX = 5000  # entries requested from another node: enough for the last move
 SSH_LIMIT_S = 20.0
-JOURNAL_BYTES_MAX = 64 << 20  # twice what all files of a journal hold, as JSON for people
+JOURNAL_BYTES_MAX = 64 << 20  # twice the size of all files of a journal, for indented JSON
 
 Run = Callable[[Sequence[str], float], "subprocess.CompletedProcess[str]"]
 
@@ -47,10 +47,10 @@ class Journals(NamedTuple):
 
 def read_journals(
     own: Path,
-    others: Sequence[Path],  # files that an operator names, in place of asking other nodes
+    others: Sequence[Path],  # files that the operator names; other nodes are then not queried
     status: Optional[NodeStatus],  # as `hbmgr status` has it, None where no daemon answers
     run: Optional[Run] = None,
-    entries_max: int = ENTRIES_MAX,  # so many are asked of another node, the newest
+    entries_max: int = ENTRIES_MAX,  # the newest so many are requested from another node
 ) -> Journals:
     """Read the journals of all nodes; raises JournalUnreadable for the local one or a named file."""
     found = [read_entries(own)]
@@ -88,7 +88,7 @@ def _ask_node(node: str, entries_max: int, run: Run) -> Union[List[JournalRecord
         where = "ssh" if answer.returncode == SSH_FAILED else "hbmgr there"
         return f"{where}: {reason_of(answer.stderr, answer.stdout, answer.returncode)}"
     try:
-        # what a login script prints comes before it; the lists in it are indented
+        # Skip the output of login scripts: only the outer list begins at the start of a line.
         entries = json.loads(answer.stdout[answer.stdout.rfind("\n[") + 1 :])
     except (ValueError, RecursionError):
         return "hbmgr there prints no journal"

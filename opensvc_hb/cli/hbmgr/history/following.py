@@ -16,13 +16,13 @@ from opensvc_hb.linux.wakeup import TimedQueue
 if TYPE_CHECKING:
     from opensvc_hb.core.journal_entry import JournalRecord
 
-LOOK_S = 5.0  # a change that the kernel did not tell of is seen at the latest then
+LOOK_S = 5.0  # the longest delay of a change that inotify did not report
 
 
 class Follower:
     """Follows a journal as it grows."""
 
-    # `path`: its newest file, which need not be there yet.
+    # `path`: the journal's newest file, which need not exist yet.
     def __init__(self, path: Path) -> None:
         from opensvc_hb.daemon.configuration.watch import DirectoryWatch
 
@@ -78,4 +78,4 @@ class Follower:
         try:
             return os.path.samestat(self._path.stat(), os.fstat(self._file.fileno()))
         except FileNotFoundError:
-            return True  # it is being replaced: the next change tells
+            return True  # a rotation is under way: the next change shows the new file

@@ -1,6 +1,6 @@
-"""How is a service's history told, a line for each time at which it came up, failed, or went away? Pure.
+"""Formats a service's history: a line for each time it came up, failed, or went away. Pure.
 
-Shown by `hbmgr events SVC` and `hbmgr status SVC`; the words for an outage are those of the report, too.
+Shown by `hbmgr events SVC` and `hbmgr status SVC`; the report uses the same texts for an outage.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class _Line(NamedTuple):
     way: str
     away: str
     words: str
-    is_whole: bool = False  # all of its words are shown: somebody has to act on them
+    is_whole: bool = False  # the text is never shortened, because somebody has to act on it
 
 
 def local_moment(at_s: float, zone: Optional[tzinfo] = None) -> datetime:

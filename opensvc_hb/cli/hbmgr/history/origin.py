@@ -10,16 +10,16 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.status_types import NodeStatus, Origin, runs_on
 
 TYPE_CHECKING = False
-if TYPE_CHECKING:  # most of what a status would have to import
+if TYPE_CHECKING:  # importing it would be most of the import time of a status
     from opensvc_hb.core.history import History
 
-# Of the entries, those that tell where services are.
+# Matches the journal entries that tell where services run.
 _NEWS = rb'"kind":"(?!hold|link|action|resources|configuration)'
 
 
 def known_here(journal: Path) -> Mapping[str, History]:
     """Return the history of each service from a journal; {} if the journal cannot be read."""
-    # A live view reads it again only when it has grown.
+    # Cached, so that a live view rereads the journal only when it has grown.
     try:
         status = journal.stat()
         return _known(journal, status.st_ino, status.st_size)

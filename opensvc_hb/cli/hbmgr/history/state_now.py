@@ -38,6 +38,6 @@ def present_lines(
     )
     own = document["node"]
     known = ", ".join(f"{states[node]} on {node}" for node in sorted(states, key=lambda node: node != own))
-    why = alarm_lines(document, colours) or services_lines(document)[2:]  # the lines after its states
+    why = alarm_lines(document, colours) or services_lines(document)[2:]  # skip the lines with the states
     lines = [f"now: {name} is {known}", *why, ""]
     return [*lines, "before that"] if story is not None else lines

@@ -14,8 +14,8 @@ from opensvc_hb.core.clocks import Moment, in_one_order
 from opensvc_hb.core.history import Outage, When, of_moments
 from opensvc_hb.core.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
 
-_BEFORE_S = 5.0  # what made a node give a service away happened so long before that, at most
-_REASONS = frozenset({"operator", "wish", "monitor", "alarm"})  # kinds of entries that tell why
+_BEFORE_S = 5.0  # the cause of a move is at most this much older than the move
+_REASONS = frozenset({"operator", "wish", "monitor", "alarm"})  # kinds of entries that give a cause
 # Kinds of entries about a node that belong to the story of a service.
 _OF_THE_NODE = frozenset({"node", "peer", "lease", "fence", "alarm", "stall"})
 
@@ -39,11 +39,11 @@ class Story(NamedTuple):
     """The last move of a service."""
 
     service: str
-    outage: Outage  # from when to when it was away, and why
-    had_since_s: Optional[float]  # when it had come up where it was before; None for not known
+    outage: Outage  # the period in which the service was down, and its cause
+    had_since_s: Optional[float]  # when the service had come up on its previous node; None if unknown
     steps: Sequence[Step]
     parts: Sequence[Stretch]
-    order: Sequence[str]  # what is to be said of the clocks, and of journals that are missing
+    order: Sequence[str]  # about the nodes' clocks, and about missing journals
 
     @property
     def state(self) -> str:
@@ -139,11 +139,11 @@ class _Narrator:
     def _belongs(self, moment: Moment) -> bool:
         record = moment.record
         is_ours = record.service == self._service
-        if moment.at_s < self._begin_s - 0.001:  # of what happened before, only why it did
+        if moment.at_s < self._begin_s - 0.001:  # from before the outage, only its causes count
             return is_ours and not self._outage.cause.is_lost and record.kind in _REASONS
         if record.kind == "peer state" and record.facts.node in self._writers:
-            return False  # it stands there in its own words
-        if is_ours:  # what stays as it is makes no story
+            return False  # that node's own journal has the change
+        if is_ours:  # entries that report no change are skipped
             return record.kind != "resources" and not record.text.startswith("stays ")
         return not record.service and record.kind in _OF_THE_NODE
 

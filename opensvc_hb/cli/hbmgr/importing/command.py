@@ -1,14 +1,15 @@
-"""hbmgr import: an OpenHA installation becomes ours, on this node, and what runs goes on running.
+"""hbmgr import: converts an OpenHA installation on this node to ours, while its services keep running.
 
-Everything is checked and shown first. Then what was there is copied to a backup, each file is
-replaced as a whole, and each service that scripts alone drive is marked as started here or not,
-as its state file says; nothing is started, stopped or announced. The daemon, which has never
-seen these services, begins with all of them frozen: what is marked, or found up by the agent, is
-FROZEN_START and permits the other node nothing; all else is FROZEN_STOP. What was not frozen in
-OpenHA is unfrozen by `import --unfreeze`, once the daemon runs and hears the other node. Last, the
-programs of OpenHA are switched off, so that none competes with the daemon.
+Everything is checked and shown first. Then the existing files are backed up, each file is replaced as a
+whole, and each service that only scripts drive is flagged as started here or not, by its state file. Nothing
+is started, stopped or announced.
 
-Refused: while OpenHA's daemons run here (the states could change after we read them), and while ours does.
+The daemon, which has never seen these services, begins with all of them frozen. A service that is flagged, or
+found up by the agent, is FROZEN_START, which keeps the other node from starting it; all others are
+FROZEN_STOP. `import --unfreeze` unfreezes those that were not frozen in OpenHA, once the daemon runs and
+hears the other node. Last, OpenHA's programs are disabled, so that none competes with the daemon.
+
+Refused while OpenHA's daemons run here (the states could change after we read them), and while ours does.
 
 Runs in: the process of a command.
 """
@@ -43,10 +44,10 @@ from opensvc_hb.status_types import NodeStatus
 
 RECORD_NAME = "hb.imported"  # below `var/lib/opensvc`: which states were imported, for `--unfreeze`
 RECORD_VERSION = 1
-CHECKED_WITHIN_S = 60.0  # a daemon that has just started asks the agent first what runs here
+CHECKED_WITHIN_S = 60.0  # a daemon that has just started first probes its services
 LOOK_S = 0.1
 
-Ask = Callable[[Mapping[str, object]], Mapping[str, Any]]  # asks the daemon; may raise an HbError
+Ask = Callable[[Mapping[str, object]], Mapping[str, Any]]  # queries the daemon; may raise an HbError
 
 
 class ImportRefused(HbError):
@@ -64,7 +65,7 @@ class NothingImported(HbError):
 
 @dataclass(frozen=True)
 class Unfrozen:
-    """What `--unfreeze` did."""
+    """The result of `--unfreeze`."""
 
     done: Tuple[str, ...]  # hb names
     left: Tuple[str, ...]  # one line for each service that stays as it is, and why
@@ -137,13 +138,13 @@ def refuse_while_running(root: Root, programs: Programs, plan: Plan) -> None:
 
 def write_plan(plan: Plan, root: Root) -> Optional[Path]:
     """Carry out a plan that has no errors; return the backup directory, None if no file was replaced."""
-    # Raises ConfigurationError, WriteError: a file could not be written; those before it were.
+    # Raises ConfigurationError or WriteError if a file cannot be written; earlier files stay written.
     assert not plan.errors, "a plan with errors is shown, not written"
     with _told(root.hb):
         root.hb.mkdir(parents=True, exist_ok=True)
         root.var.mkdir(parents=True, exist_ok=True)
     backup = _back_up(plan, root)
-    # The marks come first: a daemon that starts in between must not take what runs for stopped.
+    # The flags come first: a daemon that starts in between must not take a running service for stopped.
     for service in plan.services:
         if service.is_ours:
             _mark(root, service)
@@ -159,7 +160,7 @@ def write_plan(plan: Plan, root: Root) -> Optional[Path]:
 
 def _forget_states(root: Root, services: int) -> None:
     """Reset the stored states of an earlier daemon to FROZEN_STOP, so that all services are probed."""
-    # OpenHA has moved services since. What was promised to other nodes stays: incarnation and epochs.
+    # OpenHA has moved services since. Incarnation and epochs stay, because other nodes rely on them.
     path = root.var / STORE_NAME
     if not path.exists():
         return
@@ -177,7 +178,7 @@ def _forget_states(root: Root, services: int) -> None:
 
 def _mark(root: Root, service: PlannedService) -> None:
     """Set or remove a service's started mark according to its state in OpenHA."""
-    # Of the agent's services only what runs is marked: their resources tell the rest.
+    # An agent's service is flagged only if it runs: its resources tell the rest.
     path = started_mark.mark_file(root, service.svcname)
     if service.runs:
         started_mark.set_mark(root, service.svcname)
@@ -217,8 +218,8 @@ def _back_up(plan: Plan, root: Root) -> Optional[Path]:
 
 def unfreeze_imported(root: Root, ask: Ask) -> Unfrozen:
     """Unfreeze the services that were not frozen in OpenHA and have not changed state since."""
-    # Raises NothingImported: there is no record. Raises ImportRefused: a peer is not heard: what is STOPPED
-    # here would be taken over at once.
+    # Raises NothingImported if there is no record. Raises ImportRefused if a peer is not heard, because this
+    # node would start its STOPPED services at once.
     states = _recorded(root)
     give_up_at = time.monotonic() + CHECKED_WITHIN_S
     status: NodeStatus
@@ -259,7 +260,7 @@ def unfreeze_imported(root: Root, ask: Ask) -> Unfrozen:
         if not answer.get("ok"):
             raise ImportRefused(str(answer.get("error") or answer.get("text") or "the daemon refused"))
     free = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
-    if wanted or free:  # what a person freezes later is not unfrozen by the same command
+    if wanted or free:  # so that a repeat does not undo a freeze that an operator makes later
         _record(root, {name: state for name, state in states.items() if name not in (*wanted, *free)})
     return Unfrozen(tuple(wanted), tuple(left))
 

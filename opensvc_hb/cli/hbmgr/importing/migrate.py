@@ -30,7 +30,7 @@ from opensvc_hb.errors import ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.paths import Root
 from opensvc_hb.status_types import NodeStatus
 
-END_LIMIT_S = 60.0  # OpenHA's monitor ends with its next look, after the scripts that it runs
+END_LIMIT_S = 60.0  # OpenHA's monitor exits at its next poll, after the scripts that it runs
 HEARD_LIMIT_S = 60.0
 LOOK_S = 0.1
 TOO_EARLY = "the other node would start what runs here as soon as it does not hear this one; first freeze it:"
@@ -53,7 +53,7 @@ class Migration:
     source: Source  # the installation of OpenHA on this node
     root: Root
     node: str  # the name of this node
-    ask: Ask  # asks our daemon
+    ask: Ask  # queries our daemon
     tell: Callable[[str], None]  # shows a line of progress
     programs: Callable[[], Programs] = running_programs
 
@@ -84,8 +84,8 @@ class Migration:
 
 def move_here(move: Migration) -> Tuple[str, ...]:
     """Migrate this node from OpenHA to our daemon; return the remaining manual steps, in order."""
-    # Raises MoveRefused, ConfigurationErrors: nothing was changed. Raises MoveFailed: it says which of the
-    # two runs here, and what to type next.
+    # Raises MigrationRefused or ConfigurationErrors if nothing was changed. Raises MigrationFailed otherwise;
+    # its text says which daemon runs here, and what to type next.
     running = move.programs()
     ours_runs = is_locked(str(move.root.lock))
     plan = make_plan(move.source, move.root, move.node, openha_runs=bool(running))
@@ -147,7 +147,7 @@ def _neither(move: Migration, error: HbError) -> str:
 
 def end_openha(running: Programs, programs: Callable[[], Programs]) -> None:
     """End OpenHA's daemons, as its own `kill` does: no service ends with them."""
-    # Raises MoveFailed: one goes on.
+    # Raises MigrationFailed if a daemon does not exit.
     deadline = time.monotonic() + END_LIMIT_S
     left: Programs = running
     while left:
@@ -159,7 +159,7 @@ def end_openha(running: Programs, programs: Callable[[], Programs]) -> None:
         if time.monotonic() >= deadline:
             pid, name = left[0]
             raise MoveFailed(f"OpenHA's {name} (process {pid}) does not end: see what it runs, then again")
-        time.sleep(LOOK_S)  # nothing tells when the child of others ends
+        time.sleep(LOOK_S)  # no event reports the exit of another parent's child
         left = programs()
 
 
@@ -243,5 +243,5 @@ def wait(condition: Callable[[], bool], limit_s: float) -> bool:
     while not condition():
         if time.monotonic() >= deadline:
             return False
-        time.sleep(LOOK_S)  # a command is told nothing: it asks
+        time.sleep(LOOK_S)  # a command gets no events, so it polls
     return True

@@ -42,13 +42,13 @@ from opensvc_hb.status_types import UP, NodeStatus
 
 MONITOR_LIMIT_S = 10.0
 RESTS = ("STOPPED", "FROZEN_STOP")
-# What OpenHA writes for the states that it is told here.
+# OpenHA's numbers for the states that are written here.
 NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2, State.FROZEN_STOP: 6}
 
 
 def move_back(move: Migration) -> Tuple[str, ...]:
     """Migrate this node from our daemon back to OpenHA; return the remaining manual steps, in order."""
-    # Raises MoveRefused: nothing was changed. Raises MoveFailed: our daemon goes on.
+    # Raises MigrationRefused if nothing was changed, MigrationFailed if our daemon keeps running.
     settings = read_settings(move.root.hb, under_root=move.root.top != Path("/"))
     if settings.protocol is Protocol.NATIVE:
         raise MoveRefused(
@@ -95,7 +95,7 @@ def move_back(move: Migration) -> Tuple[str, ...]:
         _ours_again(move)
         what = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
         raise MoveFailed(f"{error}\n{what} {move.command} --back") from error
-    if drop_in.runs_here(move.root):  # somebody may have switched it off for good
+    if drop_in.runs_here(move.root):  # somebody may have disabled OpenHA's unit
         subprocess.run(["systemctl", "enable", UNIT], capture_output=True, check=False)
     move.tell("OpenHA runs")
     resting = [name for name, state in here.items() if state == "STOPPED" and name in known]
@@ -208,7 +208,7 @@ def _heard_at(move: Migration, status: NodeStatus, name: str) -> int:
 def _unfreeze(
     move: Migration, status: NodeStatus, resting: Sequence[str], before: Mapping[str, int]
 ) -> Tuple[str, ...]:
-    """Unfreeze the `resting` services in OpenHA once the peer runs them; return the manual steps."""
+    """Unfreeze the `stopped` services in OpenHA once the peer runs them; return the manual steps."""
 
     def runs_there(name: str) -> bool:
         said = read_state(move.source, name, other_node(move, status, name))

@@ -39,9 +39,9 @@ from opensvc_hb.services_table import ServiceLine, read_services
 class PlannedFile:
     """One file of `etc/opensvc/hb`."""
 
-    path: Path  # where it is, or will be
-    content: bytes  # what it will hold
-    before: Optional[bytes]  # what it holds now; None when there is none
+    path: Path  # the file's present or future path
+    content: bytes  # the planned content
+    before: Optional[bytes]  # the current content; None if the file does not exist
 
     @property
     def change(self) -> str:
@@ -58,9 +58,9 @@ class Plan:
     source: Source
     files: Tuple[PlannedFile, ...]
     services: Tuple[PlannedService, ...]
-    programs: Tuple[Path, ...]  # directories whose programs of OpenHA are switched off
-    notes: Tuple[str, ...]  # accepted, but worth saying; in the order of the files
-    errors: Tuple[ConfigurationError, ...]  # with one, nothing is written
+    programs: Tuple[Path, ...]  # the directories whose OpenHA programs are disabled
+    notes: Tuple[str, ...]  # about things that are accepted but worth saying, in file order
+    errors: Tuple[ConfigurationError, ...]  # if there is any, nothing is written
 
     @property
     def first(self) -> Tuple[str, ...]:
@@ -75,7 +75,7 @@ class Plan:
 
 def make_plan(source: Source, root: Root, node: str, openha_runs: bool = False) -> Plan:
     """Return what importing an installation on this node would do."""
-    # `root` is read only. `openha_runs`: its daemons have not ended here yet.
+    # `root` is only read. `openha_runs`: OpenHA's daemons still run here.
     found = ImportFindings()
     found.errors.extend(source.errors)
     found.notes.extend(source.notes)

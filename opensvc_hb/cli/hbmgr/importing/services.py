@@ -17,14 +17,14 @@ from opensvc_hb.core.states import State
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import ServiceLine, agent_service
 
-# States in which an instance runs here, or may.
+# States in which an instance runs here, or may run.
 COUNTED_AS_RUNNING = frozenset({State.STARTED, State.START_READY, State.START_FAILED, State.STOP_FAILED})
 # States of the other node in which an instance that runs here would soon not be the only one.
 _RUNS_THERE = frozenset({State.STARTED, State.STARTING, State.START_READY})
 # States that do not say whether an instance runs here.
 IN_BETWEEN = frozenset({State.STARTING, State.STOPPING, State.UNKNOWN})
 
-CLOCK_SLACK_S = 60.0  # the clock may be set by so much soon after a boot
+CLOCK_SLACK_S = 60.0  # the clock may be stepped by this much soon after a boot
 _OLD_START = "START_READY: about to start, or frozen while started, which OpenHA does not tell apart"
 
 
@@ -33,11 +33,11 @@ class PlannedService:
     """One service."""
 
     line: ServiceLine
-    agent: Optional[str]  # the agent's name of it; None when scripts alone drive it
+    agent: Optional[str]  # its svcname in the agent; None if only scripts drive it
     is_ours: bool  # this node is its primary or secondary
-    state: Optional[State]  # OpenHA's state of it on this node; None where it is not ours or not known
-    runs: bool  # it is counted as running here
-    threat: str = ""  # the node that would start it, too, once OpenHA has ended here; "" where none would
+    state: Optional[State]  # its state in OpenHA on this node; None if not ours, or unknown
+    runs: bool  # the service counts as running here
+    threat: str = ""  # the node that would also start it once OpenHA ends here; "" for none
 
     @property
     def svcname(self) -> str:
@@ -95,7 +95,7 @@ def _other_side(
     found: ImportFindings,
 ) -> str:
     """Return the node that runs the service, or would start it next; "" if there is none."""
-    # As long as OpenHA runs here there is time to freeze it there; then it is a note.
+    # While OpenHA runs here, there is still time to freeze the service there, so that is only a note.
     for other in line.nodes:
         state = read_state(source, line.name, other) if other != node else None
         if not isinstance(state, State):

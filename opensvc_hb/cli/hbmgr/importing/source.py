@@ -23,7 +23,7 @@ from opensvc_hb.core.states import State
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.paths import Root
 
-# Looked for in this order, the first counts.
+# Searched in this order; the first that exists counts.
 TUNABLE_FILES = (
     "etc/defaults/openha",
     "etc/default/openha",
@@ -75,8 +75,8 @@ class Source:
     init: Path  # the init script
     tunables_path: Optional[Path] = None  # none when there is no such file
     tunables: Mapping[str, Tunable] = field(default_factory=dict)
-    errors: Tuple[ConfigurationError, ...] = ()  # what is wrong with the tunables
-    notes: Tuple[str, ...] = ()  # their lines that are not read
+    errors: Tuple[ConfigurationError, ...] = ()  # errors in the tunables
+    notes: Tuple[str, ...] = ()  # about lines of the tunables that are ignored
 
     @property
     def service_command(self) -> str:
@@ -91,7 +91,7 @@ class Source:
 
 @dataclass(frozen=True)
 class NoState:
-    """A state file has no valid state; `what` is the reason."""
+    """A state file has no valid state."""
 
     path: Path
     what: str
@@ -99,9 +99,9 @@ class NoState:
 
 def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> Source:
     """Return the files of the installation in a directory, as the user named it."""
-    # A variable EZ_NODES, EZ_MONITOR, EZ_SERVICES or EZ_VAR of the environment names a file as it stands;
-    # one of the tunables counts below that, and lies under the root of the installation. Those of a legacy
-    # installation lie under `root`. Raises NotOpenHA: nothing of it is there.
+    # EZ_NODES, EZ_MONITOR, EZ_SERVICES and EZ_VAR in the environment name a file literally, and win. The same
+    # variables in the tunables come next, relative to the installation's root; for a legacy installation that
+    # is `root`. Raises NotOpenHA if there is no installation.
     if any((directory / "conf" / name).exists() for name in ("nodes", "monitor", "services")):
         layout, top = Layout.LEGACY, root.top
         conf, var, programs = directory / "conf", directory, directory / "bin"
@@ -155,7 +155,7 @@ def usual_sources(root: Root) -> Tuple[Source, ...]:
 
 def last_written(states: Path) -> float:
     """Return when OpenHA wrote a state last, by the wall clock; 0 for never."""
-    # What a peer says is written with each beat, so that this tells which of two installations ran.
+    # A peer's states are written with each beat, so this time shows which of two installations ran.
     return max((path.stat().st_mtime for path in states.glob("*/STATE.*")), default=0.0)
 
 
@@ -172,7 +172,7 @@ def day(wall_clock_s: float) -> str:
 
 def read_tunables(path: Path) -> Tuple[Dict[str, Tunable], List[ConfigurationError], List[str]]:
     """Parse a shell fragment; return its variables, the errors, and notes on ignored lines."""
-    # A line that is more than NAME=VALUE is wrong where it names one of the paths that are needed here.
+    # A line that is more than NAME=VALUE is an error only if it names one of the paths that are needed.
     try:
         read = text_file.read(path).text
         text = read.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
@@ -200,8 +200,8 @@ def read_tunables(path: Path) -> Tuple[Dict[str, Tunable], List[ConfigurationErr
 
 def read_state(source: Source, service: str, node: str) -> Union[State, NoState]:
     """Return the state of a service on a node, as OpenHA reads its file."""
-    # A missing file is made by OpenHA when it looks, as FROZEN_STOP. `-` is a number below 0 that was cut,
-    # and reads as STOPPED there.
+    # OpenHA creates a missing file as FROZEN_STOP when it reads it. `-` is a truncated negative number, which
+    # OpenHA reads as STOPPED.
     path = source.states / service / f"STATE.{node}"
     try:
         with path.open("rb") as file:

@@ -42,7 +42,7 @@ KillMode=process
 
 def switch_off(place: Root, directories: Sequence[Path]) -> None:
     """Disable OpenHA's programs in these directories by removing their execute permission."""
-    # Raises ConfigurationError, WriteError: some can still be run.
+    # Raises ConfigurationError or WriteError if some programs can still be run.
     for directory in directories:
         for program in _programs(directory):
             _set_mode(program, program.stat().st_mode & 0o666)
@@ -63,9 +63,9 @@ def switch_on(place: Root, directories: Sequence[Path]) -> None:
 
 def start_openha(place: Root, script: Path) -> None:
     """Start OpenHA's daemons with the states in its files, without starting or stopping a service."""
-    # Its unit would declare everything STOPPED, and start it. So for once it runs the script's `restart`:
-    # the daemons are the unit's then, which stops the services at a halt. A script that fails costs none
-    # its life. Raises ConfigurationError: the script failed.
+    # OpenHA's unit would declare every service STOPPED, and start it. So this one time the unit runs the
+    # script's `restart`. The daemons then belong to the unit, which stops the services at a halt, and a
+    # failing script kills none of them. Raises ConfigurationError if the script fails.
     command = [str(script), "restart"]
     is_unit = drop_in.runs_here(place) and _has_unit(place)
     if is_unit:
@@ -74,7 +74,7 @@ def start_openha(place: Root, script: Path) -> None:
         for_once.write_text(_FOR_ONCE.format(script=script))
         drop_in.tell_systemd(place)
         command = ["systemctl", "restart", UNIT]
-    # Its daemons keep what they inherit: with a pipe this would wait for ever, and they end with a terminal.
+    # OpenHA's daemons keep what they inherit: a pipe would block us for ever, and a terminal would end them.
     nothing = subprocess.DEVNULL
     ended = subprocess.run(
         command, stdin=nothing, stdout=nothing, stderr=nothing, start_new_session=True, check=False

@@ -19,7 +19,7 @@ from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.paths import Root
 from opensvc_hb.status_types import NodeStatus, runs_on
 
-ENTRIES_MAX = 100_000  # so many are asked of another node: all that a journal of today's size holds
+ENTRIES_MAX = 100_000  # entries requested from another node: all that a journal of today's size holds
 
 
 def show_report(options: argparse.Namespace, place: Root) -> ExitCode:

@@ -23,9 +23,9 @@ class PathSilence(NamedTuple):
     listener: str
     timeout_s: float
     silent_s: Optional[float] = None
-    at_s: float = 0.0  # when it ended
-    is_over: bool = True  # whether it has ended
-    too_long: int = 0  # how many were longer than the timeout
+    at_s: float = 0.0  # when the longest silence ended
+    is_over: bool = True  # the longest silence has ended
+    too_long: int = 0  # the number of silences longer than the timeout
 
 
 class Report(NamedTuple):
@@ -66,12 +66,12 @@ class Report(NamedTuple):
 
 
 def report(
-    journals: Sequence[Sequence[JournalRecord]],  # of each node its own, the oldest first; this node's first
-    services: Mapping[str, str],  # those that are known now, and where each is up, "" for nowhere
-    links: Sequence[Link],  # the monitor file's
+    journals: Sequence[Sequence[JournalRecord]],  # one for each node, oldest entry first; this node's first
+    services: Mapping[str, str],  # the known services, each with the node where it is up, or ""
+    links: Sequence[Link],  # the links of the monitor file
     since_s: float,
     now_s: float,
-    remarks: Sequence[str] = (),  # on journals that are missing
+    remarks: Sequence[str] = (),  # about journals that are missing
 ) -> Report:
     """Build the report for a period from the journals."""
     moments, clocks = in_one_order([journal for journal in journals if journal])
@@ -97,7 +97,7 @@ def _since(known: History, begin_s: float, now_s: float, up_now: str) -> History
     """Return a service's history, cut to the report's period; a run still in progress ends now."""
     end = When(now_s, now_s, now_s)
     runs = [run._replace(end=run.end or end) for run in known.runs]
-    if not runs and up_now:  # for longer than the journals reach
+    if not runs and up_now:  # up since before the journals begin
         runs = [Run(up_now, When(begin_s, begin_s, begin_s), end)]
     return History(
         known.service,

@@ -17,7 +17,7 @@ from opensvc_hb.core.clocks import Moment
 from opensvc_hb.core.history import History, Outage, Run
 from opensvc_hb.printable import printable
 
-ROWS_MAX = 200  # so many lines of a table are shown, the newest: a page is read by people
+ROWS_MAX = 200  # a table shows only the newest so many rows: people read this page
 _STEPS_S = (
     60,
     300,
@@ -30,10 +30,10 @@ _STEPS_S = (
 )
 _TICKS_MAX = 8
 _BESIDE = "was up on two nodes, as far as the journals know; it ended on"
-# What the page may load: nothing. Whatever a reason or a name tried, the browser would not do it.
+# The page may load nothing, so the browser ignores whatever a reason or a name may try.
 ALLOWED = "default-src 'none'; style-src 'unsafe-inline'"
 _COLOURS = 4
-# So many letters are as wide as the bar of a service, at least: a name that does not fit is left out.
+# A service's bar is at least this many characters wide; a node's name that does not fit is omitted.
 _BAR_LETTERS = 100
 
 
@@ -137,7 +137,7 @@ class _Page:
             for is_asked in (True, False)
         )
         words = ["Runs nowhere" if is_away else f"On {_said(max(one.runs, key=self._end_s).node)}"]
-        # rounded down: 100 % is said only of what was never away
+        # rounded down, so that only a service that was never away has 100 %
         share = int((1 - lost_s / self._length_s) * 100_000) / 1000
         words.append(f"{share:g} % available" if lost_s else "never away without an order")
         words += [f"away by order for {duration_text(asked_s)}"] if asked_s else []
@@ -169,7 +169,7 @@ class _Page:
         while at.timestamp() < self._report.end_s:
             if at.timestamp() >= self._report.begin_s:
                 left = (at.timestamp() - self._report.begin_s) / self._length_s * 100
-                if left < 95:  # the last one would stand out
+                if left < 95:  # a label further right would overflow
                     ticks.append(f'<span style="left:{left:.3f}%">{at:{form}}</span>')
             at += timedelta(seconds=step_s)
         return "".join(ticks)

@@ -1,7 +1,7 @@
-"""What does a node see that could join it to another: addresses on its networks, and disks?
+"""Finds what could link this node to another: addresses on its networks, and disks.
 
-Only `try_disk` writes. The same name on two nodes need not be the same disk: virtual machines often have
-private disks with equal names. So one node writes a mark, the other looks for it, and the mark is removed.
+Only `probe_disk` writes. The same name on two nodes need not be the same disk: virtual machines often have
+private disks with equal names. So one node writes a marker, the other reads it, and the marker is removed.
 """
 
 from __future__ import annotations
@@ -81,8 +81,8 @@ def holds(path: str) -> str:
 
 
 def try_disk(path: str, word: str, writes: bool, at: int = 0) -> bool:
-    """Write a mark on a disk, or look for it; an empty word removes the mark."""
-    # `at`: a block of the sector. Returns whether the mark is there now. Raises OSError.
+    """Write a marker on a disk, or check for it; an empty token removes the marker."""
+    # `block`: any block of the sector to use. Returns whether the marker is there now. Raises OSError.
     start = at * BLOCK_BYTES // MARK_BYTES * MARK_BYTES
     mark = (_MARK + word.encode()).ljust(MARK_BYTES, b"\0") if word else bytes(MARK_BYTES)
     file = DiskFile()

@@ -1,8 +1,8 @@
-"""What is done on one node for a setup: look, judge files, write them, take them back, check, start.
+"""The steps of a setup on one node: discover, validate files, write them, roll them back, check, start.
 
-The command asks its own node directly, and the other one by ssh: there `hbmgr setup --told` reads one JSON
-object, and answers with another. Both do the same. The other node's answer is validated before use
-(`understood`), because it is shown on a terminal, and becomes lines and names of files here.
+The command calls its own node directly, and the other one by ssh: there `hbmgr setup --told` reads one JSON
+object, and answers with another. Both run the same code. The other node's answer is validated before use
+(`parse_reply`), because it is shown on a terminal, and becomes lines and names of files here.
 
 If the command ends or is interrupted, its ssh ends, and the other node interrupts the step. If that node does
 not notice, because the network is cut, the next request about the same service waits for the step's end.
@@ -55,7 +55,7 @@ class SetupRefused(HbError):
     exit_code = ExitCode.REFUSED
 
 
-# Has a node do one thing; raises SetupRefused with the node's name.
+# Sends one request to a node, and returns the reply; raises SetupRefused with the node's name.
 Ask = Callable[[Mapping[str, Any]], Dict[str, Any]]
 
 
@@ -148,7 +148,7 @@ def there(host: str) -> Ask:
     return ask
 
 
-# What to do, by the words of ssh.
+# The remedy for each error message of ssh.
 _REMEDIES = (
     ("IDENTIFICATION HAS CHANGED", "if it was reinstalled, type ssh-keygen -R {0}, and log in once: ssh {0}"),
     ("Host key verification failed", "log in once, and accept its host key: ssh {0}"),
@@ -164,7 +164,7 @@ def _must(node: str, said: Dict[str, Any]) -> Dict[str, Any]:
     return said
 
 
-# What an answer has at least, by what was asked for.
+# The keys that a reply must have, by step.
 _SAYS: Mapping[str, Mapping[str, type]] = {
     "look": {"node": str, "folder": str, "addresses": list, "disks": list, "files": dict, "modes": dict},
     "holds": {"holds": str},
@@ -229,7 +229,7 @@ def _must_be_beside(file: File) -> None:
     file.text.encode("latin-1")
 
 
-# -- what a node can be asked for -----------------------------------------------------------
+# -- the steps ------------------------------------------------------------------------------
 
 
 def _look(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
@@ -290,7 +290,7 @@ def _judge(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]
         for file in files.values():
             path = stage.hb / file.name
             path.parent.mkdir(parents=True, exist_ok=True)
-            # they name each other by where they will be
+            # the files refer to each other by their final paths
             path.write_bytes(file.text.replace(f"{place.hb}/", f"{stage.hb}/").encode("latin-1"))
             path.chmod(file.mode)
         try:
@@ -315,7 +315,7 @@ def _obstacles(place: Root, stage: Root, node: str) -> List[str]:
 
 
 def _write(place: Root, _node: str, request: Mapping[str, Any]) -> Dict[str, Any]:
-    """Write files that are not there yet, or have the text that `before` has."""
+    """Write files that do not exist yet, or still have the text in the request's `before`."""
     files = _sent(request)
     known = {(file.name, file.text) for file in (*files, *_sent(request, "before"))}
     for file in _files_in(place):
@@ -350,7 +350,7 @@ def _admit(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]
         _put(place, _sent(request))
         question(place, {"request": "reload"}, ANSWERS_WITHIN_S)
     except DaemonDown:
-        pass  # it reads them when it starts
+        pass  # the daemon reads the files when it starts
     except (HbError, OSError, KeyboardInterrupt) as error:
         if "the rest was read again" not in str(error):  # an error in a service's file keeps nothing back
             _take_back(place, node, {**request, "before": before})

@@ -1,7 +1,7 @@
-"""Which files make two nodes a cluster? Pure.
+"""The files that make two nodes a cluster. Pure.
 
-From what both see and what somebody wants: the networks that both are in, and the text of each file, in
-which every line says what it is for.
+From the facts of both nodes and the operator's request: the networks that they share, and the text of each
+file, with comments that explain every line.
 
 Beats go from address to address, not by multicast: that passes any switch, and the other node's interfaces
 may have other names.
@@ -26,22 +26,22 @@ class Address(NamedTuple):
     interface: str
     address: str
     prefix_length: int
-    expires: bool = False  # it was given for a time, by DHCP
+    expires: bool = False  # the address has a limited lifetime (DHCP)
 
 
 class SeenDisk(NamedTuple):
     """A disk, a part of one, or a volume."""
 
-    names: Tuple[str, ...]  # those that lead to it after each boot, too; the best first
+    names: Tuple[str, ...]  # its persistent names, the best first
     size_bytes: int
-    holds: str  # what is on it, or who uses it; "" for nothing
+    holds: str  # the data on the disk, or its user; "" if it is free
 
 
 class File(NamedTuple):
     """One file of the heartbeat's directory."""
 
-    name: str  # below that directory
-    text: str  # its bytes, each as one letter (latin-1), so that JSON can carry them
+    name: str  # the path below that directory
+    text: str  # the file's bytes, decoded as latin-1, so that JSON can carry them
     mode: int = 0o644
 
 
@@ -55,9 +55,9 @@ class Way(NamedTuple):
 class Etcd(NamedTuple):
     """How an etcd is reached."""
 
-    urls: str  # with commas
-    prefix: str  # what the nodes' keys begin with
-    # ca, password_file: names of files beside the others; "" for none
+    urls: str  # separated by commas
+    prefix: str  # the prefix of the nodes' keys
+    # ca, password_file: file names in the heartbeat's directory; "" for none
     ca: str = ""
     user: str = ""
     password_file: str = ""
@@ -66,9 +66,9 @@ class Etcd(NamedTuple):
 class Cards(NamedTuple):
     """Management cards (BMCs) that power the nodes off."""
 
-    addresses: Mapping[str, str]  # of each node's card
+    addresses: Mapping[str, str]  # each BMC's address, by node
     user: str
-    password_file: str  # a name beside the others
+    password_file: str  # a file name in the heartbeat's directory
 
 
 class WantedCluster(NamedTuple):
@@ -78,7 +78,7 @@ class WantedCluster(NamedTuple):
     here: str
     there: str
     ways: Sequence[Way]
-    folder: str  # where the files will be, on both
+    folder: str  # the heartbeat's directory, the same on both nodes
     disk: str = ""
     etcd: Optional[Etcd] = None
     cards: Optional[Cards] = None
@@ -87,7 +87,7 @@ class WantedCluster(NamedTuple):
 
 def ways_between(here: Sequence[Address], there: Sequence[Address]) -> List[Way]:
     """Return the networks that both nodes share, each interface once."""
-    # One address on both is a bridge of its own on each, as of docker.
+    # If both nodes have the same address, each has its own bridge, such as docker's.
     ways: List[Way] = []
     for own in sorted(here, key=_version):
         for other in there:

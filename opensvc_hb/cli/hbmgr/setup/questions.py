@@ -26,8 +26,8 @@ DISK, ETCD, CARDS, NOTHING = range(1, 5)
 
 def asked(question: str, proposal: str, meaning: Callable[[str], Meant]) -> Meant:
     """Repeat a question until the answer is valid."""
-    # `proposal`: what an empty line means, "" for nothing. `meaning`: of an answer; raises ValueError with
-    # what is wrong.
+    # `default`: the answer for an empty line, "" for none. `parse`: converts an answer; raises ValueError
+    # with the reason if it is invalid.
     while True:
         print(f"{question}{f' [{proposal}]' if proposal else ''}: ", end="", flush=True)
         line = sys.stdin.readline()

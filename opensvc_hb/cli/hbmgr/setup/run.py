@@ -32,7 +32,7 @@ from opensvc_hb.status_types import NodeStatus
 
 LOOK_S = 0.5
 FIRST_BEATS_S = 10.0  # how much longer than the timeout the links may take to come up
-_SAME = ("nodes", "monitor", "key")  # what two nodes of one cluster have alike
+_SAME = ("nodes", "monitor", "key")  # files that are equal on all nodes of a cluster
 
 Lacking = Mapping[str, Sequence[File]]  # the files to write, by node
 
@@ -54,7 +54,7 @@ class Setup:
         self._place = place
         self._here = here
         self._reach = reach
-        self._asks: Dict[str, Ask] = {}  # this node, the one that was named, and further ones if needed
+        self._asks: Dict[str, Ask] = {}  # this node, the named one, and others if needed
         self._looked: Dict[str, Dict[str, Any]] = {}
         self._written: Dict[str, List[str]] = {}
         self._is_right = True
@@ -199,7 +199,7 @@ class Setup:
                 self._say(f"no service's file is taken from {node}: {error}")
 
     def _must_fit(self, node: str, model: str, files: Mapping[str, File], is_behind: bool) -> None:
-        """Refuse a node of another cluster; a node that `is_behind` may lack lines."""
+        """Refuse a node of another cluster."""
         odd = []
         for name, text in self._files(node).items():
             if name in _SAME and name in files:

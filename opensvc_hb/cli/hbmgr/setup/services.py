@@ -34,7 +34,7 @@ from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.limited import finished
 from opensvc_hb.paths import Root
 
-_PARTS = (".dir", ".d", ".stonith", *SUFFIXES)  # the file is the last: it makes the service
+_PARTS = (".dir", ".d", ".stonith", *SUFFIXES)  # the file comes last: it creates the service
 
 
 def services(place: Root, node: str, request: Mapping[str, Any]) -> Dict[str, Any]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Mapping
 if TYPE_CHECKING:
     from opensvc_hb.core.journal_entry import JournalRecord
 
-# What follows `it is`; what is not here is plain already.
+# The text after `it is`, by liveness; the other values are plain already.
 WORDS: Mapping[str, str] = {
     "one-way": "heard, but does not hear this node",
     "unproven": "not heard yet",

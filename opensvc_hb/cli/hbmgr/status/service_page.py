@@ -22,8 +22,8 @@ EVENTS = 5
 
 
 def service_page(
-    document: NodeStatus,  # the daemon's status, with these services alone
-    kept: Mapping[str, Any],  # by svcname, the last evaluation of its resources here, and its age
+    document: NodeStatus,  # the daemon's status, reduced to these services
+    kept: Mapping[str, Any],  # by svcname: the last evaluation of its resources here, and its age
     events: Mapping[str, Sequence[str]],  # by service, the last lines of its history
     colours: bool = False,
     zone: Optional[tzinfo] = None,

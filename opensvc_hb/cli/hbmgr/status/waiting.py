@@ -18,7 +18,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.status_types import ActionStatus, NodeStatus, ServiceStatus
 
 STEP_S = 1.0
-LINE_S = 10.0  # an order that is done sooner shows nothing
+LINE_S = 10.0  # without a terminal; an order that finishes sooner shows nothing
 
 _RUNS = ("STARTING", "STARTED", "FROZEN_START")
 _MOVING = ("STARTING", "STOPPING", "START_READY")

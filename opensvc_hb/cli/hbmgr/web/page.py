@@ -47,7 +47,7 @@ class Line(NamedTuple):
 
 def status_page(document: NodeStatus, moved: Sequence[Line], when: str) -> str:
     """Return the status page: alarms and unusual services first, then the nodes and links."""
-    # `document`: the daemon's status, of the time `when`. `moved`: which service moved lately, the newest
+    # `document`: the daemon's status at the time `when`. `moved`: the recent moves of services, the newest
     # first.
     document = readable(document)
     unusual = [line for name, service in document["services"].items() for line in _unusual(name, service)]

@@ -1,7 +1,7 @@
 """The server of `hbmgr web`: it answers GET with one of two pages, and nothing else.
 
-A client has `CONNECTION_S` seconds for everything, and `CONNECTIONS_MAX` clients are served at a time.
-What they see is at most a few seconds old: however many look, the daemon is asked once.
+A client has `CONNECTION_S` seconds for everything, and `CONNECTIONS_MAX` clients are served at a time. A page
+is at most a few seconds old: however many clients load it, the daemon is queried once.
 
 Runs in: a thread for each connection.
 """
@@ -26,7 +26,7 @@ from opensvc_hb.cli.hbmgr.report.page import ALLOWED
 
 CONNECTIONS_MAX = 32
 CONNECTION_S = 15.0
-WRONG_PASSWORD_S = 1.0  # an answer to a wrong password takes so long, so that nobody tries many
+WRONG_PASSWORD_S = 1.0  # slows down the guessing of passwords
 
 
 class Page(NamedTuple):
@@ -45,7 +45,7 @@ class WebServer(ThreadingHTTPServer):
         self,
         address: Tuple[str, int],  # host and port; the port 0 takes any
         pages: Mapping[str, Page],  # by path
-        password: str = "",  # that a browser must send, whatever the user's name; "" for none
+        password: str = "",  # required from browsers, with any user name; "" for none
         context: Optional[ssl.SSLContext] = None,  # of TLS; None for plain HTTP
     ) -> None:
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
