@@ -10,26 +10,26 @@ import json
 import re
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.installed_agent import Family, InstalledAgent, path_of
+from opensvc_hb.installed_agent import Family, InstalledAgent, object_path
 from opensvc_hb.paths import Root
 
 TO_REMOVE = "to remove it, first:"  # in the alarm for a running service whose file is gone or invalid
 _COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop)\b)?")
 
 
-def worded(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
+def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a status or an answer with the commands of this agent; None is the embedded one."""
     if agent is None:
         return document
 
-    def typed(found: re.Match[str]) -> str:
-        path, verb = path_of(found[1]), found[2]
-        if agent.family is Family.TWO:  # 2.1 has no --cluster: the variable bypasses our hook
+    def rewrite(match: re.Match[str]) -> str:
+        path, verb = object_path(match[1]), match[2]
+        if agent.family is Family.V2:  # 2.1 has no --cluster: the variable bypasses our hook
             return f"OPENSVC_HB_CALLER=1 om {path} {verb} --local" if verb else f"om {path} "
         is_in_path = agent.tree.parent.name != "opt"
-        return found.group() if is_in_path else f"{agent.command.parent}/{found.group()}"
+        return match.group() if is_in_path else f"{agent.command.parent}/{match.group()}"
 
-    text = _COMMAND.sub(typed, json.dumps(document))
+    text = _COMMAND.sub(rewrite, json.dumps(document))
     text = text.replace(TO_REMOVE, "the agent needs that even for a stop; to remove it, do that, then:")
     rewritten: Mapping[str, Any] = json.loads(text.replace("tail /var/log/opensvc/", f"tail {root.log}/"))
     return rewritten

@@ -12,7 +12,7 @@ import json
 import os
 import socket
 import time
-from typing import Any, Callable, Dict
+from typing import Any, Callable
 
 from opensvc_hb.errors import ExitCode, HbError
 
@@ -122,16 +122,16 @@ def is_locked(lock_path: str) -> bool:
 def _is_listed(lock_path: str) -> bool:
     """Tell whether /proc/locks lists a lock on a file that we may not open. Source: proc(5)."""
     try:
-        end = f":{os.stat(lock_path).st_ino}"  # noqa: PTH116  # a text is enough
+        suffix = f":{os.stat(lock_path).st_ino}"  # noqa: PTH116  # a text is enough
         with open("/proc/locks", encoding="ascii", errors="replace") as lines:  # noqa: PTH123
-            return any(len(words) > 5 and words[5].endswith(end) for words in map(str.split, lines))
+            return any(len(fields) > 5 and fields[5].endswith(suffix) for fields in map(str.split, lines))
     except OSError:
         return False
 
 
 def request(
-    socket_path: str, message: Dict[str, Any], timeout_s: float = 10.0, lock_path: str = ""
-) -> Dict[str, Any]:
+    socket_path: str, message: dict[str, Any], timeout_s: float = 10.0, lock_path: str = ""
+) -> dict[str, Any]:
     """Send one request to this node's daemon and return its answer, whether `ok` or not.
 
     Args:
@@ -152,16 +152,16 @@ def request(
             # A daemon with too many clients may have sent its refusal and closed before we send.
             with contextlib.suppress(ConnectionError):
                 connection.sendall(line)
-            answer = _read_line(connection, deadline)
+            reply = _read_line(connection, deadline)
         except (BlockingIOError, socket.timeout) as error:
             raise DaemonBusy(socket_path, timeout_s) from error
         except OSError as error:
             raise DaemonLost(socket_path, "ended before it answered") from error
-    if not answer.endswith(b"\n"):
-        is_long = len(answer) > ANSWER_BYTES_MAX
+    if not reply.endswith(b"\n"):
+        is_long = len(reply) > ANSWER_BYTES_MAX
         raise DaemonLost(socket_path, "answered too much" if is_long else "ended before it answered")
     try:
-        fields = json.loads(answer)
+        fields = json.loads(reply)
     except ValueError as error:
         raise DaemonLost(socket_path, "answered with something that is not JSON") from error
     if not isinstance(fields, dict):
@@ -171,10 +171,10 @@ def request(
 
 def _connect(connection: socket.socket, path: str, timeout_s: float, lock_path: str) -> None:
     """Connect to the daemon; retry while it is starting or its listen queue is full."""
-    begin = time.monotonic()
+    started_at = time.monotonic()
     connection.settimeout(timeout_s)
     while True:
-        waited_s = time.monotonic() - begin
+        waited_s = time.monotonic() - started_at
         try:
             with_address(path, connection.connect)
         except (BlockingIOError, socket.timeout) as error:

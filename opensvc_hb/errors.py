@@ -8,7 +8,7 @@ exits: a command turns an `HbError` into its one line and its exit code.
 from __future__ import annotations
 
 import enum
-from typing import Dict, List, Sequence
+from typing import Sequence
 
 # The exit status by which an agent's start tells the daemon that a retry is useless (EX_DATAERR).
 NEEDS_A_PERSON = 65
@@ -36,7 +36,7 @@ class HbError(Exception):
 
     exit_code = ExitCode.FAILED
 
-    def each_line(self) -> List[str]:
+    def each_line(self) -> list[str]:
         """Return the error messages, one per line."""
         return str(self).splitlines()
 
@@ -58,8 +58,8 @@ class ConfigurationError(HbError):
         self.line = line
         self.where = where
         self.what = what
-        place = path if line == 0 else f"{path}:{line}"
-        super().__init__(f"{place}: {where}: {what}" if where else f"{place}: {what}")
+        location = path if line == 0 else f"{path}:{line}"
+        super().__init__(f"{location}: {where}: {what}" if where else f"{location}: {what}")
 
 
 class ConfigurationErrors(HbError):
@@ -73,9 +73,9 @@ class ConfigurationErrors(HbError):
     def __init__(self, errors: Sequence[ConfigurationError]) -> None:
         assert errors, "errors are raised when there are any"
         self.errors = tuple(errors)
-        super().__init__("\n".join(_shown(self.errors)))
+        super().__init__("\n".join(_limited_lines(self.errors)))
 
-    def each_line(self) -> List[str]:
+    def each_line(self) -> list[str]:
         """Return a line for each error, however many there are."""
         return [str(error) for error in self.errors]
 
@@ -83,12 +83,12 @@ class ConfigurationErrors(HbError):
 SHOWN_MAX = 20  # further errors of one file are only counted
 
 
-def _shown(errors: Sequence[ConfigurationError]) -> List[str]:
-    counts: Dict[str, int] = {}
-    lines: List[str] = []
+def _limited_lines(errors: Sequence[ConfigurationError]) -> list[str]:
+    counts: dict[str, int] = {}
+    lines: list[str] = []
     for error in errors:
         counts[error.path] = counts.get(error.path, 0) + 1
         if counts[error.path] <= SHOWN_MAX:
             lines.append(str(error))
-    more = {path: count - SHOWN_MAX for path, count in counts.items() if count > SHOWN_MAX}
-    return [*lines, *(f"{path}: and {count} more errors" for path, count in more.items())]
+    hidden = {path: count - SHOWN_MAX for path, count in counts.items() if count > SHOWN_MAX}
+    return [*lines, *(f"{path}: and {count} more errors" for path, count in hidden.items())]

@@ -7,26 +7,26 @@ Passwords are among these, so nobody prints them. Pure.
 from __future__ import annotations
 
 import re
-from typing import Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Mapping, NamedTuple, Optional, Sequence
 
-AGENT = re.compile(r"fence_[a-z0-9_]+")
-_MARK = "agent:"
+FENCE_AGENT_NAME = re.compile(r"fence_[a-z0-9_]+")
+_PREFIX = "agent:"
 
 
-class AgentWords(NamedTuple):
+class FenceAgentSpec(NamedTuple):
     """A fence agent and its options."""
 
     agent: str
-    options: Tuple[Tuple[str, str], ...]
+    options: tuple[tuple[str, str], ...]
 
 
-def agent_words(agent: str, options: Mapping[str, str]) -> Tuple[str, ...]:
-    return (f"{_MARK}{agent}", *(f"{name}={value}" for name, value in options.items()))
+def fence_agent_args(agent: str, options: Mapping[str, str]) -> tuple[str, ...]:
+    return (f"{_PREFIX}{agent}", *(f"{name}={value}" for name, value in options.items()))
 
 
-def read_agent(words: Sequence[str]) -> Optional[AgentWords]:
+def parse_fence_agent(args: Sequence[str]) -> Optional[FenceAgentSpec]:
     """Return the fence agent and options in `args`; None if they are a plain command."""
-    if not words[0].startswith(_MARK):
+    if not args[0].startswith(_PREFIX):
         return None
-    options = (word.partition("=") for word in words[1:])
-    return AgentWords(words[0][len(_MARK) :], tuple((name, value) for name, _, value in options))
+    options = (arg.partition("=") for arg in args[1:])
+    return FenceAgentSpec(args[0][len(_PREFIX) :], tuple((name, value) for name, _, value in options))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.errors import HbError
 
@@ -33,7 +33,7 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
-def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[Tuple[int, int]] = None) -> None:
+def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[tuple[int, int]] = None) -> None:
     """Replace `path` atomically and durably with this content and mode; raises WriteError."""
     # A reader sees the old file or the new one, whole. A process killed on the way may leave a `.NAME.*`
     # beside it, which nothing reads.

@@ -12,27 +12,27 @@ from __future__ import annotations
 
 import enum
 from pathlib import Path
-from typing import Dict, Iterable, List, Mapping, NamedTuple
+from typing import Iterable, Mapping, NamedTuple
 
-SERVICE_MARK = "OPENSVC_HB_SERVICE"  # its value is the service's name
-ROOT_MARK = "OPENSVC_HB_ROOT"  # its value is the root directory of the node
+SERVICE_TAG = "OPENSVC_HB_SERVICE"  # its value is the service's name
+ROOT_TAG = "OPENSVC_HB_ROOT"  # its value is the root directory of the node
 # `start` or `stop`. The processes of a stop action are no part of the instance.
-ACTION_MARK = "OPENSVC_HB_ACTION"
+ACTION_TAG = "OPENSVC_HB_ACTION"
 STOP_ACTION = "stop"
-RESOURCE_MARK = "OPENSVC_HB_RESOURCE"  # the resource that the action was working on, for people
+RESOURCE_TAG = "OPENSVC_HB_RESOURCE"  # the resource that the action was working on, for people
 
 # A random token for each start, known only to its processes and to root (`linux/lasting_mark`).
-START_MARK = "OPENSVC_HB_START"
+TOKEN_TAG = "OPENSVC_HB_START"
 
-LAUNCHER_MARK = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr was called, if an agent has resolved it
+LAUNCHER_VARIABLE = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr was called, if an agent has resolved it
 
 # The suffixes of the systemd units that a service can have.
-UNIT_KINDS = (".service", ".socket", ".timer", ".path")
+UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
 
 # Set for the guardian's stop action: programs get a few seconds to exit, instead of their `stop_timeout`.
-AT_ONCE_MARK = "OPENSVC_HB_AT_ONCE"
+AT_ONCE_VARIABLE = "OPENSVC_HB_AT_ONCE"
 
-MARKS = (SERVICE_MARK, ROOT_MARK, ACTION_MARK, RESOURCE_MARK, START_MARK)
+TAGS = (SERVICE_TAG, ROOT_TAG, ACTION_TAG, RESOURCE_TAG, TOKEN_TAG)
 
 
 class HoldingKind(enum.Enum):
@@ -82,23 +82,23 @@ WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # for a service that no driver
 NOT_LOOKED_UP = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
 
 
-def identity_of(thing: Holding) -> Holding:
+def identity_of(holding: Holding) -> Holding:
     """Return a holding without the details in which two declarations of one object may differ."""
-    if thing.kind is HoldingKind.CONTAINER:
-        return thing._replace(name=thing.name.rpartition(":")[2])
-    if thing.kind in (HoldingKind.PROJECT, HoldingKind.ADDRESS) and not thing.name.startswith("?"):
-        return thing._replace(name=thing.name.partition(" ")[0])
-    return thing._replace(kind=HoldingKind.UNIT) if thing.kind is HoldingKind.PULLED_UNIT else thing
+    if holding.kind is HoldingKind.CONTAINER:
+        return holding._replace(name=holding.name.rpartition(":")[2])
+    if holding.kind in (HoldingKind.PROJECT, HoldingKind.ADDRESS) and not holding.name.startswith("?"):
+        return holding._replace(name=holding.name.partition(" ")[0])
+    return holding._replace(kind=HoldingKind.UNIT) if holding.kind is HoldingKind.PULLED_UNIT else holding
 
 
-def compared(things: Iterable[Holding]) -> List[str]:
+def comparable_names(holdings: Iterable[Holding]) -> list[str]:
     """Return the holdings by which the daemon notices that the guardian's list is outdated."""
-    return sorted({str(thing) for thing in things if thing.kind is not HoldingKind.ADDRESS})
+    return sorted({str(holding) for holding in holdings if holding.kind is not HoldingKind.ADDRESS})
 
 
-def marks_of(top: Path, svcname: str, verb: str) -> Dict[str, str]:
+def action_tags(top: Path, svcname: str, verb: str) -> dict[str, str]:
     """Return the environment variables that tag the processes of an action."""
-    return {SERVICE_MARK: svcname, ROOT_MARK: str(top), ACTION_MARK: verb}
+    return {SERVICE_TAG: svcname, ROOT_TAG: str(top), ACTION_TAG: verb}
 
 
 def container_notes(runtime: str, svcname: str) -> Path:
@@ -114,6 +114,6 @@ def scope_part(svcname: str) -> str:
     return "".join(c if c.isalnum() or c in ".-_" else "_" for c in svcname)
 
 
-def unmarked(environment: Mapping[str, str]) -> Dict[str, str]:
+def without_tags(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the environment for a process of ours, without the tags of a service."""
-    return {name: value for name, value in environment.items() if name not in MARKS}
+    return {name: value for name, value in environment.items() if name not in TAGS}

@@ -11,15 +11,14 @@ import functools
 import os
 import socket
 from pathlib import Path
-from typing import List
 
-OWN = "opensvc-hb"  # the name of the directories that only this package uses
+OWN_NAME = "opensvc-hb"  # the name of the directories that only this package uses
 # The name of the directories that an OpenSVC agent also uses: its removal deletes them with their content.
 SHARED = "opensvc"
 
 
 @functools.lru_cache(maxsize=64)
-def below(folder: Path, *names: str) -> Path:
+def join_cached(folder: Path, *names: str) -> Path:
     """Join a path that each action needs; cached, because pathlib would take a fifth of a short start."""
     return folder.joinpath(*names)
 
@@ -36,13 +35,13 @@ class Root:
     # path.
     def __init__(self, top: Path, name: str = "") -> None:
         self.top = top
-        self._decided = name
+        self._fixed_name = name
 
     @property
     def _name(self) -> str:
-        return self._decided or (OWN if (self.top / "etc" / OWN).is_dir() else SHARED)
+        return self._fixed_name or (OWN_NAME if (self.top / "etc" / OWN_NAME).is_dir() else SHARED)
 
-    def decided(self) -> Root:
+    def pinned(self) -> Root:
         """Return a copy of this root whose directory names are fixed from now on."""
         return Root(self.top, self._name)
 
@@ -56,25 +55,25 @@ class Root:
         name, _, namespace = svcname.partition("@")
         return f"{self.etc}/namespaces/{namespace}/svc/{name}" if namespace else f"{self.etc}/{name}"
 
-    def namespace_folders(self) -> List[Path]:
+    def namespace_folders(self) -> list[Path]:
         """Return the directories that have, or lead to, the files of services in namespaces."""
-        places = ("namespaces", "namespaces/*", "namespaces/*/svc")
-        return [folder for place in places for folder in sorted(self.etc.glob(place)) if folder.is_dir()]
+        globs = ("namespaces", "namespaces/*", "namespaces/*/svc")
+        return [folder for pattern in globs for folder in sorted(self.etc.glob(pattern)) if folder.is_dir()]
 
     @property
     def hb(self) -> Path:
         """The directory of the cluster's files: nodes, monitor, services, hb.conf, key."""
-        return below(self.etc, "hb") if self._name == SHARED else below(self.top, "etc", OWN)
+        return join_cached(self.etc, "hb") if self._name == SHARED else join_cached(self.top, "etc", OWN_NAME)
 
     @property
     def var(self) -> Path:
         """Files that survive a reboot: the store, flags, stamps."""
-        return below(self.top, "var/lib", self._name)
+        return join_cached(self.top, "var/lib", self._name)
 
     @property
     def log(self) -> Path:
         """Service logs and the event journal."""
-        return below(self.top, "var/log", self._name)
+        return join_cached(self.top, "var/log", self._name)
 
     @functools.cached_property
     def run(self) -> Path:
@@ -107,9 +106,9 @@ class Root:
         return self.locks / ".hb.editing"
 
     @property
-    def earlier_locks(self) -> Path:
+    def legacy_locks(self) -> Path:
         """The locks of release 0.1.0, whose processes may live until the next boot."""
-        return below(self.var, "lock")
+        return join_cached(self.var, "lock")
 
     @property
     def guardian_socket(self) -> Path:

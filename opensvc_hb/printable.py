@@ -9,24 +9,24 @@ Pure.
 from __future__ import annotations
 
 import re
-from typing import Any, Dict, List, Sequence
+from typing import Any, Sequence
 
-SHORT = 300  # the default length limit of a quoted value or a reason
-_WORD_OF_A_FILE = re.compile(r"(?P<file>/\S+?):\d+: ")
+SHORT_CHARS = 300  # the default length limit of a quoted value or a reason
+_FILE_PREFIX = re.compile(r"(?P<file>/\S+?):\d+: ")
 _HARMFUL = re.compile(
     "[\\x00-\\x08\\x0b-\\x1f\\x7f-\\x9f\\u061c\\u200b\\u200e\\u200f\\u2028\\u2029\\u202a-\\u202e\\u2060-\\u2069\\ufeff"
     "\\ud800-\\udfff]"
 )
 
 
-def visible(text: str) -> str:
+def sanitize(text: str) -> str:
     """Return a text with its control characters replaced by escape sequences."""
-    return _HARMFUL.sub(lambda found: found[0].encode("unicode_escape").decode("ascii"), text)
+    return _HARMFUL.sub(lambda match: match[0].encode("unicode_escape").decode("ascii"), text)
 
 
-def printable(text: str, longest: int = SHORT) -> str:
+def printable(text: str, longest: int = SHORT_CHARS) -> str:
     """Return a text as one printable line of at most `longest` characters."""
-    line = visible(" ".join(text.split("\n"))).replace("\t", " ")
+    line = sanitize(" ".join(text.split("\n"))).replace("\t", " ")
     return line if len(line) <= longest else f"{line[: longest - 3]}..."
 
 
@@ -39,30 +39,30 @@ def without_middle(text: str, longest: int) -> str:
     return f"{text[:half]}\n({excess} letters are left out here)\n{text[half - longest :]}"
 
 
-def readable(document: Any) -> Any:
+def escape_document(document: Any) -> Any:
     """Return a JSON document with the control characters in all its strings escaped."""
     if isinstance(document, str):
-        return visible(document)
+        return sanitize(document)
     if isinstance(document, dict):
-        return {readable(key): readable(value) for key, value in document.items()}
+        return {escape_document(key): escape_document(value) for key, value in document.items()}
     if isinstance(document, (list, tuple)):
-        return [readable(item) for item in document]
+        return [escape_document(item) for item in document]
     return document
 
 
-def one_for_each_file(lines: Sequence[str], most: int = 1) -> List[str]:
-    """Return at most `most` error lines per file, with a count of the lines left out."""
-    last: Dict[str, int] = {}
-    count: Dict[str, int] = {}
-    found: List[str] = []
+def limit_per_file(lines: Sequence[str], limit: int = 1) -> list[str]:
+    """Return at most `limit` error lines per file, with a count of the lines left out."""
+    last: dict[str, int] = {}
+    count: dict[str, int] = {}
+    kept: list[str] = []
     for line in lines:
-        place = _WORD_OF_A_FILE.match(line)
-        name = place["file"] if place is not None else line
+        match = _FILE_PREFIX.match(line)
+        name = match["file"] if match is not None else line
         count[name] = count.get(name, 0) + 1
-        if count[name] <= most:
-            last[name] = len(found)
-            found.append(line)
-    for name, at in last.items():
-        if count[name] > most:
-            found[at] += f" (and {count[name] - most} more in this file)"
-    return found
+        if count[name] <= limit:
+            last[name] = len(kept)
+            kept.append(line)
+    for name, index in last.items():
+        if count[name] > limit:
+            kept[index] += f" (and {count[name] - limit} more in this file)"
+    return kept

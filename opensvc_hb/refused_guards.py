@@ -12,39 +12,39 @@ from __future__ import annotations
 from pathlib import PurePath
 from typing import Mapping
 
-_PROGRAMS = frozenset({"ping", "ping4", "ping6", "fping", "arping", "nping"})
-_WORDS = frozenset(
+_PING_PROGRAMS = frozenset({"ping", "ping4", "ping6", "fping", "arping", "nping"})
+_TIE_BREAKERS = frozenset(
     {"arbitrator", "arbitrators", "gateway", "ping_group", "ping_node", "ping_nodes", "pingd", "quorum"}
     | {"tie_breaker", "tiebreaker", "witness"}
 )
-_AGENTS = {
+_UNSAFE_AGENTS = {
     "fence_crosslink": "only pings, and a node that does not answer may run on: name what powers it off",
     "fence_dummy": "switches nothing off: it is there for tests",
     "fence_evacuate": "has OpenStack start machines elsewhere, and switches no node off",
     "fence_sbd": "calls a node off once its message is written, also where nobody reads it: on a shared disk "
     "the lease does what it is for (docs/lease.md)",
 }
-_OPTIONS = {
+_UNSAFE_OPTIONS = {
     "missing_as_off": "a machine that its hypervisor does not know, since it was moved, would count as off",
     "network_fencing": "a machine without its network would count as off, and write to its disks",
 }
 _YES = frozenset({"1", "true", "yes", "on"})
 
 
-def no_proof(agent: str, options: Mapping[str, str]) -> str:
+def unsafe_agent_reason(agent: str, options: Mapping[str, str]) -> str:
     """Return why this fence agent's "off" does not prove that a node is off; "" if it does."""
-    if agent in _AGENTS:
-        return f"{agent} {_AGENTS[agent]}"
+    if agent in _UNSAFE_AGENTS:
+        return f"{agent} {_UNSAFE_AGENTS[agent]}"
     for name, value in options.items():
-        if value.lower() in _YES and name.replace("-", "_") in _OPTIONS:
-            return f"{name}: {_OPTIONS[name.replace('-', '_')]}: leave it out"
+        if value.lower() in _YES and name.replace("-", "_") in _UNSAFE_OPTIONS:
+            return f"{name}: {_UNSAFE_OPTIONS[name.replace('-', '_')]}: leave it out"
     return ""
 
 
-def both_would_win(word: str) -> str:
+def tie_breaker_refusal(method: str) -> str:
     """Return why a guard is refused if it is a ping or a similar tie-breaker; otherwise ""."""
-    name = PurePath(word.partition("#")[0]).name.lower()
-    if name not in _PROGRAMS and ("/" in word or name not in _WORDS):
+    name = PurePath(method.partition("#")[0]).name.lower()
+    if name not in _PING_PROGRAMS and ("/" in method or name not in _TIE_BREAKERS):
         return ""
     return (
         f"'{name}' is no guard: it answers both nodes, so both would run the services; a lease on a disk or "

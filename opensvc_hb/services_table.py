@@ -23,11 +23,11 @@ import re
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, FrozenSet, List, NamedTuple, Optional, Set, Tuple
+from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.paths import Root, below
-from opensvc_hb.text_file import cannot_be, columns_of, read
+from opensvc_hb.paths import Root, join_cached
+from opensvc_hb.text_file import character_error, read, split_columns
 
 COLUMNS = ("service", "script", "primary", "secondary", "check_script")
 SERVICE_NAME_MAX_BYTES = 63
@@ -36,7 +36,7 @@ CLUSTER_SUFFIX, STONITH_SUFFIX = ".cluster", ".stonith"
 SVCMGR = "svcmgr"
 _LINKS_MAX = 40
 _SETTLED_NS = 2_000_000_000  # the coarsest resolution of a file system's timestamps
-CHECKS_NOTHING = ("/bin/true", "/usr/bin/true")  # check scripts that always succeed
+NO_OP_CHECKS = ("/bin/true", "/usr/bin/true")  # check scripts that always succeed
 
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 
@@ -54,128 +54,128 @@ class ServiceLine:
     line: int = 0  # 1-based line in the file
 
     @property
-    def nodes(self) -> Tuple[str, str]:
+    def nodes(self) -> tuple[str, str]:
         """The nodes that may run it, the primary first."""
         return (self.primary, self.secondary)
 
 
 def services_path(root: Root) -> Path:
     """Return the path of the `services` file, which need not exist."""
-    return below(root.hb, "services")
+    return join_cached(root.hb, "services")
 
 
-class Services(NamedTuple):
+class ServicesFile(NamedTuple):
     """The file, as far as it can be read."""
 
-    lines: Tuple[ServiceLine, ...] = ()  # the valid lines, in file order; empty if there is no file
-    errors: Tuple[ConfigurationError, ...] = ()  # the errors of the other lines, or of the whole file
+    lines: tuple[ServiceLine, ...] = ()  # the valid lines, in file order; empty if there is no file
+    errors: tuple[ConfigurationError, ...] = ()  # the errors of the other lines, or of the whole file
     # the first columns of the invalid lines; None if the whole file cannot be read
-    wrong: Optional[FrozenSet[str]] = frozenset()
+    invalid_names: Optional[frozenset[str]] = frozenset()
 
     def may_name(self, name: str) -> bool:
         """Tell whether an invalid line may be about this service."""
-        return self.wrong is None or name in self.wrong
+        return self.invalid_names is None or name in self.invalid_names
 
 
-NO_SERVICES = Services()
+NO_SERVICES = ServicesFile()
 
 
-def read_services(path: Path) -> Tuple[ServiceLine, ...]:
+def read_services(path: Path) -> tuple[ServiceLine, ...]:
     """Return the services of the file, in file order; none when there is no file."""
     # Raises ConfigurationErrors if the file cannot be read, or has invalid lines.
-    services = read_right_services(path)
+    services = read_checked(path)
     if services.errors:
         raise ConfigurationErrors(services.errors)
     return services.lines
 
 
-def read_right_services(path: Path) -> Services:
+def read_checked(path: Path) -> ServicesFile:
     """Return the services of the valid lines, and the errors of the others."""
-    errors: List[ConfigurationError] = []
-    found: Dict[str, ServiceLine] = {}
-    wrong: Set[str] = set()
+    errors: list[ConfigurationError] = []
+    by_name: dict[str, ServiceLine] = {}
+    invalid: set[str] = set()
     try:
         text = read(path).text
     except FileNotFoundError:
         return NO_SERVICES
     except ConfigurationError as error:
-        return Services((), (error,), None)
-    for number, columns in columns_of(text):
+        return ServicesFile((), (error,), None)
+    for number, columns in split_columns(text):
         line = _parse(str(path), number, columns, errors)
         if line is None:
-            wrong.add(columns[0])
+            invalid.add(columns[0])
             continue
-        if line.name in found:
-            what = f"{line.name} is already on line {found[line.name].line}: remove one of them"
-            errors.append(ConfigurationError(str(path), number, "service", what))
+        if line.name in by_name:
+            problem = f"{line.name} is already on line {by_name[line.name].line}: remove one of them"
+            errors.append(ConfigurationError(str(path), number, "service", problem))
         else:
-            found[line.name] = line
-    return Services(tuple(found.values()), tuple(errors), frozenset(wrong))
+            by_name[line.name] = line
+    return ServicesFile(tuple(by_name.values()), tuple(errors), frozenset(invalid))
 
 
-class _Right(NamedTuple):
+class _LineIndex(NamedTuple):
     """The valid lines, indexed; of duplicates the first counts."""
 
-    by_name: Dict[str, ServiceLine]  # by the service's name
-    by_link: Dict[str, ServiceLine]  # by SVC, for scripts named SVC.cluster
-    checks: bool  # whether any line has a real check script
+    by_name: dict[str, ServiceLine]  # by the service's name
+    by_link: dict[str, ServiceLine]  # by SVC, for scripts named SVC.cluster
+    has_checks: bool  # whether any line has a real check script
 
 
 def find_service(path: Path, name: str) -> Optional[ServiceLine]:
     """Return the first valid line for the service `name`, ignoring errors in other lines."""
-    return _right_lines(path).by_name.get(name)
+    return _line_index(path).by_name.get(name)
 
 
-def find_agent_service(path: Path, svcname: str, in_heartbeat: Callable[[], str]) -> Optional[ServiceLine]:
+def find_agent_service(path: Path, svcname: str, get_hb_name: Callable[[], str]) -> Optional[ServiceLine]:
     """Return the line for a service of the agent; None if there is none, or no line has a check script."""
     # `get_hb_name`: returns the service's name in the heartbeat; called only if a line may use that name.
-    lines = _right_lines(path)
-    if not lines.checks:
+    lines = _line_index(path)
+    if not lines.has_checks:
         return None
     linked = lines.by_link.get(svcname)
-    if linked is not None and agent_service(linked.script) is not None:
+    if linked is not None and linked_service(linked.script) is not None:
         return linked
 
     def unlinked(name: str) -> Optional[ServiceLine]:
         line = lines.by_name.get(name)
-        return line if line is not None and agent_service(line.script) is None else None
+        return line if line is not None and linked_service(line.script) is None else None
 
-    return unlinked(svcname) or unlinked(in_heartbeat())
+    return unlinked(svcname) or unlinked(get_hb_name())
 
 
-def _right_lines(path: Path) -> _Right:
+def _line_index(path: Path) -> _LineIndex:
     """Return the valid lines, cached while the file is unchanged, because every start reads them."""
     try:
-        facts = os.stat(path)  # noqa: PTH116  # some of every start
+        info = os.stat(path)  # noqa: PTH116  # some of every start
     except OSError:
-        return _Right({}, {}, checks=False)
-    mark = facts.st_dev, facts.st_ino, facts.st_size, facts.st_mtime_ns, facts.st_ctime_ns
+        return _LineIndex({}, {}, has_checks=False)
+    stamp = info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
     # A file that changed a moment ago may change again and keep the same timestamps.
-    is_settled = time.time_ns() - facts.st_ctime_ns >= _SETTLED_NS
-    return _kept(path, mark) if is_settled else _read_right(path)
+    is_settled = time.time_ns() - info.st_ctime_ns >= _SETTLED_NS
+    return _cached_index(path, stamp) if is_settled else _read_index(path)
 
 
 @functools.lru_cache(maxsize=1)
-def _kept(path: Path, _mark: Tuple[int, ...]) -> _Right:
-    return _read_right(path)
+def _cached_index(path: Path, _stamp: tuple[int, ...]) -> _LineIndex:
+    return _read_index(path)
 
 
-def _read_right(path: Path) -> _Right:
-    by_name: Dict[str, ServiceLine] = {}
-    by_link: Dict[str, ServiceLine] = {}
+def _read_index(path: Path) -> _LineIndex:
+    by_name: dict[str, ServiceLine] = {}
+    by_link: dict[str, ServiceLine] = {}
     try:
         text = read(path).text
     except (FileNotFoundError, ConfigurationError):
         text = ""
-    for number, columns in columns_of(text):
+    for number, columns in split_columns(text):
         line = _parse(str(path), number, columns, [])
         if line is not None:
             by_name.setdefault(line.name, line)
             stem, suffix, rest = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
             if suffix and not rest:
                 by_link.setdefault(stem, line)
-    checks = any(line.check_script not in CHECKS_NOTHING for line in by_name.values())
-    return _Right(by_name, by_link, checks)
+    has_checks = any(line.check_script not in NO_OP_CHECKS for line in by_name.values())
+    return _LineIndex(by_name, by_link, has_checks)
 
 
 def name_problem(name: str) -> str:
@@ -193,21 +193,21 @@ def name_problem(name: str) -> str:
 
 def may_list(path: Path, svcname: str) -> bool:
     """Tell whether the `services` file gives a service to the heartbeat; True if a line is invalid."""
-    lines, wrong, _ = read_right_services(path)
-    return bool(wrong) or any(svcname in (line.name, agent_service(line.script)) for line in lines)
+    lines, errors, _ = read_checked(path)
+    return bool(errors) or any(svcname in (line.name, linked_service(line.script)) for line in lines)
 
 
-def agent_service(script: str) -> Optional[str]:
+def linked_service(script: str) -> Optional[str]:
     """Return SVC if the script is a link `SVC.cluster` to svcmgr; otherwise None."""
-    return _linked(script, CLUSTER_SUFFIX)
+    return _link_name(script, CLUSTER_SUFFIX)
 
 
 def is_stonith_link(script: str) -> bool:
     """Tell whether a script is a link `SVC.stonith` to svcmgr."""
-    return _linked(script, STONITH_SUFFIX) is not None
+    return _link_name(script, STONITH_SUFFIX) is not None
 
 
-def _linked(script: str, suffix: str) -> Optional[str]:
+def _link_name(script: str, suffix: str) -> Optional[str]:
     """Return SVC if the script is a link to svcmgr named SVC plus `suffix`; otherwise None."""
     # The link may lead to svcmgr through other links. Reads links only.
     path = Path(script)
@@ -226,35 +226,35 @@ def _linked(script: str, suffix: str) -> Optional[str]:
 
 
 def _parse(
-    path: str, number: int, columns: Tuple[str, ...], errors: List[ConfigurationError]
+    path: str, number: int, columns: tuple[str, ...], errors: list[ConfigurationError]
 ) -> Optional[ServiceLine]:
     """Parse one line; if it is invalid, append its errors to `errors` and return None."""
-    known_before = len(errors)
+    errors_before = len(errors)
 
-    def wrong(where: str, what: str) -> None:
-        errors.append(ConfigurationError(path, number, where, what))
+    def add_error(where: str, message: str) -> None:
+        errors.append(ConfigurationError(path, number, where, message))
 
-    reason = cannot_be(" ".join(columns))
+    reason = character_error(" ".join(columns))
     if reason:
-        wrong("", reason)
+        add_error("", reason)
         return None
     if len(columns) != len(COLUMNS):
         count = f"{len(columns)} column{'s' * (len(columns) != 1)}"
-        wrong("columns", f"{count}, a service has {len(COLUMNS)}: {' '.join(COLUMNS)}")
+        add_error("columns", f"{count}, a service has {len(COLUMNS)}: {' '.join(COLUMNS)}")
         return None
     name, script, primary, secondary, check_script = columns
     primary, secondary = primary.lower(), secondary.lower()
     problem = name_problem(name)
     if problem:
-        wrong("service", problem)
+        add_error("service", problem)
     for where, text in (("script", script), ("check_script", check_script)):
         if not text.startswith("/"):
-            wrong(where, f"{text!r} is not an absolute path: it is executed as it stands here")
+            add_error(where, f"{text!r} is not an absolute path: it is executed as it stands here")
     for where, node in (("primary", primary), ("secondary", secondary)):
         if not _NODE_NAME.fullmatch(node) or len(node) > NODE_NAME_MAX_BYTES:
-            wrong(where, f"{node!r} is not a node name, as `uname -n` prints it")
+            add_error(where, f"{node!r} is not a node name, as `uname -n` prints it")
     if primary == secondary:
-        wrong("secondary", f"{secondary} is the primary, too: the two must differ")
-    if len(errors) > known_before:
+        add_error("secondary", f"{secondary} is the primary, too: the two must differ")
+    if len(errors) > errors_before:
         return None
     return ServiceLine(name, script, primary, secondary, check_script, number)

@@ -3,7 +3,7 @@
 Keys are only ever added. An older daemon omits the newer keys, so read those with `get`.
 """
 
-from typing import Dict, List, Optional, Sequence, TypedDict
+from typing import Optional, Sequence, TypedDict
 
 UP = ("STARTED", "FROZEN_START")  # the states of a service that runs
 
@@ -60,10 +60,10 @@ class LinkStatus(TypedDict):
     pid: Optional[int]
     status: str
     age_s: Optional[float]
-    not_heard_by: List[str]
+    not_heard_by: list[str]
     sent: int
     received: int
-    rejected: Dict[str, int]
+    rejected: dict[str, int]
     errors: int
     last_error: str
     note: str
@@ -86,12 +86,12 @@ class InstanceStatus(TypedDict, total=False):
 
 class ServiceStatus(TypedDict, total=False):
     service: str
-    nodes: List[str]
+    nodes: list[str]
     wish: Optional[Order]
-    instances: Dict[str, InstanceStatus]
+    instances: dict[str, InstanceStatus]
     rule: RuleStatus
-    monitored: List[MonitorStatus]
-    cannot_start: Dict[str, str]  # for each node, why it could not start the service; "" if it could
+    monitored: list[MonitorStatus]
+    cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
 
 
 class NodeStatus(TypedDict, total=False):  # the whole document; empty if no daemon answered
@@ -102,23 +102,23 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     incarnation: int
     running_for_s: float
     realtime: str
-    key_ids: List[int]
+    key_ids: list[int]
     lease: Optional[LeaseStatus]
-    fences: Dict[str, FenceAnswer]
-    peers: Dict[str, PeerStatus]
-    links: List[LinkStatus]
-    services: Dict[str, ServiceStatus]
-    alarms: List[AlarmStatus]
-    notes: List[str]
+    fences: dict[str, FenceAnswer]
+    peers: dict[str, PeerStatus]
+    links: list[LinkStatus]
+    services: dict[str, ServiceStatus]
+    alarms: list[AlarmStatus]
+    notes: list[str]
     takeovers: int
     notify: Optional[NotifyStatus]
     other_alarms: int  # added by `hbmgr status SVC`: the number of alarms that it leaves out
 
 
-def states_of(service: ServiceStatus) -> Dict[str, str]:
+def states_of(service: ServiceStatus) -> dict[str, str]:
     """Return a service's state on each node."""
     return {node: instance["state"] for node, instance in service.get("instances", {}).items()}
 
 
-def runs_on(service: ServiceStatus) -> List[str]:
+def runs_on(service: ServiceStatus) -> list[str]:
     return [node for node, state in states_of(service).items() if state in UP]

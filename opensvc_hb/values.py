@@ -13,9 +13,9 @@ from __future__ import annotations
 import enum
 import functools
 import re
-from typing import Dict, List, NamedTuple, Optional
+from typing import NamedTuple, Optional
 
-from opensvc_hb.text_file import cannot_be, lookalike
+from opensvc_hb.text_file import character_error, lookalike
 
 
 class Kind(enum.Enum):
@@ -37,15 +37,15 @@ class Kind(enum.Enum):
 
 
 # Kinds in which `#` and `;` are ordinary characters, and begin no comment.
-_WHOLE = (Kind.COMMAND, Kind.TEXT)
-_LISTS = (Kind.NODES, Kind.WORDS, Kind.PATHS)
+_COMMENTLESS_KINDS = (Kind.COMMAND, Kind.TEXT)
+_LIST_KINDS = (Kind.NODES, Kind.WORDS, Kind.PATHS)
 # Opening quotes, each with its closing quote; word processors insert the curved ones.
-_QUOTES: Dict[str, str] = {'"': '"', "'": "'", "\u201c": "\u201d", "\u201e": "\u201c", "\u2018": "\u2019"}
+_QUOTES: dict[str, str] = {'"': '"', "'": "'", "\u201c": "\u201d", "\u201e": "\u201c", "\u2018": "\u2019"}
 _ANY_QUOTE = "\"'\u201c\u201d\u201e\u2018\u2019"
 _COMMENT = re.compile(r"(?:\A|\s)[#;]")
 _CUT_BY_THE_AGENTS = re.compile(r"\s;")
 SIMPLE = re.compile(r"[\w./:=@%+-]*\Z", re.ASCII)  # one word without special characters, as most values are
-_COMMA = {
+_SEPARATORS = {
     Kind.NODES: re.compile(r"[,;\s]+"),
     Kind.WORDS: re.compile(r"[,;\s]+"),
     # a comma may be in the name of a file
@@ -55,12 +55,12 @@ _BRACKETS = {"[": "]", "(": ")"}  # the brackets that other languages put around
 # A device given by its label or UUID, as in blkid and fstab.
 _TAGGED = re.compile(r"(LABEL|UUID|PARTLABEL|PARTUUID)\s*=\s*(.*)", re.IGNORECASE)
 # Placeholders of a shell, a template or a manual, which mean nothing in these files.
-_NO_REFERENCE = re.compile(r"\$[A-Za-z_{(]\w*|%\(\w*\)?|<[A-Za-z_]\w*>|[{}]")
-_GROUPED = re.compile(r"[1-9][0-9]{0,2}(\.000)+")
-_REFERENCES = "write {svcname}, {nodename}, or {env.WORD} for a word of your own from [env]"
+_TEMPLATE = re.compile(r"\$[A-Za-z_{(]\w*|%\(\w*\)?|<[A-Za-z_]\w*>|[{}]")
+_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}(\.000)+")
+_REFERENCE_HINT = "write {svcname}, {nodename}, or {env.WORD} for a word of your own from [env]"
 # The size of the caches: many services of a node have the same values, and each reads its nodes several
 # times.
-_KEPT = 512
+_CACHE_SIZE = 512
 NAME_BYTES = 255
 PATH_BYTES = 4096  # the kernel's limit: path_resolution(7)
 _OCTAL = re.compile(r"\\0(?:40|11)")
@@ -71,7 +71,7 @@ _WITH_UNIT = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([smhd])(?:ec|ecs|econds?|in|i
 _SECOND_PATH = re.compile(r"[\s,;]/")
 
 
-class Meant(NamedTuple):
+class Parsed(NamedTuple):
     """A value after its quotes, comment and list separators were interpreted."""
 
     text: str  # for a list, its words separated by one space
@@ -79,102 +79,102 @@ class Meant(NamedTuple):
     is_quoted: bool = False  # the value was in quotes, so all of it is literal
 
 
-@functools.lru_cache(_KEPT)
-def meant(written: str, kind: Optional[Kind]) -> Meant:
+@functools.lru_cache(_CACHE_SIZE)
+def parse_value(written: str, kind: Optional[Kind]) -> Parsed:
     """Interpret quotes, comments and list separators in a value; with `kind` None, keep it as written."""
     if kind is None or SIMPLE.match(written):
-        return Meant(written)
-    kind = _of_a_call(written) if kind is Kind.CALL else kind
-    if kind in _WHOLE:
+        return Parsed(written)
+    kind = _call_kind(written) if kind is Kind.CALL else kind
+    if kind in _COMMENTLESS_KINDS:
         inside = _inside_quotes(written)
         if inside is not None:
-            return Meant(inside)
-        if kind is Kind.COMMAND and not _are_closed(written):
-            return Meant(written, "a quote is not closed: the words are taken as they stand")
+            return Parsed(inside)
+        if kind is Kind.COMMAND and not _quotes_are_closed(written):
+            return Parsed(written, "a quote is not closed: the words are taken as they stand")
         if _CUT_BY_THE_AGENTS.search(written):
-            return Meant(written, "the agent of 2014 ends this value before ' ;', here all of it counts")
-        return Meant(written)
+            return Parsed(written, "the agent of 2014 ends this value before ' ;', here all of it counts")
+        return Parsed(written)
     notice = ""
-    parts: List[str] = []
+    parts: list[str] = []
     is_quoted = False
     for line in written.split("\n"):
         part = _without_comment(line)
-        behind = line[len(part) :].strip()
-        if _may_be_meant(behind, kind):
-            notice = f"'{behind}' is taken for a comment: {_OTHERWISE[kind in _LISTS]}"
+        comment_text = line[len(part) :].strip()
+        if _may_be_value(comment_text, kind):
+            notice = f"'{comment_text}' is taken for a comment: {_COMMENT_HINTS[kind in _LIST_KINDS]}"
         inside = _inside_quotes(part)
         is_quoted = inside is not None
         parts.append(part if inside is None else inside)
     text = "\n".join(part for part in parts if part)
-    if kind in _LISTS:
+    if kind in _LIST_KINDS:
         if text and _BRACKETS.get(text[0]) == text[-1]:
             text = text[1:-1].strip()
-        return Meant(" ".join(_unquoted(word) for word in _COMMA[kind].split(text) if word), notice)
+        return Parsed(" ".join(_unquoted(word) for word in _SEPARATORS[kind].split(text) if word), notice)
     if kind is Kind.OPTIONS:
-        return Meant(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
+        return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
     if kind is Kind.ITEMS:
         text = re.sub(f"[{_ANY_QUOTE}]", '"', text)
-        return Meant(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
-    if kind in _PLACES and not is_quoted:
+        return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
+    if kind in _PATH_KINDS and not is_quoted:
         text = text.replace("\\ ", " ")  # an escaped blank, as in a shell
         tagged = _TAGGED.fullmatch(text)
         if tagged is not None:
             text = f"{tagged[1]}={_unquoted(tagged[2])}"
         elif " " in text:
             notice = notice or f"all of '{text}' is the path: put it in quotes if that is meant"
-    strange = lookalike(text)
-    if strange:
-        notice = notice or f"{strange} is in '{text}', and looks like another letter: type this again"
-    return Meant(text, notice, is_quoted)
+    confusable = lookalike(text)
+    if confusable:
+        notice = notice or f"{confusable} is in '{text}', and looks like another letter: type this again"
+    return Parsed(text, notice, is_quoted)
 
 
-_PLACES = (Kind.PATH, Kind.DEVICE)
-_OTHERWISE = (
+_PATH_KINDS = (Kind.PATH, Kind.DEVICE)
+_COMMENT_HINTS = (
     "put the whole value in quotes if it is none",
     "a blank or a comma separates the words of a list",
 )
 
 
-def _may_be_meant(behind: str, kind: Optional[Kind]) -> bool:
+def _may_be_value(comment_text: str, kind: Optional[Kind]) -> bool:
     """Tell whether a comment may have been intended as a part of the value."""
-    if kind in _LISTS and behind.startswith(";"):
+    if kind in _LIST_KINDS and comment_text.startswith(";"):
         return True
-    return behind[1:2].strip(" #;") != "" and kind in (*_PLACES, Kind.PATHS)
+    return comment_text[1:2].strip(" #;") != "" and kind in (*_PATH_KINDS, Kind.PATHS)
 
 
-@functools.lru_cache(_KEPT)
-def is_impossible(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str:
-    """Return why a value from `meant` is invalid for its kind; "" if it is valid."""
+@functools.lru_cache(_CACHE_SIZE)
+def value_error(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str:
+    """Return why a value from `parse_value` is invalid for its kind; "" if it is valid."""
     # `is_quoted`: the field of `ParsedValue`.
-    kind = _of_a_call(text) if kind is Kind.CALL else kind
+    kind = _call_kind(text) if kind is Kind.CALL else kind
     if kind in (None, Kind.TEXT):
         return ""
     if kind is Kind.COMMAND:
-        return cannot_be(text)
-    if kind in _LISTS:
+        return character_error(text)
+    if kind in _LIST_KINDS:
         words = (word for word in text.split(" ") if word)
-        return next((reason for reason in (_impossible_word(word, kind) for word in words) if reason), "")
+        return next((reason for reason in (_word_error(word, kind) for word in words) if reason), "")
     if "\n" in text:
         first, _, second = text.partition("\n")
         return f"'{first}' goes on in the next line with '{second}': is that line indented by mistake?"
-    reason = cannot_be(text)
+    reason = character_error(text)
     if reason or kind in (Kind.OPTIONS, Kind.ITEMS):
         return reason
-    return _impossible_word(text, kind) or ("" if is_quoted else _impossible_path(text, kind))
+    return _word_error(text, kind) or ("" if is_quoted else _path_error(text, kind))
 
 
-def _impossible_word(text: str, kind: Optional[Kind]) -> str:
+def _word_error(text: str, kind: Optional[Kind]) -> str:
     if text and (text[0] in _ANY_QUOTE or text[-1] in _ANY_QUOTE):
-        if kind in _LISTS:
+        if kind in _LIST_KINDS:
             return (
                 f"'{text}': a quote is missing, or a blank stands between quotes: no word of a list has one"
             )
         return f"'{text}': a quote is missing at one end, or one too many"
-    if kind in (*_PLACES, Kind.PATHS) and _is_too_long(text):
+    if kind in (*_PATH_KINDS, Kind.PATHS) and _is_too_long(text):
         return f"'{text}' is longer than a path can be"
-    unknown = _NO_REFERENCE.search(text) if kind in (*_PLACES, Kind.PATHS, Kind.WORD, Kind.ADDRESS) else None
-    if unknown is not None:
-        return f"'{text}': {unknown[0]} stands for nothing here: {_REFERENCES}"
+    unfilled = _TEMPLATE.search(text) if kind in (*_PATH_KINDS, Kind.PATHS, Kind.WORD, Kind.ADDRESS) else None
+    if unfilled is not None:
+        return f"'{text}': {unfilled[0]} stands for nothing here: {_REFERENCE_HINT}"
     return ""
 
 
@@ -185,9 +185,9 @@ def _is_too_long(path: str) -> bool:
     return longest > NAME_BYTES or len(path.encode("utf-8", "replace")) >= PATH_BYTES
 
 
-def _impossible_path(text: str, kind: Optional[Kind]) -> str:
+def _path_error(text: str, kind: Optional[Kind]) -> str:
     """Return why an unquoted path is invalid; "" if it is valid."""
-    if kind not in _PLACES:
+    if kind not in _PATH_KINDS:
         return ""
     if _SECOND_PATH.search(text):
         return f"'{text}' is more than one path: one is allowed, in quotes if it has such a name"
@@ -203,75 +203,75 @@ def _impossible_path(text: str, kind: Optional[Kind]) -> str:
 def one_word(written: str) -> str:
     """Return a value as a single word, without quotes or comment."""
     # Raises ValueError if the value is invalid.
-    text = meant(written, Kind.WORD).text
-    reason = is_impossible(text, Kind.WORD)
+    text = parse_value(written, Kind.WORD).text
+    reason = value_error(text, Kind.WORD)
     if reason:
         raise ValueError(reason)
     return text
 
 
-def number_of(text: str, unit: str) -> float:
+def parse_number(text: str, unit: str) -> float:
     """Parse an integer or decimal number; `unit` is used in the error message."""
     # Raises ValueError if the text is not a number, or is ambiguous, such as `1.000`.
-    if _GROUPED.fullmatch(text.strip()):
-        few, many = text.strip().partition(".")[0], text.strip().replace(".", "")
-        raise ValueError(f"'{text}' is {few} to some and {many} to others: write one of these")
+    if _THOUSANDS.fullmatch(text.strip()):
+        as_decimal, as_thousands = text.strip().partition(".")[0], text.strip().replace(".", "")
+        raise ValueError(f"'{text}' is {as_decimal} to some and {as_thousands} to others: write one of these")
     try:
         if "_" not in text:  # float() would accept 1_000
             return float(text)
     except ValueError:
         pass
-    raise ValueError(f"'{text}' is not a number of {unit}{_without_unit(text, unit)}")
+    raise ValueError(f"'{text}' is not a number of {unit}{_unit_hint(text, unit)}")
 
 
-def _without_unit(text: str, unit: str) -> str:
+def _unit_hint(text: str, unit: str) -> str:
     """Return a hint with the plain number to write instead of `10s` or `1m`; "" for other texts."""
-    found = _WITH_UNIT.fullmatch(text.strip().lower())
-    each = _UNITS_S.get(unit[:1])
-    if found is None or each is None:
+    match = _WITH_UNIT.fullmatch(text.strip().lower())
+    unit_s = _UNITS_S.get(unit[:1])
+    if match is None or unit_s is None:
         return ""
-    return f": write {float(found[1]) * _UNITS_S[found[2]] / each:g}"
+    return f": write {float(match[1]) * _UNITS_S[match[2]] / unit_s:g}"
 
 
 def seconds(text: str) -> float:
     """Parse a time limit: a positive number of seconds, capped at `LONGEST_S`."""
     # Raises ValueError if the text is not a positive number.
-    value = number_of(text, "seconds")
+    value = parse_number(text, "seconds")
     if not value > 0:
         raise ValueError(f"'{text}' is not a positive number of seconds")
     return min(value, LONGEST_S)
 
 
-def as_written(text: str, kind: Optional[Kind]) -> str:
+def quote_for_file(text: str, kind: Optional[Kind]) -> str:
     """Return a value that a command sets as it must be written to the file; a trailing comment stays.
 
     The value is quoted if a part such as `#1` would otherwise be mistaken for a comment.
     """
-    kind = _of_a_call(text) if kind is Kind.CALL else kind
-    if kind is None or kind in (*_WHOLE, *_LISTS) or "\n" in text or '"' in text:
+    kind = _call_kind(text) if kind is Kind.CALL else kind
+    if kind is None or kind in (*_COMMENTLESS_KINDS, *_LIST_KINDS) or "\n" in text or '"' in text:
         return text
-    behind = text[len(_without_comment(text)) :].strip()
-    return f'"{text}"' if behind[1:2].strip(" #;") else text
+    comment_text = text[len(_without_comment(text)) :].strip()
+    return f'"{text}"' if comment_text[1:2].strip(" #;") else text
 
 
 def _without_comment(line: str) -> str:
     """Return a line without its comment; `#` or `;` between quotes does not begin a comment."""
-    at, single, double = 0, 0, 0
+    offset, single, double = 0, 0, 0
     for comment in _COMMENT.finditer(line):
-        single += line.count("'", at, comment.start())
-        double += line.count('"', at, comment.start())
-        at = comment.start()
+        single += line.count("'", offset, comment.start())
+        double += line.count('"', offset, comment.start())
+        offset = comment.start()
         if single % 2 == double % 2 == 0:
-            return line[:at].rstrip()
+            return line[:offset].rstrip()
     return line
 
 
-def _of_a_call(text: str) -> Kind:
+def _call_kind(text: str) -> Kind:
     """Return `Kind.COMMAND` if the value contains a slash, otherwise `Kind.NUMBER`."""
     return Kind.COMMAND if "/" in _without_comment(text) else Kind.NUMBER
 
 
-def _are_closed(command: str) -> bool:
+def _quotes_are_closed(command: str) -> bool:
     """Tell whether all quotes in a command line are closed, by the shell's rules."""
     if '"' not in command and "'" not in command:
         return True

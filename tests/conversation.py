@@ -40,9 +40,9 @@ from opensvc_hb.core.config import (
     TakeoverPolicy,
 )
 from opensvc_hb.core.states import State, Verb
-from opensvc_hb.sim.deeds import Hands
-from opensvc_hb.sim.scenes import parsed
-from opensvc_hb.sim.stage import Nature
+from opensvc_hb.sim.deeds import ScriptRunner
+from opensvc_hb.sim.scenes import parse_spec
+from opensvc_hb.sim.stage import SimSettings
 from opensvc_hb.sim.world import World
 
 SEPARATOR = "----"
@@ -137,7 +137,7 @@ class Play:
             made = [replace(config, protocol=Protocol.BOTH) for config in made]
         if fence_s:
             made = [replace(config, fenced=frozenset(config.peers)) for config in made]
-        nature = Nature(evaluate_every_s=float(evaluate), reboot_s=12.0) if evaluate else Nature()
+        nature = SimSettings(evaluate_every_s=float(evaluate), reboot_s=12.0) if evaluate else SimSettings()
         self._begin(
             World(tuple(made), replace(nature, fence_s=fence_s, watch_s=watch_s, has_twins=has_twins))
         )
@@ -157,13 +157,13 @@ class Play:
         )
 
     def _do_scene(self, *words):
-        scene = parsed(words)
+        scene = parse_spec(words)
         world, network = scene.world()
-        self._begin(world, network, scene.all_services(), is_truthful=True)
+        self._begin(world, network, scene.all_services(), is_honest=True)
 
     def _begin(self, world, *hands, **how):
         self.world = world
-        self.hands = Hands(world, *hands, **how)
+        self.hands = ScriptRunner(world, *hands, **how)
         self.world.on_step = self._note_rules
 
     def _note_rules(self, node, effects, performed):

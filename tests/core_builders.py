@@ -8,9 +8,9 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.events import BeatReceived, CommandGiven
 from opensvc_hb.core.instance import Instance, NextStart, Offer
-from opensvc_hb.core.messages import Beat, Entry, Hearing, LinkHeard, link_tag, table_digest
+from opensvc_hb.core.messages import Ack, Beat, Entry, LinkAck, link_tag, table_digest
 from opensvc_hb.core.monitoring import monitor_rows
-from opensvc_hb.core.negotiation import holding_rule
+from opensvc_hb.core.negotiation import matching_rule
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink, Phase, RestartPromise, Sent
 from opensvc_hb.core.states import PERMISSIVE, Avail, Role, State
 from opensvc_hb.core.step import step
@@ -76,9 +76,9 @@ def make_peer(config, entries=(), liveness=Liveness.ALIVE, now=NOW, **rest):
         table=table,
         table_digest=table_digest(tuple(table.values())),
         table_current=True,
-        has=frozenset(table),
+        services=frozenset(table),
         liveness=liveness,
-        hears_us_at=now if liveness is Liveness.ALIVE else None,
+        acked_at=now if liveness is Liveness.ALIVE else None,
         left_until=now + 3.0 if liveness is Liveness.LEFT else None,
         promise=RestartPromise(30.0, now + 30.0) if liveness is Liveness.RESTARTING else RestartPromise(),
     )
@@ -90,11 +90,11 @@ def make_node(config, instances=(), peer=None, now=NOW, **rest):
     state = NodeState(
         config=config,
         started_at=0.0,
-        last_at=now,
+        step_at=now,
         phase=Phase.RUNNING,
         incarnation=7,
         sequence=200,
-        sent=(Sent(200, now),),
+        sent_beats=(Sent(200, now),),
         next_beat_at=now + config.beat_interval_s,
         instances={i.service: i for i in instances},
         peers={peer.node: peer} if peer is not None else {},
@@ -125,14 +125,14 @@ def make_beat(config, entries=(), sequence=60, incarnation=3, acked=0, us=7, hea
     """
     table = tuple(sorted(entries, key=lambda entry: entry.service))
     tags = [link_tag(link.id) for link in config.links_from(config.node)] if hears else []
-    hearing = Hearing(config.node, us, acked, holds, tuple(LinkHeard(tag, acked) for tag in tags))
+    hearing = Ack(config.node, us, acked, holds, tuple(LinkAck(tag, acked) for tag in tags))
     beat = Beat(
         sender=config.peers[0],
         incarnation=incarnation,
         sequence=sequence,
         table_digest=table_digest(table),
         table=table,
-        hearings=(hearing,),
+        acks=(hearing,),
         config_digest=config.digest,
         longest_timeout_s=config.longest_timeout_s,
     )
@@ -158,7 +158,7 @@ def only(effects, kind):
 
 def answers(effects):
     """What operators are told, the one who asked for the end of the daemon too."""
-    return only(effects, fx.Reply) + [e.answer for e in only(effects, fx.Exit) if e.answer is not None]
+    return only(effects, fx.Reply) + [e.reply for e in only(effects, fx.Exit) if e.reply is not None]
 
 
 def reply_code(effects):
@@ -181,7 +181,7 @@ def rule_ids(state, now):
     """The ids of the rows that hold each instance of a node, as it stands, and its monitored resources."""
     held = [i for i in state.instances.values() if i.verified]
     watched = {row.id for i in held for _resource, row in monitor_rows(state, i, now)}
-    return {holding_rule(state, i, now).id for i in held} | watched
+    return {matching_rule(state, i, now).id for i in held} | watched
 
 
 ROLE_NODES = {Role.PRIMARY: NODES[0], Role.SECONDARY: NODES[1]}

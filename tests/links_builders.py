@@ -12,17 +12,17 @@ from waiting import LIMIT_S
 from opensvc_hb.core.config import Config, Link, LinkType
 from opensvc_hb.core.events import LinkWorks
 from opensvc_hb.core.messages import (
-    FILE_MARK_CHARS,
+    FILE_DIGEST_CHARS,
+    Ack,
     Beat,
     Entry,
-    Hearing,
     LeaseBlock,
-    LinkHeard,
+    LinkAck,
     link_tag,
     table_digest,
 )
 from opensvc_hb.core.states import State
-from opensvc_hb.links.carrier import NATIVE_SHAPE, SlotCarrier
+from opensvc_hb.links.carrier import NATIVE_FORMAT, SlotCarrier
 from opensvc_hb.links.codec_native import Sealer
 from opensvc_hb.links.keyring import ClusterKey, Keyring
 from opensvc_hb.links.lease_block import LeaseSeal
@@ -62,7 +62,9 @@ def make_table(count, state=State.STARTED):
             chance.randrange(60),
             chance.randrange(60, 100),
             chance.random() < 0.5,
-            file="" if chance.random() < 0.1 else "".join(chance.choices("abcXYZ09-_", k=FILE_MARK_CHARS)),
+            file_digest=""
+            if chance.random() < 0.1
+            else "".join(chance.choices("abcXYZ09-_", k=FILE_DIGEST_CHARS)),
         )
         for n in range(count)
     )
@@ -77,9 +79,7 @@ def make_beat(sequence=1, services=0, **changes):
         "sequence": sequence,
         "table_digest": table_digest(table or ()),
         "table": table,
-        "hearings": (
-            Hearing(NODES[1], 5, 999, b"12345678", tuple(LinkHeard(tag, 990 + tag) for tag in range(3))),
-        ),
+        "acks": (Ack(NODES[1], 5, 999, b"12345678", tuple(LinkAck(tag, 990 + tag) for tag in range(3))),),
         "config_digest": b"87654321",
         "longest_timeout_s": 10.0,
     }
@@ -93,7 +93,7 @@ def make_seal(link, keyring=KEYRING, node=None):
 
 def make_lease(sequence=1, **changes):
     """The lease block of `make_beat(sequence)`."""
-    values = {"node": NODES[0], "incarnation": 7, "sequence": sequence, "writes": sequence}
+    values = {"node": NODES[0], "incarnation": 7, "sequence": sequence, "write_count": sequence}
     return LeaseBlock(**{**values, "longest_timeout_s": 10.0, **changes})
 
 
@@ -102,7 +102,9 @@ def make_slot(link, sequence=1, keyring=KEYRING, lease=None, **changes):
     beat = make_beat(sequence, **changes)
     [datagram] = Sealer(keyring, beat.sender, link.id).seal(beat, with_table=False, limit_bytes=4096)
     if lease is None:
-        block = make_lease(sequence, node=beat.sender, incarnation=beat.incarnation, claims=beat.claims)
+        block = make_lease(
+            sequence, node=beat.sender, incarnation=beat.incarnation, claimed_node=beat.claimed_node
+        )
         lease = make_seal(link, keyring, beat.sender).encode(block, datagram)
     return encode_slot(datagram, keyring.cluster_tag, lease)
 
@@ -136,8 +138,8 @@ class MemoryDisk:
         self.let_go.set()
         self.reads = 0
 
-    def carrier(self, link, cluster_tag, shape=NATIVE_SHAPE):
-        """A `CarrierMaker`."""
+    def carrier(self, link, cluster_tag, shape=NATIVE_FORMAT):
+        """A `CarrierFactory`."""
         return MemorySlot(link, cluster_tag, shape, self)
 
     def reach(self):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Dict, List, Optional
+from typing import Any, Optional
 
 from opensvc_hb.cli.openha.console import Console
 from opensvc_hb.client import DaemonDown
@@ -29,8 +29,8 @@ AFTER = {
 class FakeService:
     """One service and its state on each node."""
 
-    nodes: List[str]
-    states: Dict[str, str]
+    nodes: list[str]
+    states: dict[str, str]
     svcname: str = ""
     detail: str = ""
 
@@ -45,8 +45,8 @@ class FakeDaemon:
     """
 
     node: str
-    services: Dict[str, FakeService] = field(default_factory=dict)
-    links: List[Dict[str, Any]] = field(default_factory=list)
+    services: dict[str, FakeService] = field(default_factory=dict)
+    links: list[dict[str, Any]] = field(default_factory=list)
     is_up: bool = True
     phase: str = "running"
     start_fails: bool = False
@@ -54,8 +54,8 @@ class FakeDaemon:
     rolls_back: bool = False
     becomes: str = ""
     detail: str = ""
-    answers: Dict[str, Dict[str, Any]] = field(default_factory=dict)
-    asked: List[Dict[str, Any]] = field(default_factory=list)
+    answers: dict[str, dict[str, Any]] = field(default_factory=dict)
+    asked: list[dict[str, Any]] = field(default_factory=list)
 
     def ask(self, message, timeout_s):
         """Answer one request."""

@@ -11,7 +11,7 @@ import re
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Dict, List, Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.cli.openha.ps import ThreadFacts
 
@@ -36,7 +36,7 @@ class Entry:
     host: str
     command: str
     at: float
-    lines: List[str] = field(default_factory=list)
+    lines: list[str] = field(default_factory=list)
     exit_code: Optional[int] = None
 
     @property
@@ -72,7 +72,7 @@ def read_transcript(path):
     return entries
 
 
-def states_in(output) -> Dict[str, Tuple[str, str, str, str]]:
+def states_in(output) -> dict[str, tuple[str, str, str, str]]:
     """Return primary, its state, secondary, its state by service, of every table in an output."""
     found = {}
     for row in map(_ROW.fullmatch, output.splitlines()):

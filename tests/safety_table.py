@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from typing import Dict, List, Mapping, Tuple
+from typing import Mapping
 
 from opensvc_hb.core.failure_outcomes import Failure, FailureOutcome, Fate
-from opensvc_hb.sim.deeds import Hands
-from opensvc_hb.sim.scenes import NODES, Scene
+from opensvc_hb.sim.deeds import ScriptRunner
+from opensvc_hb.sim.scenes import NODES, Spec
 from opensvc_hb.sim.world import World
 
 TIMEOUT_S, DEVICE_S = 10.0, 4.0  # of the pairs of `SET_UPS`: T, and what a device takes to switch a node off
@@ -23,7 +23,7 @@ WATCHDOG_SHARE = 0.5
 _NETWORKS = f"net:{TIMEOUT_S:g},net:{TIMEOUT_S:g}"
 _WITH_DISK = f"{_NETWORKS},dio:{TIMEOUT_S:g}"
 # All that `hb.conf` may say is as it is by default.
-_USUAL = Scene(
+_USUAL = Spec(
     links=_NETWORKS,
     services=f"svc1@{'+'.join(NODES)},svc2@{'+'.join(reversed(NODES))}",
     wait_for_peer_s=90.0,
@@ -34,7 +34,7 @@ _USUAL = Scene(
     has_twins=True,
 )
 
-SET_UPS: Mapping[str, Scene] = {
+SET_UPS: Mapping[str, Spec] = {
     "networks": _USUAL,
     "+ disk or etcd": replace(_USUAL, links=_WITH_DISK),
     "+ etcd and DRBD": replace(_USUAL, links=_WITH_DISK, copies_s=COPIES_S),
@@ -46,7 +46,7 @@ _FIRST, _SECOND = NODES
 _CUT = f"cut net {_FIRST}<>{_SECOND}"
 _HANG = (f"pause {_FIRST}", "run 60", f"resume {_FIRST}")
 # Deeds (see `deeds`), and `run SECONDS`.
-_PLAYS: Mapping[Failure, Tuple[str, ...]] = {
+_PLAYS: Mapping[Failure, tuple[str, ...]] = {
     Failure.ONE_NETWORK: (f"cut net1 {_FIRST}<>{_SECOND}",),
     Failure.ALL_NETWORKS: (_CUT,),
     Failure.DISK: ("disk all fails",),
@@ -74,24 +74,24 @@ class _Start:
     is_second: bool
 
 
-def applies(failure: Failure, scene: Scene) -> bool:
+def applies(failure: Failure, scene: Spec) -> bool:
     """Tell whether the scene has the component that this failure breaks."""
     if failure in (Failure.DISK, Failure.CUT_OFF):
         return "dio" in scene.links or "etcd" in scene.links
     return failure is not Failure.DEVICE or scene.fence_s > 0
 
 
-def fate(scene: Scene, failure: Failure) -> Fate:
+def fate(scene: Spec, failure: Failure) -> Fate:
     """Simulate a failure, and return the worst result for a service."""
     if failure is Failure.WATCHED_HANG:
         scene = replace(scene, watchdog_s=WATCHDOG_SHARE * scene.timeout_s)
     world, network = scene.world()
-    hands = Hands(world, network, scene.all_services())
+    hands = ScriptRunner(world, network, scene.all_services())
     homes = _begin(world, hands, scene)
-    starts: List[_Start] = []
+    starts: list[_Start] = []
 
     def occupied(node: str, service: str) -> None:
-        starts.append(_Start(world.now, service, node, len(world.where(service)) > 1))
+        starts.append(_Start(world.now, service, node, len(world.nodes_running(service)) > 1))
 
     world.on_occupied = occupied
     since = world.now
@@ -110,13 +110,13 @@ def fate(scene: Scene, failure: Failure) -> Fate:
     return max(found, key=lambda fate: (_WORST.index(fate.outcome), fate.after_s))
 
 
-def _settled_s(scene: Scene, failure: Failure) -> float:
+def _settled_s(scene: Spec, failure: Failure) -> float:
     """Return after how many seconds a failure has no further effect."""
     waited_s = {Failure.DAEMON: scene.restart_within_s, Failure.ONE_BACK: scene.wait_for_peer_s}
     return waited_s.get(failure, 0.0) + 2 * scene.timeout_s + scene.fence_delay_s + 2 * scene.fence_s + 5.0
 
 
-def _begin(world: World, hands: Hands, scene: Scene) -> Dict[str, str]:
+def _begin(world: World, hands: ScriptRunner, scene: Spec) -> dict[str, str]:
     """Start each service on its primary, run until the first node sends a beat, and return the primaries."""
     for node in NODES:
         hands.do(f"boot {node}")
@@ -128,17 +128,17 @@ def _begin(world: World, hands: Hands, scene: Scene) -> Dict[str, str]:
                 if (node == home) is is_home:
                     hands.do(f"unfreeze {name} on {node}")
         world.run(scene.timeout_s)
-    assert all(world.where(name) == [home] for name, home in homes.items()), "each runs at home"
-    told: List[str] = []
+    assert all(world.nodes_running(name) == [home] for name, home in homes.items()), "each runs at home"
+    told: list[str] = []
     world.on_send = lambda node, _beat: told.append(node)
     while _FIRST not in told:
         world.run(0.01)
     return homes
 
 
-def _fate(world: World, since: float, service: str, home: str, starts: List[_Start]) -> Fate:
+def _fate(world: World, since: float, service: str, home: str, starts: list[_Start]) -> Fate:
     """Return the outcome for one service whose primary is `home`."""
-    where = world.where(service)
+    where = world.nodes_running(service)
     if not where:
         return Fate(FailureOutcome.STOPS)
     if not starts:
@@ -146,7 +146,7 @@ def _fate(world: World, since: float, service: str, home: str, starts: List[_Sta
     after_s = starts[0].at - since
     said = [line.text for line in world.log if since <= line.at <= starts[0].at]
     asks_device = any(_SAYS_OFF.search(text) for text in said)
-    after_s -= world.nature.fence_s if asks_device else 0.0
+    after_s -= world.settings.fence_s if asks_device else 0.0
     if len(where) > 1:
         outcome = FailureOutcome.TWICE
     elif where == [home]:
@@ -154,6 +154,6 @@ def _fate(world: World, since: float, service: str, home: str, starts: List[_Sta
     else:
         outcome = FailureOutcome.MOVES
     # who does not have the disks any more, or the other copy, writes nothing
-    is_reserved = world.nature.watch_s > 0 or world.nature.copies_s > 0
+    is_reserved = world.settings.watch_s > 0 or world.settings.copies_s > 0
     was_twice = outcome is not FailureOutcome.TWICE and any(start.is_second for start in starts)
     return Fate(outcome, round(after_s), asks_device, was_twice and not is_reserved)

@@ -49,19 +49,19 @@ IDLE_OPTIONS = """force master nolock ignore_affinity time wait stats watch inte
 
 def meaning_of(action, options):
     """Return what an action with these options means, and for REFUSED what to type; `{0}` is the service."""
-    found = _find(MEANINGS, action)
-    if found == AGENT or (not found and action.startswith(HARMLESS_PREFIXES)):
+    meaning = _find(MEANINGS, action)
+    if meaning == AGENT or (not meaning and action.startswith(HARMLESS_PREFIXES)):
         return AGENT, ""
     if any(options.get(name) for name in ELSEWHERE_OPTIONS):
         return AGENT, ""
-    if found != MONITOR and any(options.get(name) for name in PARTIAL_OPTIONS):
+    if meaning != MONITOR and any(options.get(name) for name in PARTIAL_OPTIONS):
         return PART, ""
-    if not found:
+    if not meaning:
         return REFUSED, _find(INSTEAD, action) or UNKNOWN
     for name in REFUSED_OPTIONS:
-        if found == ORDER and options.get(name):
+        if meaning == ORDER and options.get(name):
             return REFUSED, REFUSED_OPTIONS[name]
-    return found, ""
+    return meaning, ""
 
 
 def _find(table, action):

@@ -56,14 +56,14 @@ class Daemon(object):
             connection.settimeout(ANSWER_S)
             connection.connect(SOCKET)
             connection.sendall((json.dumps(dict(request, version=PROTOCOL)) + "\n").encode("utf-8"))
-            answer = b""
-            while not answer.endswith(b"\n"):
+            reply = b""
+            while not reply.endswith(b"\n"):
                 connection.settimeout(max(0.01, min(wait_s, deadline - time.time())))
                 part = connection.recv(65536)
                 if not part:
                     raise DaemonError(NOT_RUNNING)
-                answer += part
-            return json.loads(answer.decode("utf-8"))
+                reply += part
+            return json.loads(reply.decode("utf-8"))
         except socket.timeout:
             raise DaemonSlow("the heartbeat daemon did not answer within %g s" % wait_s)
         except socket.error as error:
@@ -82,28 +82,28 @@ class Daemon(object):
             raise DaemonSlow("the heartbeat daemon does not answer")
         if self.asked_at is None or abs(now - self.asked_at) > BELIEVED_S:
             try:
-                answer = self.ask({"request": "instances"}, ANSWER_S)
+                reply = self.ask({"request": "instances"}, ANSWER_S)
             except DaemonSlow:
                 self.slow_at = time.time()
                 raise
-            self.instances = answer.get("instances") or {}
+            self.instances = reply.get("instances") or {}
             self.asked_at = time.time()
         return self.instances.get(name)
 
     def instance_now(self, name):
         """Return the daemon's current information on a service."""
-        answer = self.ask({"request": "instance", "service": name}, ANSWER_S)
-        return answer if answer.get("ok") else None
+        reply = self.ask({"request": "instance", "service": name}, ANSWER_S)
+        return reply if reply.get("ok") else None
 
     def order(self, verb, name, reason, **more):
         """Give the daemon an order and wait for its end; raise DaemonError if it fails."""
         request = dict(more, request="command", verb=verb, services=[name], reason=reason)
-        answer = self.ask(request, ORDER_S)
+        reply = self.ask(request, ORDER_S)
         self.asked_at = None
-        if not answer.get("ok"):
-            refused = UnknownVerb if answer.get("code") == USAGE else DaemonError
-            raise refused(answer.get("error") or answer.get("text") or "refused by the heartbeat daemon")
-        return answer.get("text") or ""
+        if not reply.get("ok"):
+            error_class = UnknownVerb if reply.get("code") == USAGE else DaemonError
+            raise error_class(reply.get("error") or reply.get("text") or "refused by the heartbeat daemon")
+        return reply.get("text") or ""
 
 
 DAEMON = Daemon()
@@ -124,15 +124,15 @@ def seen(name, ask=DAEMON.instance):
     return "warn", notes + [("warn", UNDETERMINED if state == "unknown" else text)]
 
 
-def forget_old_status(picture, rid, name):
+def forget_old_status(cache_path, rid, name):
     """Delete the agent's cached status of a service if it shows another heartbeat state."""
     try:
-        with open(picture) as file:
-            shown = json.load(file)["resources"][rid]
-        word, texts = seen(name)
-        log = shown.get("log") or ""
+        with open(cache_path) as file:
+            cached = json.load(file)["resources"][rid]
+        status, texts = seen(name)
+        log = cached.get("log") or ""
         lines = log if isinstance(log, list) else log.splitlines()
-        if (shown.get("status"), lines) != (word, ["%s: %s" % each for each in texts]):
-            os.unlink(picture)
+        if (cached.get("status"), lines) != (status, ["%s: %s" % each for each in texts]):
+            os.unlink(cache_path)
     except (IOError, OSError, ValueError, KeyError, TypeError):  # no cache, or the agent is writing it
         pass

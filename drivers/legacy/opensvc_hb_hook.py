@@ -25,9 +25,9 @@ frozen meanwhile. Whether a service may start then the heartbeat judges by its o
 
 def with_heartbeat(module):
     """Patch `core.objects.svcdict`: give [hb#N] the keywords that all types of [app#N] share."""
-    for known in list(module.KEYS["app"].keywords):
-        if known.rtype is None:
-            keyword = copy.copy(known)
+    for existing in list(module.KEYS["app"].keywords):
+        if existing.rtype is None:
+            keyword = copy.copy(existing)
             keyword.section = "hb"
             if keyword.keyword == "type":
                 keyword.default, keyword.candidates, keyword.strict_candidates = "openha", None, False
@@ -79,12 +79,12 @@ def with_reasons(module):
     freeze = module.Freezer.node_freeze
 
     def node_freeze(self):
-        mark = self.node_flag + BY_ITSELF
+        flag_path = self.node_flag + BY_ITSELF
         try:
             if sys._getframe(1).f_code.co_name not in ALONE:
-                os.unlink(mark)
+                os.unlink(flag_path)
             elif not os.path.exists(self.node_flag):
-                open(mark, "w").close()
+                open(flag_path, "w").close()
         except OSError:  # no such flag, or it cannot be written: the freeze then counts as a person's
             pass
         return freeze(self)
@@ -97,11 +97,11 @@ def with_checks(module):
     act, create = module.Node.action, module.Node.create_service
 
     def action(self, verb, options=None):
-        is_ours = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
-        if is_ours and refuses(verb, "leave_node", verb == "drain"):
+        is_local_shutdown = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
+        if is_local_shutdown and refuses(verb, "leave_node", verb == "drain"):
             return 1
         status = act(self, verb, options)
-        waits = is_ours and verb == "drain" and not status and getattr(self.options, "wait", False)
+        waits = is_local_shutdown and verb == "drain" and not status and getattr(self.options, "wait", False)
         return 1 if waits and refuses(verb, "wait_until_drained", None) else status
 
     def create_service(self, paths, options):
@@ -135,32 +135,32 @@ def passed_on(service, verb, options, by_agent):
     """Do what an operator's action means for the heartbeat; return the exit status."""
     from opensvc_hb_orders import act, actions, options_of
 
-    chosen = options_of(service, (options,), {})
-    if verb == "stop" and chosen.get("node") == "*":  # stopping node after node would chase the service
-        del chosen["node"]
-    if actions.meaning_of(verb, chosen)[0] == actions.AGENT:  # these also work on a file with errors
+    selected = options_of(service, (options,), {})
+    if verb == "stop" and selected.get("node") == "*":  # stopping node after node would chase the service
+        del selected["node"]
+    if actions.meaning_of(verb, selected)[0] == actions.AGENT:  # these also work on a file with errors
         return by_agent()
     if not any(section.partition("#")[0] == "hb" for section in service.cd):
         return by_agent()
     heartbeats = [each for each in service.get_resources("hb") if not each.disabled]
     if not heartbeats:
         return by_agent()
-    chosen["svcname"] = heartbeats[0].in_namespace(service.name)
-    is_its_daemon = os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
-    if is_its_daemon and verb == "start" and chosen.get("rid"):
+    selected["svcname"] = heartbeats[0].in_namespace(service.name)
+    from_agent_daemon = os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
+    if from_agent_daemon and verb == "start" and selected.get("rid"):
         # If that daemon was started before our package came, it runs without `with_resources`.
         standby = [rid for rid, each in service.resources_by_id.items() if each.is_standby]
-        options["rid"] = ",".join(rid for rid in chosen["rid"].split(",") if rid in standby)
+        options["rid"] = ",".join(rid for rid in selected["rid"].split(",") if rid in standby)
         if not options["rid"]:
             service.log.info("the heartbeat's monitor decides on restarts: see hbmgr events")
             return 0
     if verb == "shutdown":
         flag = service.freezer.node_flag
-        chosen["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
-    status = act(heartbeats[0].hb_name, verb, chosen, service.log, by_agent)
+        selected["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
+    status = act(heartbeats[0].hb_name, verb, selected, service.log, by_agent)
     # After one "shutdown failed" the agent's daemon would wait for ever at each later shutdown. That daemon
     # reports no failure to the operator anyway: `with_checks` does.
-    return 0 if verb == "shutdown" and is_its_daemon else status
+    return 0 if verb == "shutdown" and from_agent_daemon else status
 
 
 COMPLETED = {

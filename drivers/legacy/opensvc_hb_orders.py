@@ -63,8 +63,8 @@ def refusal(action, error):
 
 def give_order(name, action, options, log, by_agent):
     """Have the daemon do an action; tell whether the agent has a part of its own to do afterwards."""
-    here, reason = os.uname()[1].lower(), "svcmgr %s" % action
-    to = here if action == "takeover" else options.get("to") or options.get("destination_node") or ""
+    local_node, reason = os.uname()[1].lower(), "svcmgr %s" % action
+    to = local_node if action == "takeover" else options.get("to") or options.get("destination_node") or ""
     is_local = bool(options.get("local"))
     if action == "shutdown" and is_local:
         try:
@@ -79,7 +79,7 @@ def give_order(name, action, options, log, by_agent):
     elif action in ("switch", "takeover", "move"):
         if action == "move" and not to:
             raise DaemonError("name the node: move --to NODE")
-        log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else here)))
+        log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else local_node)))
     elif is_local and action in ("stop", "restart") and known(name).get("state") in IDLE:
         log.info("%s does not run here: nothing was done" % name)
     elif action == "restart":
@@ -100,14 +100,14 @@ def restart(name, reason, by_agent):
         finally:
             text = DAEMON.order("on", name, reason)  # starts the stopped resources here
         return text
-    steps_back = node and state == "STOPPED"
-    if steps_back:
+    must_yield = node and state == "STOPPED"
+    if must_yield:
         DAEMON.order("freeze-stop", name, reason)
     try:
         carry_out("stop", name)
         text = carry_out("start", name)
     finally:
-        if steps_back:
+        if must_yield:
             DAEMON.order("unfreeze", name, reason)
     if node and runs_elsewhere(name) != node:  # a third node has started the service first
         return DAEMON.order("switch", name, reason, to=node)
@@ -117,16 +117,16 @@ def restart(name, reason, by_agent):
 def is_halting():
     """Tell whether the node halts: then the agent stops whatever our daemon has left running."""
     try:
-        asked = subprocess.Popen(["systemctl", "is-system-running"], stdout=subprocess.PIPE)
+        process = subprocess.Popen(["systemctl", "is-system-running"], stdout=subprocess.PIPE)
     except OSError:  # no systemd
         return os.environ.get("RUNLEVEL") in ("0", "6")
-    return asked.communicate()[0].strip() == b"stopping"
+    return process.communicate()[0].strip() == b"stopping"
 
 
 def leave_node(is_drain):
     """Prepare a shutdown or a drain of the agent's daemon, which reports success even if a service stays."""
-    for mark in [] if is_halting() else sorted(glob.glob(STARTED % "*")):
-        name = os.path.splitext(os.path.basename(mark))[0]
+    for flag in [] if is_halting() else sorted(glob.glob(STARTED % "*")):
+        name = os.path.splitext(os.path.basename(flag))[0]
         if runs_here(name):
             DAEMON.instance_now(name)  # raises if the daemon is down: nothing can be handed over
             if not is_drain:
@@ -174,16 +174,16 @@ def known(name):
 def runs_here(svcname):
     """Tell whether a service runs on this node; if the daemon is down or cannot tell, its flag counts."""
     try:
-        answer = DAEMON.ask({"request": "instance", "service": svcname}, ANSWER_S)
-        state = "" if answer.get("code") == NO_SUCH_SERVICE else answer.get("state", "UNKNOWN")
+        reply = DAEMON.ask({"request": "instance", "service": svcname}, ANSWER_S)
+        state = "" if reply.get("code") == NO_SUCH_SERVICE else reply.get("state", "UNKNOWN")
     except DaemonSlow:
         raise
     except DaemonError:
         state = "UNKNOWN"
     if state != "UNKNOWN" or not os.path.exists(STARTED % svcname):
         return state in RUNS_HERE
-    with open(STARTED % svcname) as mark:
-        return not mark.read().startswith(("ended", "stopped"))  # flags that the guardian writes
+    with open(STARTED % svcname) as flag:
+        return not flag.read().startswith(("ended", "stopped"))  # flags that the guardian writes
 
 
 def must_not_run_twice(name, action, options):
@@ -193,8 +193,8 @@ def must_not_run_twice(name, action, options):
     resources = getattr(options.get("service"), "resources_by_id", {})
     is_standby = action == "startstandby" or (rids and all(stays_up(resources.get(rid)) for rid in rids))
     if "start" in action and not is_standby and runs_elsewhere(name):
-        what = "%s runs on %s, so nothing of it is started here" % (name, runs_elsewhere(name))
-        raise DaemonError("%s: type takeover to bring it here, or startstandby" % what)
+        problem = "%s runs on %s, so nothing of it is started here" % (name, runs_elsewhere(name))
+        raise DaemonError("%s: type takeover to bring it here, or startstandby" % problem)
 
 
 def stays_up(resource):
@@ -215,8 +215,8 @@ def must_be_off(name):
         raise DaemonError("%s (%s): type the command again later" % (UNDETERMINED, instance.get("error")))
     nodes = instance.get("may_run_on", instance.get("nodes"))  # during an upgrade the daemon may be older
     if nodes:
-        what = "%s may run or start on %s" % (name, " and ".join(nodes))
-        raise DaemonError("%s: first type hbmgr off %s, which must succeed" % (what, name))
+        problem = "%s may run or start on %s" % (name, " and ".join(nodes))
+        raise DaemonError("%s: first type hbmgr off %s, which must succeed" % (problem, name))
 
 
 def report_change(name):
@@ -227,38 +227,38 @@ def report_change(name):
         pass
 
 
-def carry_out(wish, name, is_local=False):
+def carry_out(request, name, is_local=False):
     """Give the daemon the orders for start, stop, freeze or thaw; return the daemon's answer."""
     instance = known(name)
     state = str(instance.get("state"))
-    kept = (instance.get("wish") or {}).get("word")
-    reason = "svcmgr %s" % wish
-    if wish in ("freeze", "thaw") and kept in ("off", "held"):
-        if wish == "thaw" and state in FROZEN:
+    target = (instance.get("wish") or {}).get("word")
+    reason = "svcmgr %s" % request
+    if request in ("freeze", "thaw") and target in ("off", "held"):
+        if request == "thaw" and state in FROZEN:
             try:
                 DAEMON.order("unfreeze", name, reason)
             except DaemonError:  # the instance is frozen here only by its target
                 pass
-        return "%s is to be %s in the heartbeat until somebody starts it" % (name, kept)
-    if wish == "stop" and kept != "held":
+        return "%s is to be %s in the heartbeat until somebody starts it" % (name, target)
+    if request == "stop" and target != "held":
         nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
         frozen = sorted(node for node in nodes if nodes[node] == "FROZEN_START")
         if frozen:  # the daemon would defer the order, and stop the service at the thaw
             raise DaemonError("%s is frozen on %s, and was not stopped: thaw it first" % (name, frozen[0]))
-    if wish in BOTH_NODES and not is_local:
+    if request in BOTH_NODES and not is_local:
         try:
-            return DAEMON.order(BOTH_NODES[wish], name, reason)
+            return DAEMON.order(BOTH_NODES[request], name, reason)
         except UnknownVerb:
             pass  # an older daemon: the verbs below apply to this node only
-    verbs = {"stop": ["freeze-stop"], "thaw": ["unfreeze"]}.get(wish, [wish])
-    if wish == "freeze":
+    verbs = {"stop": ["freeze-stop"], "thaw": ["unfreeze"]}.get(request, [request])
+    if request == "freeze":
         verbs = ["freeze-start" if state in RUNS_HERE else "freeze-stop"]
-    elif wish == "start" and state == "FROZEN_STOP":
+    elif request == "start" and state == "FROZEN_STOP":
         verbs = ["unfreeze", "start"]
     texts = [DAEMON.order(verb, name, reason) for verb in verbs]
-    if wish == "stop" and is_local:
+    if request == "stop" and is_local:
         return "%s; this node takes it again after: hbmgr unfreeze %s" % (texts[-1], name)
-    if wish == "thaw":  # the agent removes its own flag later, so the daemon still sees it
+    if request == "thaw":  # the agent removes its own flag later, so the daemon still sees it
         return "%s: the heartbeat decides again" % name
     return texts[-1]
 
@@ -278,9 +278,9 @@ def options_of(service, args, kwargs):
     """Return the options that are set for an action; each agent keeps them in other places."""
     options = {}
     own = dict((name, vars(service).get(name)) for name in ("cluster", "destination_node"))
-    for place in (own, getattr(service, "options", None), kwargs) + args[:1]:
-        found = place if isinstance(place, dict) else getattr(place, "__dict__", {})
-        options.update((name.replace("parm_", ""), value) for name, value in found.items() if value)
+    for source in (own, getattr(service, "options", None), kwargs) + args[:1]:
+        values = source if isinstance(source, dict) else getattr(source, "__dict__", {})
+        options.update((name.replace("parm_", ""), value) for name, value in values.items() if value)
     if args and isinstance(args[0], list) and args[0]:  # before 1.8 the first argument is the rids
         options["rid"] = args[0]
     options["service"] = service  # agent 2.1 builds its resources later

@@ -95,26 +95,26 @@ class Hb(resHb.Hb):
         except Exception:  # two concurrent status checks create the same links
             pass
         try:
-            word, texts = daemon.seen(self.cluster_name())
+            status, texts = daemon.seen(self.cluster_name())
         except Exception as error:  # the service must be shown despite any error
-            word, texts = "warn", [("warn", "%s (%s)" % (daemon.UNDETERMINED, error))]
+            status, texts = "warn", [("warn", "%s (%s)" % (daemon.UNDETERMINED, error))]
         if self.problem:
-            word, texts = "warn", texts + [("warn", self.problem)]
+            status, texts = "warn", texts + [("warn", self.problem)]
         for level, text in texts:
             try:
                 self.status_log(text, level)
             except TypeError:  # before 1.8 there are no levels
                 self.status_log(text)
-        return {"up": rcStatus.UP, "down": rcStatus.DOWN}.get(word, rcStatus.WARN)
+        return {"up": rcStatus.UP, "down": rcStatus.DOWN}.get(status, rcStatus.WARN)
 
     def need_stonith(self):
         """Tell whether all other nodes are silent; False if this node's daemon cannot be asked."""
         try:
-            answer = DAEMON.ask({"request": "instance", "service": self.cluster_name()}, daemon.ANSWER_S)
+            reply = DAEMON.ask({"request": "instance", "service": self.cluster_name()}, daemon.ANSWER_S)
         except daemon.DaemonError:
             return False
-        here = os.uname()[1].lower()
-        peers = [state for node, state in (answer.get("nodes") or {}).items() if node != here]
+        local_node = os.uname()[1].lower()
+        peers = [state for node, state in (reply.get("nodes") or {}).items() if node != local_node]
         return bool(peers) and all(state == "UNKNOWN" for state in peers)
 
     # -- operators' actions ---------------------------------------------------------------
@@ -126,8 +126,8 @@ class Hb(resHb.Hb):
                 self.listen_to_people()
                 self.take_over_restarts()
             if hasattr(rcEnv, "paths"):  # agent 1.8 caches the status of the whole service
-                picture = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
-                daemon.forget_old_status(picture, self.rid, self.cluster_name())
+                cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
+                daemon.forget_old_status(cache_path, self.rid, self.cluster_name())
         except Exception as error:  # the service must still be shown
             self.problem = "our driver does not fit this agent, so use hbmgr: %r" % error
             self.svc.log.error(self.problem)
@@ -140,9 +140,9 @@ class Hb(resHb.Hb):
             orders.let_programs_wait(service)
             options = orders.options_of(service, args, kwargs)
             meaning = actions.meaning_of(verb, options)[0]
-            is_ours = options.get("cluster") and meaning not in (actions.MONITOR, actions.WHEN_OFF)
+            from_daemon = options.get("cluster") and meaning not in (actions.MONITOR, actions.WHEN_OFF)
             # The agent calls `freeze` and `thaw` below, and refuses to move what it has frozen.
-            if is_ours or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):
+            if from_daemon or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):
                 return by_agent(verb, *args, **kwargs)
 
             def do(instead=None):
@@ -173,10 +173,10 @@ class Hb(resHb.Hb):
 
         base.agents_restart, base.do_restart = restart, do_restart
 
-    def pass_on(self, wish):
+    def pass_on(self, request):
         """Give a person's order to the daemon, and wait for its end."""
         try:
-            self.log.info(orders.carry_out(wish, self.cluster_name()))
+            self.log.info(orders.carry_out(request, self.cluster_name()))
         except daemon.DaemonError as error:
             raise ex.excError(str(error))
 

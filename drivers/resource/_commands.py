@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Callable, Dict, Mapping, Optional, Sequence, TypeVar
+from typing import Any, Callable, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
 from opensvc_hb.linux.processes import boottime
@@ -15,12 +15,12 @@ RELEASE_STEP_S = 0.02
 Held = TypeVar("Held")
 
 
-def attempt(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
+def run_logged(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
     """Run a command, and log its command line and output; the caller checks the exit status."""
-    return _told(context, begun(context, argv, timeout_s)())
+    return _log_output(context, start_logged(context, argv, timeout_s)())
 
 
-def begun(
+def start_logged(
     context: ResourceContext,
     argv: Sequence[str],
     timeout_s: float,
@@ -28,13 +28,13 @@ def begun(
 ) -> Callable[[], CommandResult]:
     """Log and start a command; return a function that waits for it. Pass secrets in `environment`."""
     context.info(" ".join(argv))
-    more: Dict[str, Any] = {"environment": environment} if environment else {}
+    extra: dict[str, Any] = {"environment": environment} if environment else {}
     if context.begin is None:
-        return lambda: context.run(list(argv), timeout_s, **more)
-    return context.begin(list(argv), timeout_s, **more)
+        return lambda: context.run(list(argv), timeout_s, **extra)
+    return context.begin(list(argv), timeout_s, **extra)
 
 
-def _told(context: ResourceContext, result: CommandResult) -> CommandResult:
+def _log_output(context: ResourceContext, result: CommandResult) -> CommandResult:
     if result.stdout.strip():
         context.info(f"output:\n{result.stdout}")
     if result.stderr.strip():
@@ -43,57 +43,57 @@ def _told(context: ResourceContext, result: CommandResult) -> CommandResult:
     return result
 
 
-def must(
+def run_ok(
     context: ResourceContext,
     argv: Sequence[str],
     timeout_s: float,
     accepted: Sequence[int] = (0,),
-    lasting: Sequence[int] = (),
+    fatal: Sequence[int] = (),
     environment: Optional[Mapping[str, str]] = None,
 ) -> CommandResult:
-    """Run a command; raise ActionError if it fails, or PersonNeededError for a status in `lasting`.
+    """Run a command; raise ActionError if it fails, or PersonNeededError for a status in `fatal`.
 
     The error omits the command's arguments, because read-only users can see it.
     """
-    return must_end(context, begun(context, argv, timeout_s, environment), accepted, lasting)
+    return wait_checked(context, start_logged(context, argv, timeout_s, environment), accepted, fatal)
 
 
-def must_end(
+def wait_checked(
     context: ResourceContext,
-    end: Callable[[], CommandResult],
+    wait: Callable[[], CommandResult],
     accepted: Sequence[int] = (0,),
-    lasting: Sequence[int] = (),
+    permanent: Sequence[int] = (),
 ) -> CommandResult:
-    return checked(_told(context, end()), accepted, lasting)
+    return check_status(_log_output(context, wait()), accepted, permanent)
 
 
-def until_free(
+def run_retrying(
     context: ResourceContext, argv: Sequence[str], timeout_s: float, pause_s: float, count: int = 3
 ) -> CommandResult:
     """Run a command up to `count` times until it succeeds: a file or device may still be open."""
-    result = attempt(context, argv, timeout_s)
+    result = run_logged(context, argv, timeout_s)
     for _ in range(count - 1):
         if result.status == 0:
             break
         time.sleep(pause_s)
-        result = attempt(context, argv, timeout_s)
+        result = run_logged(context, argv, timeout_s)
     return result
 
 
-def still_held(look: Callable[[], Held]) -> Held:
-    """Return the devices that `look` still finds after a short wait for their release."""
+def wait_for_release(find: Callable[[], Held]) -> Held:
+    """Return the devices that `find` still finds after a short wait for their release."""
     deadline = boottime() + RELEASE_S
-    while (held := look()) and boottime() < deadline:
+    while (held := find()) and boottime() < deadline:
         time.sleep(RELEASE_STEP_S)  # the kernel has no event for the release
     return held
 
 
-def checked(
-    result: CommandResult, accepted: Sequence[int] = (0,), lasting: Sequence[int] = ()
+def check_status(
+    result: CommandResult, accepted: Sequence[int] = (0,), permanent: Sequence[int] = ()
 ) -> CommandResult:
     if result.status not in accepted:
         reason = " ".join((result.stderr or result.stdout).split())[-REASON_CHARS_MAX:]
-        error = PersonNeededError if result.status in lasting else ActionError
-        what = f"{result.argv[0]} failed with status {result.status}"
-        raise error(f"{what}: {reason}" if reason else what)
+        error = PersonNeededError if result.status in permanent else ActionError
+        problem = f"{result.argv[0]} failed with status {result.status}"
+        raise error(f"{problem}: {reason}" if reason else problem)
     return result

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import ClassVar, Iterator, Optional, Tuple
+from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -21,19 +21,19 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux import external_manager
-from opensvc_hb.linux.external_manager import CannotStartError, ExternallyManaged, NotDoneError, ReportedState
+from opensvc_hb.linux.external_manager import CannotStartError, ExternallyManaged, ManagerError, ReportedState
 from opensvc_hb.linux.processes import boottime
 
 CHECK_LIMIT_S = 10.0
-HUNG_S = 30.0  # how long a hung application may take to end before it is started again
+HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again
 
 
-def check_command(text: str) -> Tuple[str, ...]:
-    words = command(text)
-    if not words[0].startswith("/"):
+def check_command(text: str) -> tuple[str, ...]:
+    argv = command(text)
+    if not argv[0].startswith("/"):
         example = "/usr/bin/curl -fsm 5 http://localhost/"
         raise ValueError(f"'{text}' is no command: write its program with the whole path, such as {example}")
-    return words
+    return argv
 
 
 CHECK = scoped(
@@ -51,14 +51,14 @@ class ExternallyManagedResource(Resource):
 
     tells_activation = True
     keeps_process = True
-    questions_s: ClassVar[float]  # the longest time that a query of the managing daemon takes
+    query_limit_s: ClassVar[float]  # the longest time that a query of the managing daemon takes
 
     @property
     def status_limit_s(self) -> float:
-        return self.questions_s + (CHECK_LIMIT_S if self.programs() else 0.0)
+        return self.query_limit_s + (CHECK_LIMIT_S if self.programs() else 0.0)
 
     @property
-    def thing(self) -> ExternallyManaged:
+    def managed(self) -> ExternallyManaged:
         raise NotImplementedError
 
     def prepare(self) -> None:
@@ -67,28 +67,28 @@ class ExternallyManagedResource(Resource):
     def before_stop(self) -> None:
         """Called before each stop, even if the resource is down."""
 
-    def ended(self) -> None:
+    def after_stop(self) -> None:
         """Called at the end of a stop, when nothing of the resource runs any more."""
 
     @property
     def label(self) -> str:
-        return self.thing.name
+        return self.managed.name
 
     def status(self) -> Status:
         """Ask the managing daemon for the status, and report leftover processes."""
-        answer = external_manager.settled(self.thing)
-        if answer.why:
-            self.say(answer.why)
-        is_asked = answer.says is ReportedState.DOWN and not self.thing.has_parts
-        left = self.thing.processes() if is_asked else ()
+        reply = external_manager.settled_state(self.managed)
+        if reply.reason:
+            self.say(reply.reason)
+        may_have_leftovers = reply.state is ReportedState.DOWN and not self.managed.has_parts
+        left = self.managed.processes() if may_have_leftovers else ()
         if left:
-            self.say(f"{external_manager.named(left)} is left of it: the next start or stop ends that")
-        return self._checked(_STATUSES[answer.says])
+            self.say(f"{external_manager.pid_list(left)} is left of it: the next start or stop ends that")
+        return self._apply_check(_STATUSES[reply.state])
 
     def ask_before_start(self) -> Optional[Status]:
-        return self._checked(_STATUSES[self.thing.ask().says])
+        return self._apply_check(_STATUSES[self.managed.query().state])
 
-    def _checked(self, status: Status) -> Status:
+    def _apply_check(self, status: Status) -> Status:
         """Return the status; a resource that is up but fails its check counts as down."""
         check = self.options.get("check")
         if check is None or status is not Status.UP or self.is_elsewhere:
@@ -97,67 +97,67 @@ class ExternallyManagedResource(Resource):
             self.say(f"check: {check[0]} cannot be run")
             return Status.WARN
         try:
-            told = self.context.run(check, CHECK_LIMIT_S)
+            result = self.context.run(check, CHECK_LIMIT_S)
         except ActionError as error:
             self.say(f"it runs, and does not answer: {error}")
             return Status.DOWN
-        if told.status != 0:
-            last = " ".join((told.stderr or told.stdout).split())[-160:]
-            self.say(f"it runs, and its check ends with {told.status}{f': {last}' if last else ''}")
-        return Status.UP if told.status == 0 else Status.DOWN
+        if result.status != 0:
+            last = " ".join((result.stderr or result.stdout).split())[-160:]
+            self.say(f"it runs, and its check ends with {result.status}{f': {last}' if last else ''}")
+        return Status.UP if result.status == 0 else Status.DOWN
 
-    def programs(self) -> Tuple[Tuple[str, str], ...]:
+    def programs(self) -> tuple[tuple[str, str], ...]:
         check = self.options.get("check")
         return () if check is None else (("check", check[0]),)
 
-    def _check_concerns(self) -> Tuple[str, ...]:
-        wrong = [path for _, path in self.programs() if not os.access(path, os.X_OK)]
-        return tuple(Concern(f"{path} cannot be run", "check") for path in wrong)
+    def _check_concerns(self) -> tuple[str, ...]:
+        unusable = [path for _, path in self.programs() if not os.access(path, os.X_OK)]
+        return tuple(Concern(f"{path} cannot be run", "check") for path in unusable)
 
     def start(self) -> None:
         self.activated = False
-        name = self.thing.name
-        with _told():
-            found = self.before_start or self.ask_before_start()
+        name = self.managed.name
+        with _as_action_errors():
+            status = self.before_start or self.ask_before_start()
             may_hang = self.programs() or self.belongings is not None  # failed check or crashed container
-            if found is Status.UP and self.idle_since is not None:
+            if status is Status.UP and self.idle_since is not None:
                 self.context.warning(f"somebody has started {name} before its data were here: started again")
                 external_manager.stop(
-                    self.thing, boottime() + external_manager.MOMENTS_S, self.context.warning
+                    self.managed, boottime() + external_manager.GRACE_S, self.context.warning
                 )
-                found = Status.DOWN
-            elif found is Status.DOWN and may_hang and self.thing.ask().says is ReportedState.UP:
+                status = Status.DOWN
+            elif status is Status.DOWN and may_hang and self.managed.query().state is ReportedState.UP:
                 self.context.warning(f"{name} runs, and does not answer: it is stopped and started again")
-                external_manager.stop(self.thing, boottime() + HUNG_S, self.context.warning)
+                external_manager.stop(self.managed, boottime() + HUNG_STOP_S, self.context.warning)
             self.prepare()
-            if found is Status.UP:
+            if status is Status.UP:
                 self.context.info(f"{name} is already started")
                 return
-            began = boottime()
-            external_manager.start(self.thing, self._limit_s("start"), self.context.warning)
+            started_at = boottime()
+            external_manager.start(self.managed, self._limit_s("start"), self.context.warning)
             self.activated = True
-            self.context.info(f"{name} started in {boottime() - began:.1f} s")
+            self.context.info(f"{name} started in {boottime() - started_at:.1f} s")
 
     def stop(self) -> None:
-        began = boottime()
-        until = self._stops_until()
-        with _told():
-            is_there = bool(external_manager.held_of(self.thing))
+        started_at = boottime()
+        deadline = self._stop_deadline()
+        with _as_action_errors():
+            is_running = bool(external_manager.active_parts(self.managed))
             self.before_stop()
-            if is_there:
-                external_manager.stop(self.thing, until, self.context.warning)
-            self.ended()
-        took = f"stopped in {boottime() - began:.1f} s" if is_there else "is already stopped"
-        self.context.info(f"{self.thing.name} {took}")
+            if is_running:
+                external_manager.stop(self.managed, deadline, self.context.warning)
+            self.after_stop()
+        outcome = f"stopped in {boottime() - started_at:.1f} s" if is_running else "is already stopped"
+        self.context.info(f"{self.managed.name} {outcome}")
 
-    def _stops_until(self) -> float:
+    def _stop_deadline(self) -> float:
         """Return the deadline of a stop, after which the program is killed."""
-        now, own = boottime(), self._own_limit_s("stop_timeout")
-        until = now + external_manager.MOMENTS_S if self.stop_by is None else self.stop_by
-        return min(until, now + own) if own else until
+        now, own_s = boottime(), self._own_limit_s("stop_timeout")
+        deadline = now + external_manager.GRACE_S if self.stop_by is None else self.stop_by
+        return min(deadline, now + own_s) if own_s else deadline
 
-    def held(self) -> Tuple[str, ...]:
-        return external_manager.held_of(self.thing)
+    def held(self) -> tuple[str, ...]:
+        return external_manager.active_parts(self.managed)
 
     def _limit_s(self, verb: str) -> float:
         return self._own_limit_s(f"{verb}_timeout") or self.context.limit_s(verb)
@@ -167,13 +167,13 @@ class ExternallyManagedResource(Resource):
 
 
 @contextlib.contextmanager
-def _told() -> Iterator[None]:
+def _as_action_errors() -> Iterator[None]:
     """Convert errors of the external manager, and OSError, into errors of the action."""
     try:
         yield
     except CannotStartError as error:
         raise PersonNeededError(str(error)) from error
-    except NotDoneError as error:
+    except ManagerError as error:
         raise ActionError(str(error)) from error
     except OSError as error:
         raise ActionError(f"{error.filename}: {error.strerror}") from error

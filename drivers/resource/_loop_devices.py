@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Tuple
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
@@ -13,29 +12,29 @@ DELETED = " (deleted)"  # the kernel's suffix for a backing file that was unlink
 
 def is_backed_by(block_device: Path, image: str) -> bool:
     """Tell whether a device, given by its sysfs folder, is a loop device bound to `image`."""
-    bound = text_of(block_device / "loop/backing_file")  # "" if it is not a loop device, or is unbound
-    return _is_file(bound, image, os.path.realpath(image))
+    backing = text_of(block_device / "loop/backing_file")  # "" if it is not a loop device, or is unbound
+    return _is_same_file(backing, image, os.path.realpath(image))
 
 
-def _is_file(bound: str, image: str, real_image: str) -> bool:
-    if bound in (image, real_image):
+def _is_same_file(backing: str, image: str, real_image: str) -> bool:
+    if backing in (image, real_image):
         return True
-    if not bound or bound.endswith(DELETED):
+    if not backing or backing.endswith(DELETED):
         return False  # another file may have that name now
     try:
-        return os.path.samefile(bound, image)  # noqa: PTH121  # text: a node may have many loop devices
+        return os.path.samefile(backing, image)  # noqa: PTH121  # text: a node may have many loop devices
     except OSError:
         return False
 
 
-def devices_of(image: str, sys_path: Path) -> Tuple[str, ...]:
+def loop_devices_of(image: str, sys_path: Path) -> tuple[str, ...]:
     """Return the loop devices bound to a file, such as `/dev/loop0`, in numerical order."""
     block, real_image = f"{sys_path}/block", os.path.realpath(image)
     names = sorted((name for name in names_in(block) if name.startswith("loop")), key=lambda n: (len(n), n))
-    bound = {name: text_of(f"{block}/{name}/loop/backing_file") for name in names}
-    return tuple(f"/dev/{name}" for name in names if _is_file(bound[name], image, real_image))
+    backing = {name: text_of(f"{block}/{name}/loop/backing_file") for name in names}
+    return tuple(f"/dev/{name}" for name in names if _is_same_file(backing[name], image, real_image))
 
 
-def number_of(device: str, sys_path: Path) -> str:
+def loop_number(device: str, sys_path: Path) -> str:
     """Return `major:minor` of a loop device, "" if it is gone."""
     return text_of(sys_path / "block" / device.rpartition("/")[2] / "dev")

@@ -9,7 +9,7 @@ from typing import Optional
 from opensvc_hb.linux.processes import SYSTEM_PATH
 
 
-def installed(program: str, path: Optional[str] = None) -> bool:
+def is_installed(program: str, path: Optional[str] = None) -> bool:
     """Tell whether a program is in `path`, by default in PATH or the system's directories."""
-    everywhere = f"{os.environ.get('PATH', '')}:{SYSTEM_PATH}"
-    return shutil.which(program, path=everywhere if path is None else path) is not None
+    search_path = f"{os.environ.get('PATH', '')}:{SYSTEM_PATH}"
+    return shutil.which(program, path=search_path if path is None else path) is not None

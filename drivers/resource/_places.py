@@ -10,55 +10,55 @@ import contextlib
 import functools
 import os
 from pathlib import Path
-from typing import Callable, Dict, FrozenSet, Iterator, NamedTuple, Optional, Sequence, Tuple
+from typing import Callable, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import Resource, ResourceContext
 from opensvc_hb.linux.mounts import Mount, mounts_at, read_mounts, real_path
 
 
-class Place(NamedTuple):
+class PathMounts(NamedTuple):
     """A resolved path, and the service's file systems that it lies on."""
 
     path: str  # absolute, symbolic links followed as far as they can be
     # the mount points of the service's file systems that the path lies on, the innermost last
-    around: Tuple[str, ...]
-    missing: Tuple[str, ...]  # those of the mount points on which nothing is mounted
+    mount_points: tuple[str, ...]
+    unmounted: tuple[str, ...]  # those of the mount points on which nothing is mounted
 
 
-def place_of(context: ResourceContext, path: str, proc_path: Path = Path("/proc")) -> Place:
+def locate(context: ResourceContext, path: str, proc_path: Path = Path("/proc")) -> PathMounts:
     """Resolve a path, and find the service's file systems that it lies on."""
     mounts = read_mounts(proc_path)
     mount_points = frozenset(mount.mount_point for mount in mounts)
-    followed = real_path(path, mount_points)
-    above = {followed, "/"}
-    above.update(followed[:at] for at, letter in enumerate(followed) if letter == "/")
-    around = sorted(above & _mount_points_of(context.service_resources, mount_points), key=len)
-    missing = tuple(mnt for mnt in around if not mounts_at(mounts, mnt))
-    return Place(followed, tuple(around), missing)
+    resolved = real_path(path, mount_points)
+    ancestors = {resolved, "/"}
+    ancestors.update(resolved[:index] for index, letter in enumerate(resolved) if letter == "/")
+    containing = sorted(ancestors & _mount_points_of(context.service_resources, mount_points), key=len)
+    unmounted = tuple(mnt for mnt in containing if not mounts_at(mounts, mnt))
+    return PathMounts(resolved, tuple(containing), unmounted)
 
 
-def absence(context: ResourceContext, path: str) -> str:
+def file_error(context: ResourceContext, path: str) -> str:
     """Return a message if a file is missing, unless its file system is just not mounted yet."""
-    if Path(path).exists() or place_of(context, path).missing:
+    if Path(path).exists() or locate(context, path).unmounted:
         return ""
     return f"{path} does not exist: copy it to this node, or put it where all nodes see it"
 
 
 @functools.lru_cache(maxsize=1)
 def _mount_points_of(
-    service_resources: Callable[[], Sequence[Resource]], mount_points: FrozenSet[str]
-) -> FrozenSet[str]:
+    service_resources: Callable[[], Sequence[Resource]], mount_points: frozenset[str]
+) -> frozenset[str]:
     """Return the service's resolved mount points; cached, because thousands of resources ask."""
-    places = _RealPaths(mount_points)
-    return frozenset(places.of(mnt) for mnt, _rid in _mounted_on(service_resources()))
+    resolver = _RealPaths(mount_points)
+    return frozenset(resolver.real(mnt) for mnt, _rid in _fs_mounts(service_resources()))
 
 
-def siblings_of(context: ResourceContext, rid: str, mounts: Sequence[Mount]) -> Dict[str, str]:
-    places = _RealPaths(frozenset(mount.mount_point for mount in mounts))
-    return {places.of(mnt): other for mnt, other in _mounted_on(context.service_resources()) if other != rid}
+def other_mnts(context: ResourceContext, rid: str, mounts: Sequence[Mount]) -> dict[str, str]:
+    paths = _RealPaths(frozenset(mount.mount_point for mount in mounts))
+    return {paths.real(mnt): other for mnt, other in _fs_mounts(context.service_resources()) if other != rid}
 
 
-def _mounted_on(resources: Sequence[Resource]) -> Iterator[Tuple[str, str]]:
+def _fs_mounts(resources: Sequence[Resource]) -> Iterator[tuple[str, str]]:
     """Yield the configured mount point and the resource id of each file system."""
     for other in resources:
         if other.group == "fs" and other.options.get("mnt") is not None:
@@ -68,12 +68,12 @@ def _mounted_on(resources: Sequence[Resource]) -> Iterator[Tuple[str, str]]:
 class _RealPaths:
     """Resolves symbolic links with a cache per folder: a service may have a thousand mount points."""
 
-    def __init__(self, mount_points: FrozenSet[str]) -> None:
+    def __init__(self, mount_points: frozenset[str]) -> None:
         self._mount_points = mount_points
-        self._folders: Dict[str, str] = {}
-        self._links: Dict[str, Optional[FrozenSet[str]]] = {}
+        self._folders: dict[str, str] = {}
+        self._links: dict[str, Optional[frozenset[str]]] = {}
 
-    def of(self, path: str) -> str:
+    def real(self, path: str) -> str:
         folder, _, name = path.rpartition("/")
         if name in ("", ".", ".."):
             return real_path(path, self._mount_points)
@@ -85,7 +85,7 @@ class _RealPaths:
         links = self._links_in(self._folders[folder])
         return real if links is not None and name not in links else real_path(path, self._mount_points)
 
-    def _links_in(self, folder: str) -> Optional[FrozenSet[str]]:
+    def _links_in(self, folder: str) -> Optional[frozenset[str]]:
         """Return the symbolic links in a folder; None if it cannot be read."""
         if folder not in self._links:
             self._links[folder] = None
@@ -94,23 +94,23 @@ class _RealPaths:
         return self._links[folder]
 
 
-def not_mounted(context: ResourceContext) -> Tuple[str, ...]:
+def unmounted_points(context: ResourceContext) -> tuple[str, ...]:
     mounts = read_mounts()
-    mounted = (other for other in context.service_resources() if other.group == "fs")
-    wanted = [str(other.options["mnt"]) for other in mounted if "mnt" in other.options]
+    file_systems = (other for other in context.service_resources() if other.group == "fs")
+    wanted = [str(other.options["mnt"]) for other in file_systems if "mnt" in other.options]
     return tuple(mnt for mnt in wanted if not mounts_at(mounts, mnt))
 
 
-def hidden_files(mnt: str) -> str:
+def hidden_files_warning(mnt: str) -> str:
     """Return a warning if a mount hides files of its directory; empty folders do not count."""
     try:
-        found = [each.name for each in os.scandir(mnt) if each.name[0] != "." and not _is_empty(each)]
+        names = [each.name for each in os.scandir(mnt) if each.name[0] != "." and not _is_empty(each)]
     except OSError:
         return ""
-    if not found:
+    if not names:
         return ""
-    what = min(found) + (f" and {len(found) - 1} more" if len(found) > 1 else "")
-    return f"{mnt} hides what lies in the directory itself ({what}): move that away while it is not mounted"
+    files = min(names) + (f" and {len(names) - 1} more" if len(names) > 1 else "")
+    return f"{mnt} hides what lies in the directory itself ({files}): move that away while it is not mounted"
 
 
 def _is_empty(entry: os.DirEntry[str]) -> bool:

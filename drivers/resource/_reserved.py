@@ -6,15 +6,13 @@ Reservations come first, when an array is not assembled yet: the array's own dis
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.agent.resource import ActionError, Resource, Status
 
-ARRAY = "disk.md"
+ARRAY_TYPE = "disk.md"
 SUFFIX = "pr"  # a reservation's name is that of the resource it protects, with this suffix
 
 
-def must_be_reserved(resource: Resource) -> None:
+def require_reservation(resource: Resource) -> None:
     """Raise ActionError if the resource has a reservation and this node does not hold it.
 
     Disks that have appeared since the reservation was started are reserved now. A reservation without disks
@@ -38,7 +36,7 @@ def must_be_reserved(resource: Resource) -> None:
             )
 
 
-def disks_of_arrays(resource: Resource) -> Tuple[str, ...]:
+def disks_of_arrays(resource: Resource) -> tuple[str, ...]:
     """Return the disks of the service's RAID arrays, which may not be assembled yet."""
-    arrays = (other for other in resource.context.service_resources() if other.type_name == ARRAY)
+    arrays = (other for other in resource.context.service_resources() if other.type_name == ARRAY_TYPE)
     return tuple(disk for array in arrays for disk in array.reservable_disks())

@@ -10,15 +10,15 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from typing import Any, Dict, List, Optional, Sequence, Tuple
+from typing import Any, Optional, Sequence
 
 from opensvc_hb.agent import as_started
-from opensvc_hb.agent.drivers import FAULTS
-from opensvc_hb.agent.early_processes import end_users_of_hidden_data, find_strays, note_idle, would_hide
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.early_processes import find_strays, hidden_files_error, kill_hidden_data_users, set_idle
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.agent.marking import now_by
-from opensvc_hb.agent.one_resource import Hand, StoppedError
+from opensvc_hb.agent.marking import set_verb
+from opensvc_hb.agent.one_resource import ActionAbortedError, ResourceStep
 from opensvc_hb.agent.progress import Progress
 from opensvc_hb.agent.sequences import (
     SEQUENCES,
@@ -31,7 +31,7 @@ from opensvc_hb.agent.sequences import (
     order_for,
 )
 from opensvc_hb.agent.service_file.service import RESERVATIONS, Service, ServiceResource
-from opensvc_hb.agent.status.parallel import answer_all
+from opensvc_hb.agent.status.parallel import run_forked
 from opensvc_hb.errors import NEEDS_A_PERSON
 from opensvc_hb.linux import lasting_mark, started_mark
 from opensvc_hb.linux.processes import boottime
@@ -46,7 +46,7 @@ APP_STOP_ERRORS = (
 )
 
 
-class Acting:
+class ActionExecutor:
     """One action under the service's lock."""
 
     def __init__(
@@ -60,26 +60,26 @@ class Acting:
         limits = {
             verb: float(service.defaults[f"{verb}_timeout"]) for verb in (START, STOP) if options.by_hand
         }
-        self._hand = Hand(log, options.dry_run, options.force, set(), set(), limits)
+        self._step = ResourceStep(log, options.dry_run, options.force, set(), set(), limits)
         self._strays: Sequence[ServiceResource] = ()
         # The resources that a start is about to bring up, if the service does not run here.
         self._idle: Sequence[ServiceResource] = ()
         # The cached results of `_steps`.
-        self._known_steps: Dict[Tuple[str, str, str], List[Sequence[ServiceResource]]] = {}
+        self._step_cache: dict[tuple[str, str, str], list[Sequence[ServiceResource]]] = {}
         self._kinds = {kind for m in service.members for kind in (m.group, m.resource.type_name)}
 
-    def nobody_objects(self, action: str) -> bool:
+    def passes_prechecks(self, action: str) -> bool:
         """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
         members = [member for step in self._start_steps for member in step]
         for member in members if action in VETOED_ACTIONS else ():
-            reason = self._hand.veto(member)
+            reason = self._step.veto(member)
             if reason is not None:
                 member.resource.context.error(reason)
                 self.log.error(f"start aborted due to resource {member.rid} conflict")
                 return False
         return True
 
-    def look(self, action: str) -> None:
+    def probe_before_start(self, action: str) -> None:
         """Before a start, probe the first resource, and find applications that are already running.
 
         Later resources are not probed, because they may be on a file system that is not mounted yet.
@@ -89,31 +89,31 @@ class Acting:
         first = next(iter(self._start_steps), ())
         triggers = ("pre_start", "blocking_pre_start")
         if len(first) == 1 and not any(name in first[0].triggers for name in triggers):
-            with self.progress.working(f"{first[0].rid} start"):
-                self._hand.look_ahead(first[0])
-        if not started_mark.is_marked(self.loader.root, self.service.name):
+            with self.progress.step(f"{first[0].rid} start"):
+                self._step.probe_before_start(first[0])
+        if not started_mark.is_started(self.loader.root, self.service.name):
             self._idle = [member for step in self._start_steps for member in step]
-            was_killed = started_mark.has_ended(self.loader.root, self.service.name)
+            was_killed = started_mark.was_killed_by_guardian(self.loader.root, self.service.name)
             self._strays = find_strays(self._idle, was_killed)
 
     def complete(self, action: str) -> int:
         try:
-            return self.do(action)
+            return self.run(action)
         except OSError as error:  # not from a resource: each resource's errors are caught separately
-            self.log.error(f"'{action}' not completed: {reason_of(error)}")
+            self.log.error(f"'{action}' not completed: {os_error_text(error)}")
             return 1
         finally:
             for member in self.service.members:
-                with contextlib.suppress(*FAULTS):  # a driver's error: the action is otherwise done
+                with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error: the action is otherwise done
                     member.resource.clear_up()
 
-    def do(self, action: str) -> int:
+    def run(self, action: str) -> int:
         if action == "boot":
             return self._boot()
         if action == "shutdown":
-            self._hand = self._hand._replace(forced=True)
+            self._step = self._step._replace(forced=True)
         for verb, groups in SEQUENCES[action]:
-            if not self._sequence(action, verb, groups):
+            if not self._run_sequence(action, verb, groups):
                 needs_person = any(member.resource.needs_person for member in self.service.members)
                 return NEEDS_A_PERSON if needs_person else 1
         return 0
@@ -121,240 +121,240 @@ class Acting:
     def _boot(self) -> int:
         """Start the service on an autostart node without hb; otherwise start only standby resources."""
         if self.service.node not in [name.lower() for name in self.service.autostart_nodes]:
-            return self.do("startstandby")
+            return self.run("startstandby")
         if self.service.of_group("hb") or may_list(services_path(self.loader.root), self.service.name):
             self.log.warning("cluster nodes should not be in autostart_nodes for HA configuration")
-            return self.do("startstandby")
+            return self.run("startstandby")
         status = 1
-        if self.nobody_objects("start"):
-            self.look("start")
-            status = self.do("start")
+        if self.passes_prechecks("start"):
+            self.probe_before_start("start")
+            status = self.run("start")
         if status != 0:
             self.log.error("start failed. try to start standby")
-            self.do("startstandby")
+            self.run("startstandby")
         return status
 
-    def _sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
-        run: List[ServiceResource] = []
-        whole = not self.options.dry_run and self.options.is_whole and groups in (START_ORDER, STOP_ORDER)
-        begins = whole and verb == START and action != "startstandby"
-        if verb == START and self._is_left():  # false at a takeover: no resource is here yet
-            members = [one for group in self._present(groups) for one in self._selected(action, verb, group)]
-            refusal = would_hide(members, self.loader.started_otherwise(self.service.name))
+    def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
+        activated: list[ServiceResource] = []
+        full = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
+        is_full_start = full and verb == START and action != "startstandby"
+        if verb == START and self._has_remains():  # false at a takeover: no resource is here yet
+            members = [res for group in self._groups(groups) for res in self._selected(action, verb, group)]
+            refusal = hidden_files_error(members, self.loader.started_version(self.service.name))
             if refusal:
                 self.log.error(refusal)
                 return False
-        if begins and not self._strays:
+        if is_full_start and not self._strays:
             rids = [member.rid for member in self.service.members]
-            lasting_mark.forget(str(self.loader.root.run), self.service.name, rids, unless=self._is_left)
-        now_by(verb)
-        if whole and self.options.at_once:  # an adopted service too: only a good stop clears the flag
-            started_mark.set_mark(self.loader.root, self.service.name)
-        if begins:
+            lasting_mark.forget(str(self.loader.root.run), self.service.name, rids, unless=self._has_remains)
+        set_verb(verb)
+        if full and self.options.at_once:  # an adopted service too: only a good stop clears the flag
+            started_mark.set_started(self.loader.root, self.service.name)
+        if is_full_start:
             # These come first, because a start that is killed half way may have left something running.
-            started_mark.set_mark(self.loader.root, self.service.name)
-            as_started.keep(self.loader.root, self.service.name, self.service.path)
+            started_mark.set_started(self.loader.root, self.service.name)
+            as_started.save(self.loader.root, self.service.name, self.service.path)
         try:
             if verb == START and not self.options.dry_run:
-                self._end_strays()
-            self._hand = self._hand._replace(stop_by=self._stop_by(action))
-            for group in self._present(groups):
-                self._group(action, verb, group, run)
-        except StoppedError:
+                self._stop_strays()
+            self._step = self._step._replace(stop_by=self._stop_deadline(action))
+            for group in self._groups(groups):
+                self._run_group(action, verb, group, activated)
+        except ActionAbortedError:
             self.log.error(f"'{action}' action stopped on execution error")
-            if verb == START and self._roll_back(run) and whole and action != "startstandby":
-                started_mark.remove_mark(self.loader.root, self.service.name)
-                as_started.forget(self.loader.root, self.service.name)
+            if verb == START and self._roll_back(activated) and full and action != "startstandby":
+                started_mark.clear_started(self.loader.root, self.service.name)
+                as_started.discard(self.loader.root, self.service.name)
             return False
-        if verb == STOP and self._hand.unstopped:
-            self.log.error(f"not stopped: {', '.join(sorted(self._hand.unstopped))}")
+        if verb == STOP and self._step.unstopped:
+            self.log.error(f"not stopped: {', '.join(sorted(self._step.unstopped))}")
             return False
-        if whole and verb == STOP:
-            started_mark.remove_mark(self.loader.root, self.service.name)
+        if full and verb == STOP:
+            started_mark.clear_started(self.loader.root, self.service.name)
         return True
 
-    def _is_left(self) -> bool:
+    def _has_remains(self) -> bool:
         """Tell whether an earlier start may have left something here."""
-        return started_mark.is_marked(self.loader.root, self.service.name)
+        return started_mark.is_started(self.loader.root, self.service.name)
 
-    def _end_strays(self) -> None:
+    def _stop_strays(self) -> None:
         """Stop applications that were running before their data are mounted, so they start again."""
         strays, self._strays = self._strays, ()
-        end_users_of_hidden_data(self._idle)
+        kill_hidden_data_users(self._idle)
         if strays:
-            now_by(STOP)
-            self._hand = self._hand._replace(stop_by=None)  # a stray's data need no saving
+            set_verb(STOP)
+            self._step = self._step._replace(stop_by=None)  # a stray's data need no saving
             for member in strays:
                 member.resource.context.warning(
                     "it runs already, and the data of the service are not here: it is started again"
                 )
                 self._act_on(STOP, [member], [])
-            now_by(START)
-            note_idle(strays)
+            set_verb(START)
+            set_idle(strays)
 
-    def _stop_by(self, action: str) -> Optional[float]:
+    def _stop_deadline(self, action: str) -> Optional[float]:
         """Return the deadline for stopped programs to exit; None if they get only a moment."""
         if self.options.at_once:
             return None
         limit = "start_timeout" if action == START else "stop_timeout"
         return boottime() + min(STOP_SHARE * float(self.service.defaults[limit]), self.options.stop_within_s)
 
-    def _group(self, action: str, verb: str, group: str, run: List[ServiceResource]) -> None:
+    def _run_group(self, action: str, verb: str, group: str, activated: list[ServiceResource]) -> None:
         """Act on a family, set by set in alphanumeric order, reversed for a stop.
 
         If a launcher fails to stop, the remaining resources are still stopped.
         """
-        go_on = group == "app" and verb == STOP
+        ignore_errors = group == "app" and verb == STOP
         failed = False
         for members in self._steps(action, verb, group):
             try:
-                self._act_on(verb, members, run)
-            except StoppedError:
-                if not go_on:
+                self._act_on(verb, members, activated)
+            except ActionAbortedError:
+                if not ignore_errors:
                     raise
                 failed = True
         if failed:
             self.log.error(APP_STOP_ERRORS)
 
     @functools.cached_property
-    def _start_steps(self) -> List[Sequence[ServiceResource]]:
-        return [step for group in self._present(START_ORDER) for step in self._steps("start", START, group)]
+    def _start_steps(self) -> list[Sequence[ServiceResource]]:
+        return [step for group in self._groups(START_ORDER) for step in self._steps("start", START, group)]
 
-    def _steps(self, action: str, verb: str, group: str) -> List[Sequence[ServiceResource]]:
+    def _steps(self, action: str, verb: str, group: str) -> list[Sequence[ServiceResource]]:
         """Return a family's resources as ordered steps; the resources of one step run concurrently."""
-        steps = self._known_steps.get((action, verb, group))
+        steps = self._step_cache.get((action, verb, group))
         if steps is None:
-            steps = self._known_steps[action, verb, group] = []
+            steps = self._step_cache[action, verb, group] = []
             members = self._selected(action, verb, group)
             for name in sorted({member.set_name for member in members}, reverse=verb == STOP):
-                in_set = in_order([m for m in members if m.set_name == name], verb)
+                in_set = sorted_for([m for m in members if m.set_name == name], verb)
                 # reserve in order, so that competing nodes collide on the first disk and do not get one each
-                together = name in self.service.parallel_sets and name != RESERVATIONS
-                steps.extend([in_set] if together else _rows_of(in_set, verb))
+                is_parallel = name in self.service.parallel_sets and name != RESERVATIONS
+                steps.extend([in_set] if is_parallel else _batches(in_set, verb))
         return steps
 
-    def _act_on(self, verb: str, members: Sequence[ServiceResource], run: List[ServiceResource]) -> None:
+    def _act_on(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
         if len(members) > 1 and not self.options.dry_run:
             is_set = members[0].set_name in self.service.parallel_sets
-            with self.progress.working(f"{members[0].set_name} {verb}"):
-                (self._parallel_set if is_set else self._row)(verb, members, run)
+            with self.progress.step(f"{members[0].set_name} {verb}"):
+                (self._run_parallel if is_set else self._batch)(verb, members, acted)
             return
         for member in members:
-            with self.progress.working(f"{member.rid} {verb}"):
-                self._hand.act(verb, member, run)
+            with self.progress.step(f"{member.rid} {verb}"):
+                self._step.act(verb, member, acted)
 
-    def _present(self, groups: Sequence[str]) -> List[str]:
+    def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
         return [group for group in order_for(groups, self._kinds) if group in self._kinds]
 
-    def _selected(self, action: str, verb: str, group: str) -> List[ServiceResource]:
+    def _selected(self, action: str, verb: str, group: str) -> list[ServiceResource]:
         rids, tags = self.options.rids, self.options.tags
         return [
             member
             for member in self.service.members
-            if _is_of(member, group)
+            if _belongs_to(member, group)
             and not member.disable
-            and not (member.former and verb == START)
+            and not (member.removed and verb == START)
             and (not rids or any(member.is_named(rid) for rid in rids))
             and (not tags or any(tag in member.tags for tag in tags))
             and (action != "startstandby" or member.standby)
             and "noaction" not in member.tags
         ]
 
-    def _row(self, verb: str, members: Sequence[ServiceResource], run: List[ServiceResource]) -> None:
+    def _batch(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
         """Begin all resources, then wait for each; a failure is raised after all have finished."""
         for member in members:
-            self._hand.begin(member)
+            self._step.begin(member)
         failed = False
         for member in members:
             try:
-                self._hand.act(verb, member, run)
-            except StoppedError:
+                self._step.act(verb, member, acted)
+            except ActionAbortedError:
                 failed = True
         if failed:
-            raise StoppedError
+            raise ActionAbortedError
 
-    def _parallel_set(
-        self, verb: str, members: Sequence[ServiceResource], run: List[ServiceResource]
+    def _run_parallel(
+        self, verb: str, members: Sequence[ServiceResource], activated: list[ServiceResource]
     ) -> None:
         """Act on all resources in parallel child processes; a failure is raised after all have ended."""
 
-        def act(member: ServiceResource) -> Tuple[bool, bool, bool]:
+        def act(member: ServiceResource) -> tuple[bool, bool, bool]:
             """Return whether the resource has failed, was activated, and is left unstopped."""
-            mine: List[ServiceResource] = []
+            started: list[ServiceResource] = []
             try:
-                self._hand.act(verb, member, mine)
-            except StoppedError:
-                return True, bool(mine), verb == STOP
-            return False, bool(mine), member.rid in self._hand.unstopped
+                self._step.act(verb, member, started)
+            except ActionAbortedError:
+                return True, bool(started), verb == STOP
+            return False, bool(started), member.rid in self._step.unstopped
 
-        def told(index: int, pid: int) -> None:
+        def log(index: int, pid: int) -> None:
             members[index].resource.context.info(f"action {verb} started in child process {pid}")
 
         try:
-            answers = answer_all([functools.partial(act, each) for each in members], None, len(members), told)
+            results = run_forked([functools.partial(act, each) for each in members], None, len(members), log)
         except OSError as error:
-            self.log.error(reason_of(error))
-            raise StoppedError from None
+            self.log.error(os_error_text(error))
+            raise ActionAbortedError from None
         failed = False
-        for member, answer in zip(members, answers):
-            if answer.problem:
-                member.resource.context.error(answer.problem)
-                self.log.trace(answer.trace or answer.problem)
-            has_failed, is_activated, is_unstopped = answer.value or (
+        for member, result in zip(members, results):
+            if result.problem:
+                member.resource.context.error(result.problem)
+                self.log.trace(result.trace or result.problem)
+            has_failed, is_activated, is_unstopped = result.value or (
                 not member.optional,
                 False,
                 verb == STOP,
             )
             failed = failed or has_failed
             if is_activated:
-                run.append(member)
+                activated.append(member)
             if is_unstopped:
-                self._hand.unstopped.add(member.rid)
+                self._step.unstopped.add(member.rid)
         if failed:
-            raise StoppedError
+            raise ActionAbortedError
 
-    def _roll_back(self, run: List[ServiceResource]) -> bool:
+    def _roll_back(self, activated: list[ServiceResource]) -> bool:
         """Stop the resources that this run started, in reverse order; tell whether nothing is left."""
-        if not run:
+        if not activated:
             self.log.info("skip rollback start: no resource activated")
             return True
         if self.options.disable_rollback:
             self.log.info("skip rollback start: as instructed by --disable-rollback")
             return False
-        self.log.info(f"trying to rollback start on {', '.join(member.rid for member in run)}")
-        for member in reversed(run):
-            with contextlib.suppress(StoppedError):
-                self._hand.act(STOP, member, [])
-            if member.rid in self._hand.unstopped:
+        self.log.info(f"trying to rollback start on {', '.join(member.rid for member in activated)}")
+        for member in reversed(activated):
+            with contextlib.suppress(ActionAbortedError):
+                self._step.act(STOP, member, [])
+            if member.rid in self._step.unstopped:
                 self.log.error(f"rollback of {member.rid} failed: it may be left up")
-        return not self._hand.unstopped
+        return not self._step.unstopped
 
 
-def _rows_of(members: Sequence[ServiceResource], verb: str) -> List[Sequence[ServiceResource]]:
+def _batches(members: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:
     """Group consecutive resources that are independent of each other, so they start concurrently.
 
     A resource with triggers stays alone, because its triggers may depend on the preceding resources.
     """
-    rows: List[Sequence[ServiceResource]] = []
-    grounds: List[str] = []
+    batches: list[Sequence[ServiceResource]] = []
+    folders: list[str] = []
     for member in members:
-        ground = "" if verb == STOP or member.triggers else member.resource.ground()
-        if ground and rows and grounds and not any(f"{ground}/".startswith(f"{g}/") for g in grounds):
-            rows[-1] = [*rows[-1], member]
+        folder = "" if verb == STOP or member.triggers else member.resource.ground()
+        if folder and batches and folders and not any(f"{folder}/".startswith(f"{g}/") for g in folders):
+            batches[-1] = [*batches[-1], member]
         else:
-            rows.append([member])
-            grounds = []
-        grounds += [ground] if ground else []
-    return rows
+            batches.append([member])
+            folders = []
+        folders += [folder] if folder else []
+    return batches
 
 
-def _is_of(member: ServiceResource, group: str) -> bool:
+def _belongs_to(member: ServiceResource, group: str) -> bool:
     type_name = member.resource.type_name
     return type_name == group or (member.group == group and type_name != RESERVATIONS)
 
 
-def in_order(members: Sequence[ServiceResource], verb: str) -> List[ServiceResource]:
+def sorted_for(members: Sequence[ServiceResource], verb: str) -> list[ServiceResource]:
     """Sort the resources of one set, given in display order, for a start or a stop.
 
     A stop reverses the order, but launchers follow their own stop number. Resources that the file no longer
@@ -363,13 +363,13 @@ def in_order(members: Sequence[ServiceResource], verb: str) -> List[ServiceResou
     if verb == START:
         return list(members)
     backwards = list(reversed(members))
-    keys: List[Any] = [member.resource.stop_sort_key for member in backwards]
+    keys: list[Any] = [member.resource.stop_sort_key for member in backwards]
     if None in keys:
         return backwards
     return [member for _, member in sorted(zip(keys, backwards), key=lambda pair: pair[0])]
 
 
-def reason_of(error: OSError) -> str:
+def os_error_text(error: OSError) -> str:
     """Return an error's text, which begins with the file that it is about."""
     reason = error.strerror or str(error)
     return reason if error.filename is None else f"{error.filename}: {reason}"

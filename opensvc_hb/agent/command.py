@@ -7,10 +7,10 @@ names the program, never its arguments: passwords may be among them.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Callable, Dict, Mapping, Optional, Sequence
+from typing import TYPE_CHECKING, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.linux.limited import hear_out
+from opensvc_hb.linux.limited import communicate
 from opensvc_hb.linux.processes import SYSTEM_PATH
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ class TimedOutError(ActionError):
     """A tool did not end in its time and was killed."""
 
 
-def tool_environment(base: Mapping[str, str], added: Optional[Mapping[str, str]] = None) -> Dict[str, str]:
+def tool_environment(base: Mapping[str, str], added: Optional[Mapping[str, str]] = None) -> dict[str, str]:
     """Return the environment of a tool: C locale, and the system's folders in PATH."""
     path = base.get("PATH") or SYSTEM_PATH
     missing = [folder for folder in SYSTEM_PATH.split(":") if folder not in path.split(":")]
@@ -53,14 +53,14 @@ def begin(
         raise ActionError(f"{argv[0]}: command not found") from None
     except OSError as error:
         raise ActionError(f"{argv[0]}: {error.strerror}") from None
-    return lambda: _end_of(process, argv, timeout_s)
+    return lambda: _wait_result(process, argv, timeout_s)
 
 
-def _end_of(process: subprocess.Popen[bytes], argv: Sequence[str], timeout_s: float) -> CommandResult:
+def _wait_result(process: subprocess.Popen[bytes], argv: Sequence[str], timeout_s: float) -> CommandResult:
     import subprocess
 
     try:
-        output, errors = hear_out(process, timeout_s)
+        output, errors = communicate(process, timeout_s)
     except subprocess.TimeoutExpired:
         raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
     return CommandResult(argv=tuple(argv), status=process.returncode, stdout=output, stderr=errors)

@@ -21,15 +21,15 @@ from fnmatch import fnmatch
 from functools import cache, lru_cache, partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, Callable, Dict, Iterable, Iterator, List, Sequence, Tuple
+from typing import Any, Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.agent.command import run
-from opensvc_hb.agent.drivers import FAULTS, fault_text
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
 from opensvc_hb.agent.holdings import within_limit
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.local_data import listed_paths, own_pids, paths_in, warnings_of
+from opensvc_hb.agent.local_data import listed_paths, local_data_warnings, own_pids, paths_in
 from opensvc_hb.agent.resource import ActionError, Fact
-from opensvc_hb.agent.script_services import foreign_line
+from opensvc_hb.agent.script_services import script_line
 from opensvc_hb.linux.containers import Containers
 from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.systemd_unit import paths_of_unit
@@ -56,7 +56,7 @@ def _content(*paths: str) -> bytes:
 
 
 @cache
-def _package(path: str) -> Tuple[str, List[str]]:
+def _package(path: str) -> tuple[str, list[str]]:
     """Return the name and version of the package that has installed a file, and its configuration files."""
     real, text = os.path.realpath(path), ""
     if re.match("/(opt|usr/(?!local/))", real) and Path("/var/lib/dpkg/status").exists():
@@ -74,7 +74,7 @@ def _image(engine: str, name: str) -> str:
 
 
 # By kind: the probe, and the fix. If the object is missing, the probe's result is false, or a KeyError.
-KINDS: Dict[str, Tuple[Callable[[str], object], str]] = {
+KINDS: dict[str, tuple[Callable[[str], object], str]] = {
     "file": (_content, "copy it from {owner}"),
     "directory": (os.path.isdir, "copy it from {owner}"),
     "unit": (lambda it: _content(*paths_of_unit(it, with_ours=False)), "compare `systemctl cat {name}`"),
@@ -110,7 +110,7 @@ def prerequisites(unit: str) -> Iterator[Fact]:
             yield Fact(key.lower(), file.last(key), must_exist=True)
 
 
-def _of_unit(unit: str, running: Iterable[str]) -> List[Fact]:
+def _of_unit(unit: str, running: Iterable[str]) -> list[Fact]:
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
     found, files = [Fact("unit", unit), *prerequisites(unit)], paths_of_unit(unit)[:1]
     paths = (*files, *running, *(it.name for it in found if it.kind == "program"))
@@ -119,25 +119,25 @@ def _of_unit(unit: str, running: Iterable[str]) -> List[Fact]:
 
 
 @lru_cache(maxsize=1)
-def _listening_ports() -> List[str]:
+def _listening_ports() -> list[str]:
     text = text_of("/proc/net/tcp") + text_of("/proc/net/tcp6")
     return [str(int(port, 16)) for port in set(re.findall(r":(\w{4}) 0+:0000 0A ", text))]
 
 
-def guess_config_paths(units: Sequence[str], pids: Sequence[int]) -> List[str]:
+def guess_config_paths(units: Sequence[str], pids: Sequence[int]) -> list[str]:
     """Return the places in /etc that are named like a unit, or that the command line of a process names."""
     named = (path for pid in pids for path in re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid))))
     found = {str(it if len(it.parts) < 5 else it.parent) for it in map(Path, named) if it.is_file()}
     return sorted(found.union(filter(os.path.isdir, (f"/etc/{it.rpartition('.')[0]}" for it in units))))
 
 
-def _files_in(path: str) -> List[str]:
+def _files_in(path: str) -> list[str]:
     """Return the first files of a tree, without backup copies and the keys that each node generates."""
     found = (f"{folder}/{name}" for folder, _, names in os.walk(path) for name in names)
     return list(islice((it for it in found if not _NOT_COMPARED.search(os.path.realpath(it))), FILES_MAX))
 
 
-def _owners(top: Path, users: List[int], has_containers: bool) -> Iterator[Fact]:
+def _owners(top: Path, users: list[int], has_containers: bool) -> Iterator[Fact]:
     """Yield the owners of the first files of a file system. In a container, numbers have other names."""
     for path in islice(paths := [top], FILES_MAX):  # the list grows, level by level
         with contextlib.suppress(FileNotFoundError, KeyError):  # a number without a name is equal everywhere
@@ -151,24 +151,24 @@ def _owners(top: Path, users: List[int], has_containers: bool) -> Iterator[Fact]
                 yield Fact("gid of", grp.getgrgid(info.st_gid).gr_name)
 
 
-def compare_round(loader: Loader, is_embedded: bool) -> Dict[str, Any]:
+def compare_round(loader: Loader, is_embedded: bool) -> dict[str, Any]:
     """Do the tasks that the daemon has left in a file. A service that hangs has no result."""
     tasks, held, key = json.loads((loader.root.run / "hb.comparison").read_text())
-    done: Dict[str, Any] = {"running": {}, "described": {}, "local": []}
+    done: dict[str, Any] = {"running": {}, "described": {}, "local": []}
 
     def work(part: str, name: str) -> Any:
         holdings = [Holding(HoldingKind(kind), each) for kind, each in held.get(name, ())]
         try:
-            if foreign_line(loader.root, name) is not None:
+            if script_line(loader.root, name) is not None:
                 return {}  # no file says what a service of scripts only needs
             comparison = _Comparison(loader, name, holdings, is_embedded, bytes.fromhex(key))
             if part == "described":
                 owner, rows = tasks[part][name]  # in place of the rows there may be a warning
                 return rows if isinstance(rows, dict) else comparison.compare(owner, rows)
-            texts = warnings_of(loader.root, comparison.reading, holdings, comparison.section)
+            texts = local_data_warnings(loader.root, comparison.reading, holdings, comparison.section)
             done["local"] += [(name, text) for text in texts]
             return comparison.describe()
-        except FAULTS as error:  # the driver boundary
+        except DRIVER_ERRORS as error:  # the driver boundary
             why = error if isinstance(error, ActionError) else fault_text(error)
             return {"warnings": f"the nodes were not compared: {loader.node}: {why}"}
 
@@ -182,7 +182,7 @@ class _Comparison:
     """One service on this node; `key` keeps others from guessing a file's content by its digest."""
 
     def __init__(self, loader: Loader, name: str, held: Sequence[Holding], is_ours: bool, key: bytes) -> None:
-        self._loader, self._held, self._key, self.reading = loader, held, key, loader.reading(name)
+        self._loader, self._held, self._key, self.reading = loader, held, key, loader.resolved(name)
         self.section = "DEFAULT" if is_ours else "env"
         members = loader.service(name).members if is_ours else ()
         self._resources = [it.resource for it in members if not (it.disable or it.optional)]
@@ -204,8 +204,8 @@ class _Comparison:
             return f"#{hashlib.blake2b(value, key=self._key, digest_size=8).hexdigest()}"
         return "present" if value is True else str(value or "")[:200]
 
-    def _of_holdings(self) -> Iterator[Tuple[str, Fact]]:
-        found = Containers([it for it in self._held if it.kind in CONTAINER_KINDS], run).found()
+    def _of_holdings(self) -> Iterator[tuple[str, Fact]]:
+        found = Containers([it for it in self._held if it.kind in CONTAINER_KINDS], run).existing()
         units, pids = units_of(self._held), own_pids(self._loader.root, self.reading.svcname, self._held)
         statuses = {pid: text_of(f"/proc/{pid}/status") for pid in pids}
         pids = [pid for pid in pids if not re.search(r"\nNSpid:\s+\d+\t", statuses[pid])]  # in no container
@@ -227,14 +227,14 @@ class _Comparison:
         yield from (("drill", Fact(port, address, "")) for address in addresses for port in ports)
         yield from ((path, Fact("file", path)) for path in self._scripts)
 
-    def describe(self) -> List[Any]:
+    def describe(self) -> list[Any]:
         """Return the facts, each after its origin; of two facts about one object, the stricter one counts."""
         found = sorted(self._of_holdings(), key=lambda each: each[1][4:])
         facts = {fact[:2]: (origin, fact) for origin, fact in found if self._is_compared(fact.name)}
         rows = (*facts.values(), *((key[0], fact) for key, fact in self._of_drivers.items()))
         return sorted([origin, *fact._replace(value=self._value(fact))] for origin, fact in rows)
 
-    def _differences(self, owner: str, rows: Sequence[Any]) -> Iterator[Tuple[bool, str, str]]:
+    def _differences(self, owner: str, rows: Sequence[Any]) -> Iterator[tuple[bool, str, str]]:
         """Yield each difference: whether it makes a start fail, the name that accepts it, and its text."""
         origins = {"", *units_of(self._held), *self._scripts, *(it.rid for it in self._resources)}
         local = {it for row in rows if row[1] == "settings in" for it in _files_in(row[2])}
@@ -252,7 +252,7 @@ class _Comparison:
                 fails = there and not is_larger and (fact.must_match or (fact.must_exist and not here))
                 yield from [(bool(fails), name, f"{kind} {name} {how}: {fact.fix or fix}")] * (here != there)
 
-    def compare(self, owner: str, rows: Sequence[Any]) -> Dict[str, str]:
+    def compare(self, owner: str, rows: Sequence[Any]) -> dict[str, str]:
         """Return an error for the differences that make a start fail here, and a warning for the others."""
         found, node, texts = list(self._differences(owner, rows)), self._loader.node, {}
         if errors := [text for fails, _, text in found if fails]:

@@ -8,13 +8,13 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
 
 VERSION = 1
-ANSWER_S = 5.0  # how long a status waits for the daemon
+REPLY_S = 5.0  # how long a status waits for the daemon
 
 # A function that sends one request to the daemon, and returns the reply as `ask_daemon` does.
-Ask = Callable[[Mapping[str, Any]], Mapping[str, Any]]
+Send = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 
-def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = ANSWER_S) -> Mapping[str, Any]:
+def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = REPLY_S) -> Mapping[str, Any]:
     """Send a request; without a daemon, return `{"ok": False, "running": False, "error": TEXT}`."""
     if not root.socket.exists():
         return {"ok": False, "running": False, "error": f"{root.socket} does not exist"}
@@ -29,6 +29,6 @@ def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = ANSWER
 
 def compare_nodes(root: Root) -> Mapping[str, Any]:
     """Have the daemons compare the nodes now; a comparison that is missing becomes a warning."""
-    found = ask_daemon(root, {"request": "compare"}, 6 * ANSWER_S)
+    found = ask_daemon(root, {"request": "compare"}, 6 * REPLY_S)
     failed = [("the nodes were not compared", "", found["error"])] if found.get("running") else []
     return {**found, "warnings": [*found.get("warnings", ()), *found.get("unknown", ()), *failed]}

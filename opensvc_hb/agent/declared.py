@@ -12,13 +12,13 @@ import json
 import os
 import time
 from dataclasses import dataclass
-from typing import Any, Optional, Tuple
+from typing import Any, Optional
 
 from opensvc_hb.agent.service_file.keywords import Keyword
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
 from opensvc_hb.agent.service_file.sections import DEFAULT_KEYWORDS, RESOURCE_KEYWORDS
 from opensvc_hb.core.config import Service
-from opensvc_hb.core.messages import FILE_MARK_CHARS
+from opensvc_hb.core.messages import FILE_DIGEST_CHARS
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.ini import DEFAULT
 from opensvc_hb.ownership import Holding
@@ -36,7 +36,7 @@ _BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_K
 class Declaration(Service):
     """A heartbeat service and the objects it holds while running; none are listed if its file is invalid."""
 
-    holds: Tuple[Holding, ...] = ()
+    holds: tuple[Holding, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -49,101 +49,101 @@ class Declarations:
     file is bad: its start is refused by the agent, but it is not forgotten while it runs.
     """
 
-    services: Tuple[Declaration, ...]
-    errors: Tuple[str, ...]
-    disabled: Tuple[str, ...] = ()
+    services: tuple[Declaration, ...]
+    errors: tuple[str, ...]
+    disabled: tuple[str, ...] = ()
 
 
-def declared(reading: ResolvedConfig) -> Optional[Declaration]:
+def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
     """Return the heartbeat's settings, even if a timeout is invalid; None if no hb drives it here."""
-    if reading.node not in reading.nodes:
+    if config.node not in config.nodes:
         return None
-    for section in reading.file.sections:
-        if section.partition("#")[0] == "hb" and _drives(reading, section):
-            limits_s, wrong = [], ""
+    for section in config.file.sections:
+        if section.partition("#")[0] == "hb" and _is_active(config, section):
+            limits_s, first_error = [], ""
             for keyword in ("start_timeout", "stop_timeout"):
                 try:
-                    limits_s.append(limit_s(reading, keyword))
+                    limits_s.append(limit_s(config, keyword))
                 except ConfigurationError as error:
                     limits_s.append(float(_BY_NAME[keyword].default))
-                    wrong = wrong or str(error)
+                    first_error = first_error or str(error)
             return Declaration(
-                str(_value(reading, section, _NAME) or reading.svcname),
-                reading.svcname,
-                reading.nodes,
+                str(_value(config, section, _NAME) or config.svcname),
+                config.svcname,
+                config.nodes,
                 limits_s[0],
                 limits_s[1],
-                obstacle=wrong,
-                file=file_mark(reading),
-                file_at=written_at(reading),
+                obstacle=first_error,
+                file=file_digest(config),
+                file_at=written_at(config),
             )
     return None
 
 
-def file_mark(reading: ResolvedConfig) -> str:
+def file_digest(config: ResolvedConfig) -> str:
     """Return a short digest of the file's settings, for comparing the file between nodes."""
-    said = [
+    settings = [
         [name, [[e.key, e.value] for e in entries.values() if (name, e.key) != (DEFAULT, "id")]]
-        for name, entries in reading.file.sections.items()
+        for name, entries in config.file.sections.items()
     ]
-    text = json.dumps(said)
-    digest = hashlib.blake2b(text.encode("utf-8", "replace"), digest_size=FILE_MARK_CHARS).digest()
-    return base64.urlsafe_b64encode(digest)[:FILE_MARK_CHARS].decode()
+    text = json.dumps(settings)
+    digest = hashlib.blake2b(text.encode("utf-8", "replace"), digest_size=FILE_DIGEST_CHARS).digest()
+    return base64.urlsafe_b64encode(digest)[:FILE_DIGEST_CHARS].decode()
 
 
-def written_at(reading: ResolvedConfig) -> int:
+def written_at(config: ResolvedConfig) -> int:
     """Return when a service's file was written; 0 if that was a month ago or more."""
     try:
-        at = int(os.stat(reading.file.path).st_mtime)  # noqa: PTH116  # text
+        mtime = int(os.stat(config.file.path).st_mtime)  # noqa: PTH116  # text
     except OSError:
         return 0
-    return at if at > time.time() - _A_MONTH_S else 0
+    return mtime if mtime > time.time() - _A_MONTH_S else 0
 
 
-def is_disabled(reading: ResolvedConfig) -> bool:
+def is_disabled(conf: ResolvedConfig) -> bool:
     """Tell whether a file has an hb section of our type, and disables it here or everywhere."""
-    hb = [section for section in reading.file.sections if section.partition("#")[0] == "hb"]
-    ours = [section for section in hb if str(_value(reading, section, _TYPE) or "").lower() == HEARTBEAT_TYPE]
-    return bool(ours) and reading.node in reading.nodes and not any(_drives(reading, s) for s in ours)
+    hb = [section for section in conf.file.sections if section.partition("#")[0] == "hb"]
+    openha = [section for section in hb if str(_value(conf, section, _TYPE) or "").lower() == HEARTBEAT_TYPE]
+    return bool(openha) and conf.node in conf.nodes and not any(_is_active(conf, s) for s in openha)
 
 
-def _drives(reading: ResolvedConfig, section: str) -> bool:
-    if str(_value(reading, section, _TYPE) or "").lower() != HEARTBEAT_TYPE:
+def _is_active(config: ResolvedConfig, section: str) -> bool:
+    if str(_value(config, section, _TYPE) or "").lower() != HEARTBEAT_TYPE:
         return False
-    here = {"nodes", reading.node}
-    if _value(reading, DEFAULT, _BY_NAME["disable"]):
+    local_scopes = {"nodes", config.node}
+    if _value(config, DEFAULT, _BY_NAME["disable"]):
         return False
-    if here & set(_value(reading, section, _BY_NAME["enable_on"]) or ()):
+    if local_scopes & set(_value(config, section, _BY_NAME["enable_on"]) or ()):
         return True
-    is_off = _value(reading, section, _BY_NAME["disable"])
-    return not is_off and not here & set(_value(reading, section, _BY_NAME["disable_on"]) or ())
+    disabled = _value(config, section, _BY_NAME["disable"])
+    return not disabled and not local_scopes & set(_value(config, section, _BY_NAME["disable_on"]) or ())
 
 
-def _value(reading: ResolvedConfig, section: str, keyword: Keyword) -> Any:
+def _value(config: ResolvedConfig, section: str, keyword: Keyword) -> Any:
     """Return a keyword's value; None if it is absent or invalid (validation reports the latter)."""
     try:
-        text = reading.value(section, keyword)
+        text = config.value(section, keyword)
         return None if text is None else keyword.convert(text)
     except ValueError:
         return None
 
 
-def limit_s(reading: ResolvedConfig, name: str) -> float:
-    return float(setting(reading, DEFAULT, name))
+def limit_s(config: ResolvedConfig, name: str) -> float:
+    return float(setting(config, DEFAULT, name))
 
 
-def setting(reading: ResolvedConfig, section: str, name: str) -> Any:
+def setting(config: ResolvedConfig, section: str, name: str) -> Any:
     """Return the value or default of a keyword that all sections share; raises ConfigurationError."""
     keyword = _BY_NAME[name]
-    entry = reading.entry(section, keyword)
+    entry = config.entry(section, keyword)
     if entry is None:
         return keyword.default
     try:
-        value = keyword.convert(reading.text(entry, keyword).text)
+        value = keyword.convert(config.text(entry, keyword).text)
     except ValueError as error:
-        what = str(error)
+        problem = str(error)
     else:
         if not keyword.candidates or value in keyword.candidates:
             return value
-        what = f"'{value}' is none of {', '.join(keyword.candidates)}"
-    raise ConfigurationError(reading.file.path, entry.line, f"{entry.section}.{entry.key}", what)
+        problem = f"'{value}' is none of {', '.join(keyword.candidates)}"
+    raise ConfigurationError(config.file.path, entry.line, f"{entry.section}.{entry.key}", problem)

@@ -9,7 +9,7 @@ The process writes a line for each change, and repeats it as long as the disks h
 The process ends when its standard input is closed.
 
 Replicated disks are watched wherever their service runs, `copy`, or `old` where this node's copy is
-to be marked so as soon as it is not connected. Then `what` is a JSON object, the fields of `ReplicaTold`.
+to be marked so as soon as it is not connected. Then `detail` is a JSON object, the fields of `ReplicaReported`.
 
 The kernel logs each write that a disk refuses for a reservation: that is a reason to look at once.
 
@@ -25,163 +25,163 @@ import os
 import sys
 import threading
 import time
-from typing import Any, Callable, Dict, List, Mapping, Optional, Sequence, Tuple
+from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb import paths
-from opensvc_hb.agent.drivers import FAULTS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.priority import become_ordinary
+from opensvc_hb.linux.priority import drop_priority
 from opensvc_hb.linux.processes import boottime
 
 KERNEL_LOG = "/dev/kmsg"
-REFUSED = b"reservation conflict"
-SILENT_S = 10.0  # a check that takes longer is reported as a hung disk
+CONFLICT_MESSAGE = b"reservation conflict"
+HUNG_AFTER_S = 10.0  # a check that takes longer is reported as a hung disk
 PAUSE_S = 0.1  # minimum pause between checks: a disk may refuse thousands of writes per second
 
-Look = Callable[[], Tuple[bool, str]]  # returns whether the disks' owner changed, and any problem
-Key = Tuple[str, int, str]  # service name, epoch, mode
+DiskCheck = Callable[[], tuple[bool, str]]  # returns whether the disks' owner changed, and any problem
+WatchKey = tuple[str, int, str]  # service name, epoch, mode
 AWAY = "away"
 COPY, OLD = "copy", "old"
 
 
-def looks_of(loader: Loader, svcname: str, how: str) -> List[Look]:
-    """Return the checks of a service's disks for the mode `how`: replicas or SCSI reservations."""
-    if how in (COPY, OLD):
-        return [look_at_copies([member.resource for member in loader.service(svcname).replicas], how == OLD)]
-    reserving: List[Any] = [member.resource for member in loader.running(svcname).reservations]
-    if how != AWAY:
-        return [resource.watch(how == "started") for resource in reserving]
+def checks_of(loader: Loader, svcname: str, mode: str) -> list[DiskCheck]:
+    """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
+    if mode in (COPY, OLD):
+        return [replica_check([member.resource for member in loader.service(svcname).replicas], mode == OLD)]
+    reserving: list[Any] = [member.resource for member in loader.running(svcname).reservations]
+    if mode != AWAY:
+        return [resource.watch(mode == "started") for resource in reserving]
     others = [resource.watch_others() for resource in reserving]
-    return [lambda: (not any(is_taken or what for is_taken, what in [look() for look in others]), "")]
+    return [lambda: (not any(is_taken or detail for is_taken, detail in [check() for check in others]), "")]
 
 
-def look_at_copies(disks: Sequence[Any], are_old: bool) -> Look:
+def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
     """Return a check of replicated disks that remembers when all replicas were last connected."""
     connected_at: Optional[float] = None
 
-    def look() -> Tuple[bool, str]:
+    def check() -> tuple[bool, str]:
         nonlocal connected_at
         for disk in disks:
             disk.take_up()
-        began_at = boottime()
-        seen = [disk.look() for disk in disks]
-        behind = [disk for disk, each in zip(disks, seen) if each is not None and each.is_behind]
-        if are_old and behind:
+        started_at = boottime()
+        states = [disk.look() for disk in disks]
+        behind = [disk for disk, state in zip(disks, states) if state is not None and state.is_behind]
+        if outdate and behind:
             for disk in behind:
                 disk.give_up()
-            seen = [disk.look() for disk in disks]
-        if all(each is not None and each.is_connected for each in seen):
-            connected_at = began_at
-        lacks = [disk.absent if each is None else each.lacks() for disk, each in zip(disks, seen)]
-        is_cut = any(each is not None and each.is_cut for each in seen)
-        said = {
-            "lacks": next(filter(None, lacks), ""),
+            states = [disk.look() for disk in disks]
+        if all(state is not None and state.is_connected for state in states):
+            connected_at = started_at
+        problems = [disk.absent if state is None else state.lacks() for disk, state in zip(disks, states)]
+        is_cut = any(state is not None and state.is_cut for state in states)
+        message = {
+            "lacks": next(filter(None, problems), ""),
             "is_cut": is_cut,
-            "is_behind": any(each is not None and each.is_behind for each in seen),
-            "is_split": any(each is not None and each.is_split for each in seen),
+            "is_behind": any(state is not None and state.is_behind for state in states),
+            "is_split": any(state is not None and state.is_split for state in states),
             "connected_at": connected_at if is_cut else None,
         }
-        return False, json.dumps(said)
+        return False, json.dumps(message)
 
-    return look
+    return check
 
 
-class Watched:
+class ServiceWatcher:
     """One service being watched, in a thread of its own."""
 
     def __init__(
-        self, make: Callable[[], List[Look]], tell: Callable[[bool, str], None], every_s: float
+        self, make_checks: Callable[[], list[DiskCheck]], report: Callable[[bool, str], None], every_s: float
     ) -> None:
         self.every_s = every_s
-        self._make = make
-        self._tell = tell
-        self._told = ""
-        self._began_at: Optional[float] = None
-        self._hurry = threading.Event()
-        self._is_over = False
+        self._make_checks = make_checks
+        self._report = report
+        self._last_report = ""
+        self._check_started_at: Optional[float] = None
+        self._wakeup = threading.Event()
+        self._is_stopped = False
         threading.Thread(target=self._run, daemon=True).start()
 
-    def look_now(self) -> None:
-        self._hurry.set()
+    def check_now(self) -> None:
+        self._wakeup.set()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Ask the thread to end, without waiting for it, since its check may be hung."""
-        self._is_over = True
-        self._hurry.set()
+        self._is_stopped = True
+        self._wakeup.set()
 
-    def complain(self) -> None:
-        began_at = self._began_at
-        if began_at is not None and time.monotonic() > began_at + SILENT_S:
-            self._say(False, f"a disk has not answered for {SILENT_S:g} s")
+    def report_if_hung(self) -> None:
+        started_at = self._check_started_at
+        if started_at is not None and time.monotonic() > started_at + HUNG_AFTER_S:
+            self._log(False, f"a disk has not answered for {HUNG_AFTER_S:g} s")
 
     def _run(self) -> None:
-        looks: List[Look] = []
-        while not self._is_over:
-            self._began_at = time.monotonic()
+        checks: list[DiskCheck] = []
+        while not self._is_stopped:
+            self._check_started_at = time.monotonic()
             try:
-                looks = looks or self._make()
-                found = [look() for look in looks]
+                checks = checks or self._make_checks()
+                results = [check() for check in checks]
             except HbError as error:
-                found = [(False, str(error).splitlines()[0])]
-            except FAULTS as error:  # a driver may raise anything
-                found = [(False, f"{type(error).__name__}: {error}")]
-            self._began_at = None
-            if not self._is_over:
-                self._say(*max(found, key=lambda kept: (kept[0], bool(kept[1])), default=(False, "")))
+                results = [(False, str(error).splitlines()[0])]
+            except DRIVER_ERRORS as error:  # a driver may raise anything
+                results = [(False, f"{type(error).__name__}: {error}")]
+            self._check_started_at = None
+            if not self._is_stopped:
+                self._log(*max(results, key=lambda res: (res[0], bool(res[1])), default=(False, "")))
             time.sleep(PAUSE_S)
-            self._hurry.wait(self.every_s)
-            self._hurry.clear()
+            self._wakeup.wait(self.every_s)
+            self._wakeup.clear()
 
-    def _say(self, is_news: bool, what: str) -> None:
-        if is_news or what != self._told:
-            self._told = what
-            self._tell(is_news, what)
+    def _log(self, owner_changed: bool, detail: str) -> None:
+        if owner_changed or detail != self._last_report:
+            self._last_report = detail
+            self._report(owner_changed, detail)
 
 
-class Watch:
+class WatcherSet:
     """All services that are watched now."""
 
-    def __init__(self, looks: Callable[[str, str], List[Look]], write: Callable[[str], None]) -> None:
-        self._looks = looks
+    def __init__(self, checks: Callable[[str, str], list[DiskCheck]], write: Callable[[str], None]) -> None:
+        self._make_checks = checks
         self._write = write
-        self._watched: Dict[Key, Watched] = {}
+        self._watchers: dict[WatchKey, ServiceWatcher] = {}
 
-    def use(self, wanted: Mapping[str, Any]) -> None:
+    def update(self, wanted: Mapping[str, Any]) -> None:
         """Watch only these services from now on; a restarted service counts as a new one."""
         every_s = float(wanted["every_s"])
-        services = [(str(name), int(epoch), str(how)) for name, epoch, how in wanted["services"]]
-        for key in [key for key in self._watched if key not in services]:
-            self._watched.pop(key).end()
+        services = [(str(name), int(epoch), str(mode)) for name, epoch, mode in wanted["services"]]
+        for key in [key for key in self._watchers if key not in services]:
+            self._watchers.pop(key).stop()
         for key in services:
-            if key in self._watched:
-                self._watched[key].every_s = every_s
+            if key in self._watchers:
+                self._watchers[key].every_s = every_s
             else:
-                self._watched[key] = self._begin(key, every_s)
+                self._watchers[key] = self._start_watcher(key, every_s)
 
-    def look_now(self) -> None:
+    def check_now(self) -> None:
         """Check at once, because a disk has refused a write."""
-        for watched in list(self._watched.values()):
-            watched.look_now()
+        for watcher in list(self._watchers.values()):
+            watcher.check_now()
 
-    def complain(self) -> None:
-        for watched in list(self._watched.values()):
-            watched.complain()
+    def report_if_hung(self) -> None:
+        for watcher in list(self._watchers.values()):
+            watcher.report_if_hung()
 
-    def _begin(self, key: Key, every_s: float) -> Watched:
-        svcname, epoch, how = key
+    def _start_watcher(self, key: WatchKey, every_s: float) -> ServiceWatcher:
+        svcname, epoch, mode = key
 
-        def tell(is_news: bool, what: str) -> None:
-            said = {"svcname": svcname, "epoch": epoch, "how": how, "is_news": is_news, "what": what}
-            self._write(json.dumps(said) + "\n")
+        def report(changed: bool, detail: str) -> None:
+            message = {"svcname": svcname, "epoch": epoch, "how": mode, "is_news": changed, "what": detail}
+            self._write(json.dumps(message) + "\n")
 
-        return Watched(lambda: self._looks(svcname, how), tell, every_s)
+        return ServiceWatcher(lambda: self._make_checks(svcname, mode), report, every_s)
 
 
-def follow_kernel(refused: Callable[[], None], place: str = KERNEL_LOG) -> None:
+def follow_kernel_log(on_conflict: Callable[[], None], path: str = KERNEL_LOG) -> None:
     """Call `on_conflict` whenever the kernel logs that a disk refused a write."""
     try:
-        log = os.open(place, os.O_RDONLY | os.O_CLOEXEC)
+        log = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return
     with contextlib.suppress(OSError):  # a pipe cannot seek
@@ -195,34 +195,34 @@ def follow_kernel(refused: Callable[[], None], place: str = KERNEL_LOG) -> None:
             return
         if not record:
             return
-        if REFUSED in record.lower():
-            refused()
+        if CONFLICT_MESSAGE in record.lower():
+            on_conflict()
 
 
 def main() -> None:
     """Watch the services that standard input names, until it ends."""
-    become_ordinary()
+    drop_priority()
     loader = Loader(paths.root(), paths.node_name())
-    said = threading.Lock()
-    answers = os.dup(sys.stdout.fileno())
+    write_lock = threading.Lock()
+    output_fd = os.dup(sys.stdout.fileno())
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # a site's driver may print something
 
     def write(line: str) -> None:
-        with said:
-            os.write(answers, line.encode())
+        with write_lock:
+            os.write(output_fd, line.encode())
 
-    watch = Watch(lambda svcname, how: looks_of(loader.renewed(), svcname, how), write)
-    threading.Thread(target=follow_kernel, args=(watch.look_now,), daemon=True).start()
-    threading.Thread(target=_complain, args=(watch,), daemon=True).start()
+    watchers = WatcherSet(lambda svcname, mode: checks_of(loader.renewed(), svcname, mode), write)
+    threading.Thread(target=follow_kernel_log, args=(watchers.check_now,), daemon=True).start()
+    threading.Thread(target=_report_hangs_forever, args=(watchers,), daemon=True).start()
     for line in sys.stdin:
-        watch.use(json.loads(line))
+        watchers.update(json.loads(line))
     os._exit(0)  # do not wait for threads: one may hang in the kernel
 
 
-def _complain(watch: Watch) -> None:
+def _report_hangs_forever(watch: WatcherSet) -> None:
     while True:
-        time.sleep(SILENT_S / 2)
-        watch.complain()
+        time.sleep(HUNG_AFTER_S / 2)
+        watch.report_if_hung()
 
 
 if __name__ == "__main__":

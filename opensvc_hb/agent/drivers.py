@@ -16,14 +16,14 @@ import threading
 import zlib
 from pathlib import Path
 from types import ModuleType
-from typing import Callable, Collection, Dict, List, NamedTuple, Optional, Tuple, Type, TypeVar, Union
+from typing import Callable, Collection, NamedTuple, Optional, TypeVar, Union
 
 import opensvc_hb
 from opensvc_hb.agent.resource import Keyword, Resource
 
 T = TypeVar("T")
 PACKAGE = "opensvc_hb.drivers"
-OUR_FOLDER = Path(opensvc_hb.__file__).parent / "drivers"
+BUILTIN_FOLDER = Path(opensvc_hb.__file__).parent / "drivers"
 # The prefix of the package name under which a site's folder is imported; a checksum of the path follows.
 SITE_PACKAGE = "opensvc_hb_site_drivers"
 AUTO = "auto"  # the type of a section that names none, in a group that has a driver for it
@@ -38,10 +38,10 @@ def group_of(family: str) -> str:
 
 SITE_LIMIT_S = 10.0  # time limit for a site's driver to be imported, or to create a resource
 
-_REHEARSED = 113  # the trial child's exit status if the site's driver did not make it exit
+_TRIAL_OK = 113  # the trial child's exit status if the site's driver did not make it exit
 
 # The exceptions that a driver may raise anywhere. They fail the driver's own service, and no other.
-FAULTS = (Exception, SystemExit, GeneratorExit)
+DRIVER_ERRORS = (Exception, SystemExit, GeneratorExit)
 
 
 def fault_text(error: BaseException) -> str:
@@ -49,14 +49,14 @@ def fault_text(error: BaseException) -> str:
     import traceback
 
     frames = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(error.__traceback__)]
-    of_drivers = [place for place in frames if "/drivers/resource/" in place[0]]
-    what = " ".join(f"{type(error).__name__}: {error}".split())
-    name, line = (of_drivers or frames or [("", 0)])[-1]
+    driver_frames = [location for location in frames if "/drivers/resource/" in location[0]]
+    text = " ".join(f"{type(error).__name__}: {error}".split())
+    name, line = (driver_frames or frames or [("", 0)])[-1]
     if name == __file__:
         return str(error)  # raised by `call_site_code`: the text is complete
     if isinstance(error, SyntaxError) or not name:
-        return what  # a SyntaxError's text includes its location
-    return f"{what} ({name}:{line})"
+        return text  # a SyntaxError's text includes its location
+    return f"{text} ({name}:{line})"
 
 
 def call_site_code(module: str, call: Callable[[], T]) -> T:
@@ -66,20 +66,20 @@ def call_site_code(module: str, call: Callable[[], T]) -> T:
     not run here. The trial is skipped if other threads exist, because the fork itself could hang.
     """
     if module.startswith(SITE_PACKAGE) and threading.active_count() == 1:
-        _rehearse(call, getattr(sys.modules.get(module), "__file__", "at its import"))
+        _try_in_child(call, getattr(sys.modules.get(module), "__file__", "at its import"))
     return call()
 
 
-def _rehearse(call: Callable[[], object], file: str) -> None:
+def _try_in_child(call: Callable[[], object], file: str) -> None:
     from opensvc_hb.linux.ending import ended_within
 
     child = os.fork()
     if not child:
         status = 1
         try:
-            with contextlib.suppress(*FAULTS):  # the parent repeats the call, and reports the error
+            with contextlib.suppress(*DRIVER_ERRORS):  # the parent repeats the call, and reports the error
                 call()
-            status = _REHEARSED
+            status = _TRIAL_OK
         finally:
             os._exit(status)
     has_ended = False
@@ -90,28 +90,28 @@ def _rehearse(call: Callable[[], object], file: str) -> None:
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     if not has_ended:
         raise TimeoutError(f"no end within {SITE_LIMIT_S:g} s ({file})")
-    if status != _REHEARSED:
-        how = f"with status {status}" if status >= 0 else f"by {signal.Signals(-status).name}"
-        raise ChildProcessError(f"it ends the process that calls it, {how} ({file})")
+    if status != _TRIAL_OK:
+        cause = f"with status {status}" if status >= 0 else f"by {signal.Signals(-status).name}"
+        raise ChildProcessError(f"it ends the process that calls it, {cause} ({file})")
 
 
-def is_ours(resource: Resource) -> bool:
+def is_builtin(resource: Resource) -> bool:
     return type(resource).__module__.startswith(f"{PACKAGE}.")
 
 
-class Missing(NamedTuple):
+class NoDriver(NamedTuple):
     """No driver serves the section, for a `reason`; `is_broken` means that one exists but is unusable."""
 
     reason: str
     is_broken: bool = False
 
 
-DriverChoice = Union[Type[Resource], Missing]
+DriverChoice = Union[type[Resource], NoDriver]
 
 
-def chooser_of(driver: DriverChoice) -> str:
+def selecting_keyword(driver: DriverChoice) -> str:
     """Return the keyword that selects a driver in a section without `type`."""
-    if isinstance(driver, Missing):
+    if isinstance(driver, NoDriver):
         return ""
     name = driver.__module__.rpartition(".")[2]
     return name if any(keyword.required and keyword.name == name for keyword in driver.keywords) else ""
@@ -121,16 +121,16 @@ class DriverFinder:
     """Finds and caches drivers, a site's own before ours, and imports only those that are needed."""
 
     def __init__(self, site: Optional[Path] = None) -> None:
-        self._folders: List[Tuple[str, Path]] = []
+        self._folders: list[tuple[str, Path]] = []
         if site is not None:  # a site's first driver may come while the daemon runs
             name = f"{SITE_PACKAGE}_{zlib.crc32(str(site).encode('utf-8', 'surrogateescape')):08x}"
             if name not in sys.modules:
                 _register(name, site)
             self._folders.append((name, site))
-        self._folders.append((PACKAGE, OUR_FOLDER))
-        self._groups: Dict[str, Tuple[Path, ...]] = {}
-        self._listed: Dict[Path, Tuple[int, List[str]]] = {}
-        self._loaded: Dict[Tuple[str, str, str], Optional[DriverChoice]] = {}
+        self._folders.append((PACKAGE, BUILTIN_FOLDER))
+        self._groups: dict[str, tuple[Path, ...]] = {}
+        self._listing_cache: dict[Path, tuple[int, list[str]]] = {}
+        self._loaded: dict[tuple[str, str, str], Optional[DriverChoice]] = {}
 
     def choose(self, family: str, type_text: str, written: Collection[str] = ()) -> DriverChoice:
         """Return the driver for a section of this family and `type` ("" if absent).
@@ -142,48 +142,48 @@ class DriverFinder:
         stems = self._stems(group)
         if not type_name:
             named = (self.choose(family, stem) for stem in stems if stem in written)
-            found = next((driver for driver in named if chooser_of(driver)), None)
+            found = next((driver for driver in named if selecting_keyword(driver)), None)
             if found is not None:
                 return found
-        broken: List[Missing] = []
-        meant: Optional[Missing] = None
-        allowed: List[str] = []
-        ours = self._stems_of(self._groups[group][-1])  # a site's driver may hang when imported
-        for stem in sorted(stems, key=lambda name: (name != type_name, name not in ours, name)):
+        broken: list[NoDriver] = []
+        broken_match: Optional[NoDriver] = None
+        allowed: list[str] = []
+        builtin = self._stems_of(self._groups[group][-1])  # a site's driver may hang when imported
+        for stem in sorted(stems, key=lambda name: (name != type_name, name not in builtin, name)):
             for package, _ in self._folders:
                 driver = self._load(package, group, stem)
-                if isinstance(driver, Missing):
+                if isinstance(driver, NoDriver):
                     broken.append(driver)
-                    meant = meant or (driver if stem == type_name else None)
-                elif driver is not None and chooser_of(driver) and stem != type_name:
+                    broken_match = broken_match or (driver if stem == type_name else None)
+                elif driver is not None and selecting_keyword(driver) and stem != type_name:
                     continue
                 elif driver is not None and family in driver.sections:
                     if _serves(driver, family, type_name):
                         # A driver without `types` serves every type, except a type whose own driver is
                         # broken.
-                        return meant if meant is not None and not driver.types else driver
+                        return broken_match if broken_match is not None and not driver.types else driver
                     allowed.extend(driver.types)
         if broken:
             return broken[0]
         if not type_name and AUTO in allowed:
             return self.choose(family, AUTO)
         if allowed and not type_name:
-            return Missing(f"type must be set (one of {', '.join(sorted(set(allowed)))})")
+            return NoDriver(f"type must be set (one of {', '.join(sorted(set(allowed)))})")
         if allowed:
-            return Missing(f"no driver for type '{type_text}' (have {', '.join(sorted(set(allowed)))})")
-        return Missing(f"no driver for {family}{f' type {type_text}' if type_text else ''}")
+            return NoDriver(f"no driver for type '{type_text}' (have {', '.join(sorted(set(allowed)))})")
+        return NoDriver(f"no driver for {family}{f' type {type_text}' if type_text else ''}")
 
-    def internal(self, group: str, stem: str) -> Type[Resource]:
+    def internal(self, group: str, stem: str) -> type[Resource]:
         """Return a built-in driver that no section selects, such as the driver of the implicit sync."""
         driver = self._load(PACKAGE, group, stem)
         if isinstance(driver, type):
             return driver
         raise AssertionError(f"our own driver {group}/{stem} cannot be loaded: {driver}")
 
-    def all(self, groups: Optional[Collection[str]] = None, only_ours: bool = False) -> List[DriverChoice]:
-        """Return all drivers, or those of some groups; one that cannot be imported is `Missing`."""
-        found: List[DriverChoice] = []
-        for package, folder in self._folders[-1:] if only_ours else self._folders:
+    def all(self, groups: Optional[Collection[str]] = None, builtin_only: bool = False) -> list[DriverChoice]:
+        """Return all drivers, or those of some groups; one that cannot be imported is `NoDriver`."""
+        found: list[DriverChoice] = []
+        for package, folder in self._folders[-1:] if builtin_only else self._folders:
             # without the package of the embedded agent there is no folder of ours
             for group in sorted(p.name for p in folder.glob("resource/*") if p.is_dir()):
                 if groups is not None and group not in groups:
@@ -194,22 +194,22 @@ class DriverFinder:
                         found.append(driver)
         return found
 
-    def _stems(self, group: str) -> List[str]:
+    def _stems(self, group: str) -> list[str]:
         if group not in self._groups:
             self._groups[group] = tuple(folder / "resource" / group for _, folder in self._folders)
         return sorted({stem for folder in self._groups[group] for stem in self._stems_of(folder)})
 
-    def _stems_of(self, folder: Path) -> List[str]:
+    def _stems_of(self, folder: Path) -> list[str]:
         """Return the names of the drivers in a folder, cached until the folder changes."""
         try:
             changed_ns = folder.stat().st_mtime_ns
         except OSError:
             return []
-        known = self._listed.get(folder)
-        if known is None or known[0] != changed_ns:
+        cached = self._listing_cache.get(folder)
+        if cached is None or cached[0] != changed_ns:
             stems = [p.stem for p in folder.glob("*.py") if not p.name.startswith("_")]
-            known = self._listed[folder] = (changed_ns, stems)
-        return known[1]
+            cached = self._listing_cache[folder] = (changed_ns, stems)
+        return cached[1]
 
     def _load(self, package: str, group: str, stem: str) -> Optional[DriverChoice]:
         key = (package, group, stem)
@@ -221,7 +221,7 @@ class DriverFinder:
         return self._loaded[key]
 
 
-def _serves(driver: Type[Resource], family: str, type_name: str) -> bool:
+def _serves(driver: type[Resource], family: str, type_name: str) -> bool:
     # An old family name ([loop#1]) is itself the type of a driver that [disk#1] chooses by type.
     return not driver.types or family in _DISK_FAMILIES or type_name in driver.types
 
@@ -230,20 +230,20 @@ def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
     """Import a file, and return its driver; None if it defines no resource."""
     try:
         module = call_site_code(name, lambda: importlib.import_module(name))
-    except FAULTS as error:  # a driver may raise anything
-        return Missing(f"driver {path} cannot be loaded: {fault_text(error)}", is_broken=True)
+    except DRIVER_ERRORS as error:  # a driver may raise anything
+        return NoDriver(f"driver {path} cannot be loaded: {fault_text(error)}", is_broken=True)
     classes = [
-        thing
-        for thing in vars(module).values()
-        if isinstance(thing, type) and issubclass(thing, Resource) and thing.__module__ == module.__name__
+        value
+        for value in vars(module).values()
+        if isinstance(value, type) and issubclass(value, Resource) and value.__module__ == module.__name__
     ]
-    flaw = _flaw(classes[0]) if classes else ""
-    if flaw:
-        return Missing(f"driver {path} cannot be used: {flaw}", is_broken=True)
+    problem = _attribute_error(classes[0]) if classes else ""
+    if problem:
+        return NoDriver(f"driver {path} cannot be used: {problem}", is_broken=True)
     return classes[0] if classes else None
 
 
-def _flaw(driver: Type[Resource]) -> str:
+def _attribute_error(driver: type[Resource]) -> str:
     """Return an error if a driver's malformed attributes would break the driver search, else ""."""
     for name in ("types", "sections"):
         texts = getattr(driver, name)
@@ -256,9 +256,9 @@ def _flaw(driver: Type[Resource]) -> str:
 
 def _register(name: str, folder: Path) -> None:
     """Register a folder in `sys.modules` as a package with this name."""
-    start = folder / "__init__.py"
-    if start.exists():
-        spec = importlib.util.spec_from_file_location(name, start, submodule_search_locations=[str(folder)])
+    init = folder / "__init__.py"
+    if init.exists():
+        spec = importlib.util.spec_from_file_location(name, init, submodule_search_locations=[str(folder)])
         assert spec is not None, "a file's location always gives a spec"
         assert spec.loader is not None, "a file's spec always has a loader"
         module = importlib.util.module_from_spec(spec)

@@ -13,101 +13,101 @@ import os
 import signal
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Sequence, Tuple
+from typing import Callable, Sequence
 
 from opensvc_hb.linux.ending import ended_within
 from opensvc_hb.linux.launching import exit_code, launch, own_environment
 from opensvc_hb.outputs import open_program_output
 
 NOT_EXECUTED = 255  # exit status that stands for a script that could not be executed
-LOOK_S = 0.2  # interval between reads of a running script's output
+POLL_S = 0.2  # interval between reads of a running script's output
 LINE_MAX_BYTES = 4096
 # How many characters of a failed script's last line go into the error, which an alarm shows.
-LAST_CHARS = 200
+LAST_LINE_CHARS = 200
 _READ_BYTES = 65536
 
 
 @dataclass(frozen=True)
-class ScriptEnd:
+class ScriptExit:
     """How a script ended."""
 
     status: int  # 0 for success, 1 to 255 for its exit status, 128 + number for a signal
-    words: Tuple[str, ...] = ()  # error lines for the log, worded as in OpenHA; empty on success
+    errors: tuple[str, ...] = ()  # error lines for the log, worded as in OpenHA; empty on success
 
 
 def run_script(
-    script: str, verb: str, output_path: Path, say: Callable[[str], None], look_s: float = LOOK_S
-) -> ScriptEnd:
-    return run_program([script, verb], output_path, say, look_s)
+    script: str, verb: str, output_path: Path, log: Callable[[str], None], poll_s: float = POLL_S
+) -> ScriptExit:
+    return run_program([script, verb], output_path, log, poll_s)
 
 
 def run_program(
-    argv: Sequence[str], output_path: Path, say: Callable[[str], None], look_s: float = LOOK_S
-) -> ScriptEnd:
-    """Run a program, pass each output line to `say`, and keep the output until the next run."""
+    argv: Sequence[str], output_path: Path, log: Callable[[str], None], poll_s: float = POLL_S
+) -> ScriptExit:
+    """Run a program, pass each output line to `log`, and keep the output until the next run."""
     script = argv[0]
-    output, _ = open_program_output(output_path, os.O_RDWR | os.O_EXCL | os.O_APPEND, say, "its output")
+    output, _ = open_program_output(output_path, os.O_RDWR | os.O_EXCL | os.O_APPEND, log, "its output")
     try:
         try:
             pid = launch(argv, output, own_environment())
         except OSError as error:
-            words = (f"Error: exec failed: {error.strerror}", f"{script} exited with {NOT_EXECUTED}")
-            return ScriptEnd(NOT_EXECUTED, words)
-        lines = _Lines(output, say)
-        while not ended_within(pid, look_s):
-            lines.pass_on()
+            errors = (f"Error: exec failed: {error.strerror}", f"{script} exited with {NOT_EXECUTED}")
+            return ScriptExit(NOT_EXECUTED, errors)
+        reader = _OutputReader(output, log)
+        while not ended_within(pid, poll_s):
+            reader.forward()
         status = exit_code(pid)
-        lines.pass_on()
-        lines.close()
+        reader.forward()
+        reader.close()
     finally:
         os.close(output)
     if status < 0:
         number = -status
-        return ScriptEnd(128 + number, (f"{script} was terminated by signal {number}{_named(number)}",))
-    said = f", and said last: {lines.last[:LAST_CHARS]}" if lines.last else ""
-    return ScriptEnd(status, (f"{script} exited with {status}{said}",) if status else ())
+        return ScriptExit(128 + number, (f"{script} was terminated by signal {number}{_name_of(number)}",))
+    detail = f", and said last: {reader.last_line[:LAST_LINE_CHARS]}" if reader.last_line else ""
+    return ScriptExit(status, (f"{script} exited with {status}{detail}",) if status else ())
 
 
-def _named(number: int) -> str:
+def _name_of(number: int) -> str:
     try:
         return f" ({signal.Signals(number).name})"
     except ValueError:
         return ""  # a real-time signal
 
 
-class _Lines:
+class _OutputReader:
     """Reads what a script has written so far, and passes on whole lines."""
 
-    def __init__(self, descriptor: int, say: Callable[[str], None]) -> None:
+    def __init__(self, descriptor: int, log: Callable[[str], None]) -> None:
         self._descriptor = descriptor
-        self._say = say
-        self._at = 0
-        self._rest = b""
-        self.last = ""  # the last line that was logged
+        self._log = log
+        self._offset = 0
+        self._partial = b""
+        self.last_line = ""  # the last line that was logged
 
-    def pass_on(self) -> None:
+    def forward(self) -> None:
         while True:
             try:
-                data = os.pread(self._descriptor, _READ_BYTES, self._at)
+                data = os.pread(self._descriptor, _READ_BYTES, self._offset)
             except OSError:
                 return  # an unseekable device or a failing disk: the lines are lost
             if not data:
                 return
-            self._at += len(data)
-            *whole, self._rest = (self._rest + data).split(b"\n")
-            for line in whole:
-                self._tell(line)
-            if len(self._rest) >= LINE_MAX_BYTES:
+            self._offset += len(data)
+            *complete, self._partial = (self._partial + data).split(b"\n")
+            for line in complete:
+                self._log_line(line)
+            if len(self._partial) >= LINE_MAX_BYTES:
                 self.close()
 
     def close(self) -> None:
         """Pass on the last line, even without a line end."""
-        rest, self._rest = self._rest, b""
-        self._tell(rest)
+        partial, self._partial = self._partial, b""
+        self._log_line(partial)
 
-    def _tell(self, line: bytes) -> None:
-        for at in range(0, len(line), LINE_MAX_BYTES):
-            text = line[at : at + LINE_MAX_BYTES].decode("utf-8", "backslashreplace").rstrip()
+    def _log_line(self, line: bytes) -> None:
+        for offset in range(0, len(line), LINE_MAX_BYTES):
+            text = line[offset : offset + LINE_MAX_BYTES].decode("utf-8", "backslashreplace").rstrip()
             if text:
-                self._say(text)
-                self.last = " ".join(text.split())
+                self._log(text)
+                self.last_line = " ".join(text.split())

@@ -6,48 +6,48 @@ Otherwise each hb resource would cost a request, a connection and a wake-up of t
 from __future__ import annotations
 
 import time
-from typing import Any, Callable, Dict, Mapping, Optional, Sequence
+from typing import Any, Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.daemon_link import Ask
+from opensvc_hb.agent.daemon_link import Send
 
 # The maximum age of the cached reply. If a slow resource delays the others, the daemon is queried again.
-BELIEVED_S = 1.0
+CACHE_S = 1.0
 
 
-class Heartbeats:
+class InstanceCache:
     """The daemon's answer on this node's instances: those of `svcnames`, or all if that is None."""
 
     def __init__(
         self,
-        ask_daemon: Ask,
+        send: Send,
         svcnames: Optional[Sequence[str]] = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._ask_daemon = ask_daemon
+        self._send = send
         self._clock = clock
-        self._request: Dict[str, Any] = {"request": "instances"}
+        self._request: dict[str, Any] = {"request": "instances"}
         if svcnames is not None:
             self._request["services"] = list(svcnames)
-        self._answer: Mapping[str, Any] = {}
-        self._instances: Dict[str, Mapping[str, Any]] = {}
-        self._asked_at: Optional[float] = None
+        self._reply: Mapping[str, Any] = {}
+        self._instances: dict[str, Mapping[str, Any]] = {}
+        self._fetched_at: Optional[float] = None
 
-    def ask(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    def request(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         if request.get("request") == "instance":
-            return self.of(str(request["service"]))
-        return self._ask_daemon(request)
+            return self.instance(str(request["service"]))
+        return self._send(request)
 
-    def of(self, name: str) -> Mapping[str, Any]:
+    def instance(self, name: str) -> Mapping[str, Any]:
         """Return the daemon's information on a service, given its heartbeat name or service name."""
         now = self._clock()
-        if self._asked_at is None or now - self._asked_at > BELIEVED_S:
-            self._answer = self._ask_daemon(self._request)
-            by_name = self._answer.get("instances", {})
+        if self._fetched_at is None or now - self._fetched_at > CACHE_S:
+            self._reply = self._send(self._request)
+            by_name = self._reply.get("instances", {})
             self._instances = {str(fields.get("service")): fields for fields in by_name.values()}
             self._instances.update(by_name)
-            self._asked_at = self._clock()
-        if not self._answer.get("ok"):
-            return self._answer
+            self._fetched_at = self._clock()
+        if not self._reply.get("ok"):
+            return self._reply
         if name not in self._instances:
             return {"ok": False, "error": f"{name}: no such service"}
         return {"ok": True, **self._instances[name]}

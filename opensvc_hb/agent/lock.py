@@ -18,18 +18,18 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
-from typing import Iterator, Optional, Tuple
+from typing import Iterator, Optional
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.locks import has_open, is_held_by_ours, lock_now, open_existing, open_lock_in_new_folder
+from opensvc_hb.linux.locks import has_open, is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
 from opensvc_hb.paths import Root
 
 WAIT_S = 60.0  # how long an action waits by default (`--waitlock`)
 
 # Actions that end, by SIGTERM, when another one needs the service.
-YIELDING = frozenset(["syncnodes", "syncdrp", "syncall"])
+PREEMPTIBLE = frozenset(["syncnodes", "syncdrp", "syncall"])
 
-YIELD_S = 3.0  # the longest time that such an action needs after SIGTERM: it kills its programs
+PREEMPT_S = 3.0  # the longest time that such an action needs after SIGTERM: it kills its programs
 
 _PID_WIDTH = 10  # digits of the longest pid, including any that an earlier release wrote
 
@@ -71,26 +71,26 @@ class _AlarmError(Exception):
 def service_lock(root: Root, svcname: str, wait_s: float = WAIT_S, action: str = "") -> Iterator[int]:
     """Hold the service's lock; yield its descriptor, which a forked child may close.
 
-    A holder in `YIELDING` is terminated unless `action` is in it too. Raises LockHeldError after `wait_s`.
+    A holder in `PREEMPTIBLE` is terminated unless `action` is in it too. Raises LockHeldError after `wait_s`.
     """
     path = f"{root.locks}/{svcname}"
-    began = time.monotonic()
-    earlier: Optional[int] = None
+    started_at = time.monotonic()
+    legacy_lock: Optional[int] = None
     descriptor = open_lock_in_new_folder(path)
     try:
         _take(descriptor, path, svcname, wait_s, action)
-        left_s = max(0.0, wait_s - (time.monotonic() - began))
-        earlier = _take_earlier(f"{root.earlier_locks}/{svcname}", svcname, left_s, action)
+        left_s = max(0.0, wait_s - (time.monotonic() - started_at))
+        legacy_lock = _take_legacy_lock(f"{root.legacy_locks}/{svcname}", svcname, left_s, action)
         _write_holder(descriptor, action)
         yield descriptor
     finally:
         os.close(descriptor)
-        if earlier is not None:
-            os.close(earlier)
+        if legacy_lock is not None:
+            os.close(legacy_lock)
 
 
 # A snapshot of the lock file, which every action on the service rewrites. None before the first action.
-LastUse = Optional[Tuple[int, int, int, bytes]]
+LastUse = Optional[tuple[int, int, int, bytes]]
 
 
 def last_use(root: Root, svcname: str) -> LastUse:
@@ -104,16 +104,16 @@ def last_use(root: Root, svcname: str) -> LastUse:
 
 def _last_use(descriptor: int) -> LastUse:
     # The content is compared too, because timestamps are coarse.
-    facts = os.fstat(descriptor)
-    if not facts.st_size:
+    stat = os.fstat(descriptor)
+    if not stat.st_size:
         return None
-    return facts.st_ino, facts.st_mtime_ns, facts.st_ctime_ns, os.pread(descriptor, _LINE_BYTES_MAX, 0)
+    return stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns, os.pread(descriptor, _LINE_BYTES_MAX, 0)
 
 
-def is_used_by_copy(root: Root, svcname: str) -> bool:
+def last_use_was_sync(root: Root, svcname: str) -> bool:
     """Tell whether the last action under the lock only sent copies, which changes nothing here."""
     use = last_use(root, svcname)
-    return use is not None and _holder_in(use[-1]).action in YIELDING
+    return use is not None and _parse_holder(use[-1]).action in PREEMPTIBLE
 
 
 def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Optional[int]:
@@ -122,35 +122,35 @@ def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Option
         descriptor = open_lock_in_new_folder(f"{root.locks}/{svcname}")
     except OSError:
         return None
-    with contextlib.ExitStack() as undone:
-        undone.callback(os.close, descriptor)
-        is_unused = lock_now(descriptor) and _last_use(descriptor) == since
-        if not is_unused or os.access(f"{root.earlier_locks}/{svcname}", os.F_OK):
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(os.close, descriptor)
+        is_unused = try_lock(descriptor) and _last_use(descriptor) == since
+        if not is_unused or os.access(f"{root.legacy_locks}/{svcname}", os.F_OK):
             return None
         _write_holder(descriptor, action)
-        undone.pop_all()
+        cleanup.pop_all()
     return descriptor
 
 
-def _take_earlier(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:
+def _take_legacy_lock(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:
     """Also take the lock of release 0.1.0, if it exists; a sync action only waits until it is free."""
     descriptor = open_existing(path)
     if descriptor is None:
         return None
-    with contextlib.ExitStack() as undone:
-        undone.callback(os.close, descriptor)
-        if lock_now(descriptor) or is_held_by_ours(descriptor):
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(os.close, descriptor)
+        if try_lock(descriptor) or is_held_by_ours(descriptor):
             _take(descriptor, path, svcname, wait_s, action)
-            if action not in YIELDING:
-                undone.pop_all()
+            if action not in PREEMPTIBLE:
+                cleanup.pop_all()
                 return descriptor
     return None
 
 
 def _take(descriptor: int, path: str, svcname: str, wait_s: float, action: str) -> None:
     """Take the lock within `wait_s`, or raise LockHeldError."""
-    if not lock_now(descriptor) and not _lock_soon(descriptor, path, wait_s, action):
-        raise LockHeldError(svcname, _holder(descriptor), wait_s)
+    if not try_lock(descriptor) and not _lock_preempting(descriptor, path, wait_s, action):
+        raise LockHeldError(svcname, _read_holder(descriptor), wait_s)
 
 
 def _write_holder(descriptor: int, action: str) -> None:
@@ -162,33 +162,33 @@ def _write_holder(descriptor: int, action: str) -> None:
         return  # on a full disk only the holder's pid is lost; the action continues
 
 
-def _holder(descriptor: int) -> Holder:
+def _read_holder(descriptor: int) -> Holder:
     """Read who holds the lock; this may be a former holder."""
-    return _holder_in(os.pread(descriptor, _LINE_BYTES_MAX, 0))
+    return _parse_holder(os.pread(descriptor, _LINE_BYTES_MAX, 0))
 
 
-def _holder_in(line: bytes) -> Holder:
-    words = line.decode("ascii", "replace").split()
-    if not words or not words[0].isdecimal():
+def _parse_holder(line: bytes) -> Holder:
+    fields = line.decode("ascii", "replace").split()
+    if not fields or not fields[0].isdecimal():
         return Holder()
-    return Holder(int(words[0]), words[1] if len(words) > 1 else "")
+    return Holder(int(fields[0]), fields[1] if len(fields) > 1 else "")
 
 
-def _lock_soon(descriptor: int, path: str, wait_s: float, action: str) -> bool:
-    """Wait for the lock, and ask a `YIELDING` holder to end; ask twice, as it may only be starting."""
-    if action in YIELDING:
+def _lock_preempting(descriptor: int, path: str, wait_s: float, action: str) -> bool:
+    """Wait for the lock, and ask a `PREEMPTIBLE` holder to end; ask twice, as it may only be starting."""
+    if action in PREEMPTIBLE:
         return _lock_within(descriptor, wait_s)
-    asked = _ask_to_yield(path, _holder(descriptor))
-    first_s = YIELD_S if asked else min(YIELD_S, wait_s)
+    signalled = _preempt(path, _read_holder(descriptor))
+    first_s = PREEMPT_S if signalled else min(PREEMPT_S, wait_s)
     if _lock_within(descriptor, first_s):
         return True
-    _ask_to_yield(path, _holder(descriptor))
+    _preempt(path, _read_holder(descriptor))
     return wait_s > first_s and _lock_within(descriptor, wait_s - first_s)
 
 
-def _ask_to_yield(path: str, holder: Holder) -> bool:
-    """Send SIGTERM to a `YIELDING` holder if its pid still has the lock file open; tell if it was sent."""
-    if holder.action not in YIELDING:
+def _preempt(path: str, holder: Holder) -> bool:
+    """Send SIGTERM to a `PREEMPTIBLE` holder if its pid still has the lock file open; tell if it was sent."""
+    if holder.action not in PREEMPTIBLE:
         return False
     try:
         process = os.pidfd_open(holder.pid)
@@ -207,12 +207,12 @@ def _ask_to_yield(path: str, holder: Holder) -> bool:
 
 def _lock_within(descriptor: int, wait_s: float) -> bool:
     if wait_s <= 0:
-        return lock_now(descriptor)
+        return try_lock(descriptor)
 
     def on_alarm(_number: int, _frame: Optional[FrameType]) -> None:
         raise _AlarmError
 
-    before = signal.signal(signal.SIGALRM, on_alarm)
+    old_handler = signal.signal(signal.SIGALRM, on_alarm)
     signal.setitimer(signal.ITIMER_REAL, wait_s)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -221,4 +221,4 @@ def _lock_within(descriptor: int, wait_s: float) -> bool:
         return False
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, old_handler)

@@ -8,64 +8,63 @@ environment (`linux/lasting_mark`). Runs in: the main thread of a process that d
 from __future__ import annotations
 
 import os
-from typing import Dict
 
 from opensvc_hb.linux import lasting_mark
-from opensvc_hb.ownership import ACTION_MARK, MARKS, RESOURCE_MARK, SERVICE_MARK, START_MARK, marks_of
+from opensvc_hb.ownership import ACTION_TAG, RESOURCE_TAG, SERVICE_TAG, TAGS, TOKEN_TAG, action_tags
 from opensvc_hb.paths import Root
 
 _runtime = ""  # the run directory of the current action's root; "" before any action
 _rid = ""  # the resource that this action tagged last
 
 
-class marked:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
+class tagged:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
     """Tag the programs started in this context with the service and the verb.
 
     With `per_resource`, the caller must call `set_resource` before it starts a program.
     """
 
-    def __init__(self, root: Root, svcname: str, verb: str, at_each: bool = False) -> None:
-        self._at_each = at_each
-        self._marks = marks_of(root.top, svcname, verb)
+    def __init__(self, root: Root, svcname: str, verb: str, per_resource: bool = False) -> None:
+        self._per_resource = per_resource
+        self._variables = action_tags(root.top, svcname, verb)
         self._runtime = str(root.run)
-        self._outer: Dict[str, str] = {}
+        self._saved: dict[str, str] = {}
 
     def __enter__(self) -> None:
         global _runtime, _rid  # process-wide, like the environment
-        if os.getenv(SERVICE_MARK) is not None:
-            self._outer = {name: os.environ[name] for name in MARKS if name in os.environ}
-        os.environ.update(self._marks)
+        if os.getenv(SERVICE_TAG) is not None:
+            self._saved = {name: os.environ[name] for name in TAGS if name in os.environ}
+        os.environ.update(self._variables)
         _runtime, _rid = self._runtime, ""
-        if not self._at_each:
-            _mark_lastingly()
+        if not self._per_resource:
+            _update_tag()
 
     def __exit__(self, *_error: object) -> None:
-        for name in MARKS:
+        for name in TAGS:
             os.environ.pop(name, None)
-        os.environ.update(self._outer)
-        lasting_mark.take_off()
+        os.environ.update(self._saved)
+        lasting_mark.stop_tagging()
 
 
-def now_by(verb: str) -> None:
+def set_verb(verb: str) -> None:
     """Tag programs with this verb from now on."""
-    os.environ[ACTION_MARK] = verb
-    _mark_lastingly()
+    os.environ[ACTION_TAG] = verb
+    _update_tag()
 
 
-def now_at(rid: str) -> None:
+def set_resource(rid: str) -> None:
     """Tag programs with this resource from now on."""
     global _rid  # noqa: PLW0603  # as the environment is: of the whole process
     if rid != _rid:
-        os.environ[RESOURCE_MARK] = _rid = rid
-        _mark_lastingly()
+        os.environ[RESOURCE_TAG] = _rid = rid
+        _update_tag()
 
 
-def _mark_lastingly() -> None:
+def _update_tag() -> None:
     if not _runtime:
         return
-    names = (SERVICE_MARK, ACTION_MARK, RESOURCE_MARK)
-    word = lasting_mark.put(_runtime, *(os.environ.get(name, "") for name in names))
-    if word:
-        os.environ[START_MARK] = word
+    names = (SERVICE_TAG, ACTION_TAG, RESOURCE_TAG)
+    token = lasting_mark.set_tag(_runtime, *(os.environ.get(name, "") for name in names))
+    if token:
+        os.environ[TOKEN_TAG] = token
     else:
-        os.environ.pop(START_MARK, None)
+        os.environ.pop(TOKEN_TAG, None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Dict, Sequence, Tuple
+from typing import Any, Callable, Sequence
 
 from opensvc_hb.agent.declared import Declaration, Declarations
 from opensvc_hb.agent.log import ServiceLog
@@ -20,21 +20,21 @@ class NoAgent:
 
     is_kept = False  # see `EmbeddedAgent`
 
-    def __init__(self, why: str, is_gone: bool) -> None:
-        self._why = why
+    def __init__(self, reason: str, is_gone: bool) -> None:
+        self._reason = reason
         self._is_gone = is_gone
 
-    def declare(self, look_up_s: float = 0.0) -> Declarations:
+    def declare(self, lookup_s: float = 0.0) -> Declarations:
         """Return no services; raises NoAgentError if the agent is gone, as its services may still run."""
         if self._is_gone:
-            raise NoAgentError(self._why)
+            raise NoAgentError(self._reason)
         return Declarations((), ())
 
-    def declare_as(self, svcname: str, name: str, nodes: Tuple[str, ...]) -> Declaration:
-        raise NoAgentError(f"{svcname}: {self._why}")
+    def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
+        raise NoAgentError(f"{svcname}: {self._reason}")
 
     def _refuse(self, svcname: str) -> int:
-        ServiceLog(svcname).error(self._why)
+        ServiceLog(svcname).error(self._reason)
         return 1
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
@@ -51,14 +51,14 @@ class NoAgent:
     prepare = announce = _refuse
 
     def verify(self, svcname: str) -> ProbeResult:
-        return ProbeResult(Avail.UNKNOWN, self._why)
+        return ProbeResult(Avail.UNKNOWN, self._reason)
 
     held = verify
 
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
-        return ProbeResult(Avail.UNKNOWN, self._why)
+        return ProbeResult(Avail.UNKNOWN, self._reason)
 
     def gather(self, svcnames: Sequence[str]) -> None: ...
 
-    def status(self, svcname: str) -> Dict[str, Any]:
-        raise NoAgentError(f"{svcname}: {self._why}")
+    def status(self, svcname: str) -> dict[str, Any]:
+        raise NoAgentError(f"{svcname}: {self._reason}")

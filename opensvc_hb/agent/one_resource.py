@@ -3,63 +3,63 @@
 from __future__ import annotations
 
 import traceback
-from typing import List, Mapping, NamedTuple, Optional, Set
+from typing import Mapping, NamedTuple, Optional
 
-from opensvc_hb.agent.drivers import FAULTS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.agent.marking import now_at
+from opensvc_hb.agent.marking import set_resource
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
 from opensvc_hb.agent.sequences import START, STOP
 from opensvc_hb.agent.service_file.service import RESERVATIONS, ServiceResource
 from opensvc_hb.agent.triggers import run_triggers
 
 
-class StoppedError(Exception):
+class ActionAbortedError(Exception):
     """A resource failed, its reason is logged: the action stops."""
 
 
-class Hand(NamedTuple):
+class ResourceStep(NamedTuple):
     """Acts on one resource after the other."""
 
     log: ServiceLog
     dry_run: bool
     forced: bool  # stop standby resources, too
-    unreserved: Set[str]  # rids of optional resources whose disks could not be reserved so far
-    unstopped: Set[str]  # rids of resources whose stop has failed so far, optional ones included
+    unreserved: set[str]  # rids of optional resources whose disks could not be reserved so far
+    unstopped: set[str]  # rids of resources whose stop has failed so far, optional ones included
     limits_s: Mapping[str, float]
     stop_by: Optional[float] = None
 
     def veto(self, member: ServiceResource) -> Optional[str]:
-        _mark(member)
+        _tag(member)
         try:
             return member.resource.may_start()
         except ActionError as error:
             return str(error)
-        except FAULTS as error:  # a driver may raise anything
+        except DRIVER_ERRORS as error:  # a driver may raise anything
             self.log.trace(traceback.format_exc())
             return f"unexpected error: {type(error).__name__}: {error}"
 
-    def look_ahead(self, member: ServiceResource) -> None:
+    def probe_before_start(self, member: ServiceResource) -> None:
         """Probe a resource before its start; if the probe fails, the start repeats it."""
-        _mark(member)
+        _tag(member)
         try:
-            self._ask(member)
-        except FAULTS:  # a driver may raise anything
+            self._probe(member)
+        except DRIVER_ERRORS:  # a driver may raise anything
             member.resource.before_start = None
 
     def begin(self, member: ServiceResource) -> None:
         """Begin a resource's start, which `act` completes; skipped if its disks are not reserved."""
         if member.rid not in self.unreserved:
-            self.look_ahead(member)
+            self.probe_before_start(member)
             member.resource.begin()
 
-    def act(self, verb: str, member: ServiceResource, activated: List[ServiceResource]) -> None:
+    def act(self, verb: str, member: ServiceResource, activated: list[ServiceResource]) -> None:
         """Run one verb on one resource, with its triggers.
 
         A resource that a start brought up, or that failed and left something, is added to `activated`.
         Raises StoppedError if it failed and is not optional; the reason is logged.
         """
-        _mark(member)
+        _tag(member)
         context = member.resource.context
         if verb == STOP and member.standby and not self.forced:
             context.info("skip 'stop' on standby resource (--force to override)")
@@ -69,28 +69,28 @@ class Hand(NamedTuple):
             return
         if verb == STOP:
             self.unstopped.add(member.rid)
-        if not self._go_on("pre", verb, member):
+        if not self._run_triggers("pre", verb, member):
             return
         if self.dry_run:
             context.info(f"{verb} {member.resource.label}")
-        elif not self._carry_out(verb, member, activated):
+        elif not self._execute(verb, member, activated):
             if not member.optional:
-                raise StoppedError
+                raise ActionAbortedError
             if member.resource.type_name == RESERVATIONS:
                 self.unreserved.add(member.resource.options["protects"].rid)
             return
         self.unstopped.discard(member.rid)
-        self._go_on("post", verb, member)
+        self._run_triggers("post", verb, member)
 
-    def _go_on(self, moment: str, verb: str, member: ServiceResource) -> bool:
+    def _run_triggers(self, phase: str, verb: str, member: ServiceResource) -> bool:
         """Run the triggers of a resource; tell whether the blocking one succeeded."""
-        if not member.triggers or run_triggers(member, moment, verb, self.dry_run):
+        if not member.triggers or run_triggers(member, phase, verb, self.dry_run):
             return True
         if not member.optional:
-            raise StoppedError
+            raise ActionAbortedError
         return False
 
-    def _carry_out(self, verb: str, member: ServiceResource, activated: List[ServiceResource]) -> bool:
+    def _execute(self, verb: str, member: ServiceResource, activated: list[ServiceResource]) -> bool:
         resource = member.resource
         resource.activated = None
         resource.limit_s = self.limits_s.get(verb)
@@ -101,18 +101,18 @@ class Hand(NamedTuple):
                 resource.stop()
                 return True
             if resource.before_start is None:
-                self._ask(member)
+                self._probe(member)
             was_up = resource.before_start is Status.UP
             was_down = resource.before_start is Status.DOWN
             resource.start()
-        except FAULTS as error:  # a driver may raise anything
+        except DRIVER_ERRORS as error:  # a driver may raise anything
             if not isinstance(error, ActionError):
                 self.log.trace(traceback.format_exc())
                 resource.context.error(f"unexpected error: {type(error).__name__}: {error}")
             elif str(error):
                 resource.context.error(str(error))
             resource.needs_person = isinstance(error, PersonNeededError)
-            if (was_down or resource.activated) and _is_left(member):
+            if (was_down or resource.activated) and _has_leftovers(member):
                 activated.append(member)
             return False
         finally:
@@ -121,22 +121,22 @@ class Hand(NamedTuple):
             activated.append(member)
         return True
 
-    def _ask(self, member: ServiceResource) -> None:
+    def _probe(self, member: ServiceResource) -> None:
         """Record whether the resource is already up; both the start and a rollback need to know."""
         resource = member.resource
         resource.before_start = Status.UP if member.group == "hb" else resource.ask_before_start()
         resource.messages.clear()
 
 
-def _mark(member: ServiceResource) -> None:
+def _tag(member: ServiceResource) -> None:
     if member.group != "hb" or member.triggers:  # an hb resource without triggers starts no process
-        now_at(member.rid)
+        set_resource(member.rid)
 
 
-def _is_left(member: ServiceResource) -> bool:
+def _has_leftovers(member: ServiceResource) -> bool:
     """Tell whether a failed start may have left parts of a resource that was down before."""
     member.resource.is_unstopped = True
     try:
         return bool(member.resource.held())
-    except FAULTS:  # a driver may raise anything
+    except DRIVER_ERRORS:  # a driver may raise anything
         return True

@@ -10,18 +10,18 @@ import os
 import shutil
 import traceback
 from pathlib import Path
-from typing import Iterator, List, NamedTuple, Sequence, Tuple
+from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.comparison import KINDS, prerequisites, probe
-from opensvc_hb.agent.drivers import FAULTS, fault_text
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import Concern
 from opensvc_hb.agent.service_file.keywords import node_list
 from opensvc_hb.agent.service_file.names import list_services
 from opensvc_hb.agent.service_file.scopes import scopes_of
-from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.agent.service_file.sections import KEYS
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
-from opensvc_hb.agent.writable_programs import changeable_programs
+from opensvc_hb.agent.writable_programs import permission_notices
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, Configuration, parse
 from opensvc_hb.linux.unit_groups import units_of
@@ -38,32 +38,32 @@ class Finding(NamedTuple):
     is_hint: bool = False  # advice that is shown without --all
 
 
-def concerns_here(loader: Loader) -> Tuple[Finding, ...]:
-    found: List[Finding] = []
+def node_findings(loader: Loader) -> tuple[Finding, ...]:
+    findings: list[Finding] = []
     for svcname in list_services(loader.root):
         try:
             file = loader.file(svcname)
-            found.extend(_meant_for_us(loader.node, file))
+            findings.extend(_misspelt_node(loader.node, file))
             service = loader.service(svcname)
         except HbError:
             continue
         can_move = any(not member.disable for member in service.of_group("hb"))
         try:
-            of_service = tuple(_of_service(loader, service, file))
-        except FAULTS as error:  # a driver's error: the other services are still checked
-            of_service = (Finding(f"{file.path}: its drivers fail: {fault_text(error)}", prevents=True),)
-        found.extend(finding._replace(prevents=finding.prevents and can_move) for finding in of_service)
-    return tuple(found)
+            own_findings = tuple(_service_findings(loader, service, file))
+        except DRIVER_ERRORS as error:  # a driver's error: the other services are still checked
+            own_findings = (Finding(f"{file.path}: its drivers fail: {fault_text(error)}", prevents=True),)
+        findings.extend(finding._replace(prevents=finding.prevents and can_move) for finding in own_findings)
+    return tuple(findings)
 
 
-def concerns_of_text(loader: Loader, svcname: str, path: Path, text: str) -> Tuple[Finding, ...]:
-    service = loader.judge_text(svcname, path, text).service
+def text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[Finding, ...]:
+    service = loader.check_text(svcname, path, text).service
     if service is None:
         return ()
-    return tuple(_of_service(loader, service, parse(text, str(path), WORDS)))
+    return tuple(_service_findings(loader, service, parse(text, str(path), KEYS)))
 
 
-def _meant_for_us(node: str, file: Configuration) -> Iterator[Finding]:
+def _misspelt_node(node: str, file: Configuration) -> Iterator[Finding]:
     """Report a service whose `nodes` lists this node's name with a missing or different domain."""
     entry = file.own(DEFAULT, "nodes")
     names = node_list(entry.value) if entry is not None else ()
@@ -71,30 +71,30 @@ def _meant_for_us(node: str, file: Configuration) -> Iterator[Finding]:
         return
     for name in names:
         if name.partition(".")[0] == node.partition(".")[0]:
-            what = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
+            problem = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
             yield Finding(
-                str(ConfigurationError(file.path, entry.line, "DEFAULT.nodes", what)), prevents=True
+                str(ConfigurationError(file.path, entry.line, "DEFAULT.nodes", problem)), prevents=True
             )
 
 
-def _of_service(loader: Loader, service: Service, file: Configuration) -> Iterator[Finding]:
+def _service_findings(loader: Loader, service: Service, file: Configuration) -> Iterator[Finding]:
     scopes = scopes_of(service.node, service.nodes, service.drpnodes)
     for member in service.members:
         if member.disable:
             continue
-        for text in _of_member(loader, service.name, member):
+        for text in _member_concerns(loader, service.name, member):
             if not isinstance(text, Concern):
                 yield Finding(f"{service.name}: {member.rid}: {text}")
             elif text.keyword != "monitor":
                 prevents = text.prevents and not member.optional
-                yield Finding(_placed(file, scopes, member.rid, text.keyword, text), prevents)
+                yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), prevents)
             elif not member.monitor and service.of_group("hb"):
-                yield Finding(_placed(file, scopes, member.rid, text.keyword, text), is_hint=True)
-    yield from _commands(service, file, scopes)
-    yield from (Finding(str(notice)) for notice in changeable_programs(service, file))
+                yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), is_hint=True)
+    yield from _command_findings(service, file, scopes)
+    yield from (Finding(str(notice)) for notice in permission_notices(service, file))
 
 
-def _placed(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
+def _with_location(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
     """Prefix a text with its file, line and keyword."""
     section = rid if rid in file.section_lines else rid[: -len("pr")]  # RIDpr uses the section of RID
     entry = file.lookup(section, keyword, tuple(scopes)) if keyword else None
@@ -102,18 +102,18 @@ def _placed(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, 
     return str(ConfigurationError(file.path, line, f"{section}.{keyword}" if keyword else rid, text))
 
 
-def _of_member(loader: Loader, svcname: str, member: ServiceResource) -> Tuple[str, ...]:
+def _member_concerns(loader: Loader, svcname: str, member: ServiceResource) -> tuple[str, ...]:
     try:
         dangers = () if member.standby else member.resource.dangers()
         return (*member.resource.concerns(), *(Concern(danger, prevents=True) for danger in dangers))
-    except FAULTS as error:  # a driver may raise anything
+    except DRIVER_ERRORS as error:  # a driver may raise anything
         loader.log(svcname).trace(traceback.format_exc())
         return (f"{type(error).__name__}: {error}",)
 
 
-def _commands(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
+def _command_findings(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
     """Report missing commands and what units need, except those on the service's own file systems."""
-    places = [
+    mount_points = [
         Path(holding.name)
         for member in service.members
         if not member.disable
@@ -125,21 +125,21 @@ def _commands(service: Service, file: Configuration, scopes: Sequence[str]) -> I
         if not member.disable:
             commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
             for fact in (it for unit in units_of(member.resource.holds()) for it in prerequisites(unit)):
-                if not any(map(Path(fact.name).resolve().is_relative_to, places)) and not probe(fact):
+                if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
                     fix = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
                     text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix}"
-                    yield Finding(_placed(file, scopes, member.rid, "unit", text), not member.optional)
+                    yield Finding(_with_location(file, scopes, member.rid, "unit", text), not member.optional)
     for section, keyword, argv in commands:
-        if not argv or any(place in Path(argv[0]).parents for place in places):
+        if not argv or any(place in Path(argv[0]).parents for place in mount_points):
             continue
-        problem = problem_with(argv[0])
+        problem = program_problem(argv[0])
         if problem:
             # Only a blocking trigger's failure fails the action.
             prevents = keyword.startswith("blocking_") and keyword.endswith("_start")
-            yield Finding(_placed(file, scopes, section, keyword, f"{argv[0]} {problem}"), prevents)
+            yield Finding(_with_location(file, scopes, section, keyword, f"{argv[0]} {problem}"), prevents)
 
 
-def problem_with(program: str) -> str:
+def program_problem(program: str) -> str:
     if "/" not in program:
         return "" if shutil.which(program) else "is not installed here, or not in PATH"
     if not Path(program).exists():

@@ -13,17 +13,16 @@ import codecs
 import contextlib
 import importlib
 import re
-from typing import Set
 
 from opensvc_hb import text_file
 from opensvc_hb.agent.adapter import NodeAdapter
-from opensvc_hb.agent.drivers import Missing, group_of
+from opensvc_hb.agent.drivers import NoDriver, group_of
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.script_services import foreign_line
+from opensvc_hb.agent.script_services import script_line
 from opensvc_hb.agent.service_file.declared_keywords import keywords_of
 from opensvc_hb.agent.service_file.names import list_services, service_file
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.started_mark import this_life
+from opensvc_hb.linux.started_mark import boot_identity
 from opensvc_hb.paths import Root
 
 # Modules that the agent and its drivers import lazily. A worker that has to import one is not reused
@@ -50,18 +49,18 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
             importlib.import_module(name)
     for name in _CODECS:
         codecs.lookup(name)
-    for driver in loader.finder.all(_groups_in_use(root), only_ours=True):
-        if not isinstance(driver, Missing):
+    for driver in loader.finder.all(_groups_in_use(root), builtin_only=True):
+        if not isinstance(driver, NoDriver):
             keywords_of(driver)
     with contextlib.suppress(OSError):
-        this_life()
-    foreign_line(root, "")  # fills the cache of the services file
+        boot_identity()
+    script_line(root, "")  # fills the cache of the services file
     # A file is cached only after it was seen unchanged for a while; this first read counts for all workers.
     _ = loader.node_configuration, loader.cluster_nodes
     return NodeAdapter(root, node, loader.renewed())
 
 
-def _groups_in_use(root: Root) -> Set[str]:
+def _groups_in_use(root: Root) -> set[str]:
     groups = {"sync"}  # every service has an implicit sync resource
     for svcname in list_services(root):
         with contextlib.suppress(HbError, OSError):  # reported when the service is read

@@ -17,24 +17,24 @@ from typing import Callable, ContextManager, Iterator, Mapping, TextIO
 
 from opensvc_hb.linux.processes import boottime
 
-FIRST_S = 1.0  # no progress is shown for shorter work
-STEP_S = 1.0
-LINE_S = 10.0  # interval between progress lines if there is no terminal
+FIRST_DRAW_S = 1.0  # no progress is shown for shorter work
+REDRAW_S = 1.0
+LINE_INTERVAL_S = 10.0  # interval between progress lines if there is no terminal
 ERASE = "\r\x1b[K"
 
-_NOTHING = contextlib.nullcontext()
+_NULL_CONTEXT = contextlib.nullcontext()
 
 
 class Progress:
     """Shows nothing: the progress of an action without a terminal."""
 
-    def shown(self) -> ContextManager[None]:
+    def display(self) -> ContextManager[None]:
         """Return a context that shows progress; take the lock first, as both use the same signal."""
-        return _NOTHING
+        return _NULL_CONTEXT
 
-    def working(self, what: str) -> ContextManager[None]:
+    def step(self, label: str) -> ContextManager[None]:
         """Set the name of the current step, such as `fs#1 start`."""
-        return _NOTHING
+        return _NULL_CONTEXT
 
 
 class TerminalProgress(Progress):
@@ -46,25 +46,25 @@ class TerminalProgress(Progress):
         self._write = write
         self._columns = columns
         self._clock = clock
-        self._what = ""
-        self._since = 0.0
+        self._label = ""
+        self._started_at = 0.0
 
     @contextlib.contextmanager
-    def shown(self) -> Iterator[None]:
+    def display(self) -> Iterator[None]:
         try:
-            with _drawn_each(FIRST_S, STEP_S, self.draw):
+            with _redraw_timer(FIRST_DRAW_S, REDRAW_S, self.draw):
                 yield
         finally:
             self._write(ERASE)
 
     @contextlib.contextmanager
-    def working(self, what: str) -> Iterator[None]:
-        outer = (self._what, self._since)
-        self._what, self._since = what, self._clock()
+    def step(self, label: str) -> Iterator[None]:
+        previous = (self._label, self._started_at)
+        self._label, self._started_at = label, self._clock()
         try:
             yield
         finally:
-            self._what, self._since = outer
+            self._label, self._started_at = previous
             self._clear()
 
     def _clear(self) -> None:
@@ -72,9 +72,9 @@ class TerminalProgress(Progress):
 
     def draw(self) -> None:
         """Draw the progress line, unless the work has just begun."""
-        elapsed_s = self._clock() - self._since
-        if self._what and elapsed_s >= FIRST_S:
-            text = f"{self._what} {elapsed_s:.0f} s"
+        elapsed_s = self._clock() - self._started_at
+        if self._label and elapsed_s >= FIRST_DRAW_S:
+            text = f"{self._label} {elapsed_s:.0f} s"
             self._write(f"{ERASE}{text[: max(self._columns() - 1, 0)]}")
 
     def log(self, text: str) -> None:
@@ -89,36 +89,36 @@ class LinesProgress(TerminalProgress):
         super().__init__(write, lambda: 0, clock)
 
     @contextlib.contextmanager
-    def shown(self) -> Iterator[None]:
-        with _drawn_each(LINE_S, LINE_S, self.draw):
+    def display(self) -> Iterator[None]:
+        with _redraw_timer(LINE_INTERVAL_S, LINE_INTERVAL_S, self.draw):
             yield
 
     def _clear(self) -> None: ...
 
     def draw(self) -> None:
-        if self._what:
-            self._write(f"waiting: {self._what} {self._clock() - self._since:.0f} s\n")
+        if self._label:
+            self._write(f"waiting: {self._label} {self._clock() - self._started_at:.0f} s\n")
 
     def log(self, text: str) -> None:
         self._write(text)
 
 
 @contextlib.contextmanager
-def _drawn_each(first_s: float, step_s: float, draw: Callable[[], None]) -> Iterator[None]:
-    before = signal.signal(signal.SIGALRM, lambda _number, _frame: draw())
+def _redraw_timer(first_s: float, step_s: float, draw: Callable[[], None]) -> Iterator[None]:
+    old_handler = signal.signal(signal.SIGALRM, lambda _number, _frame: draw())
     signal.setitimer(signal.ITIMER_REAL, first_s, step_s)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, old_handler)
 
 
-def terminal_of(stream: TextIO, environment: Mapping[str, str]) -> bool:
+def is_terminal(stream: TextIO, environment: Mapping[str, str]) -> bool:
     return stream.isatty() and environment.get("TERM", "dumb") not in ("", "dumb")
 
 
-def write_at_once(descriptor: int) -> Callable[[str], None]:
+def raw_writer(descriptor: int) -> Callable[[str], None]:
     """Return a function that writes without a buffer, so a signal handler may call it."""
 
     def write(text: str) -> None:
@@ -130,7 +130,7 @@ def write_at_once(descriptor: int) -> Callable[[str], None]:
     return write
 
 
-def columns_of(descriptor: int) -> Callable[[], int]:
+def width_getter(descriptor: int) -> Callable[[], int]:
     def columns() -> int:
         try:
             return os.get_terminal_size(descriptor).columns or 80

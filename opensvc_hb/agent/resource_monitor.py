@@ -10,33 +10,33 @@ from __future__ import annotations
 import fcntl
 import os
 import time
-from typing import Callable, Iterator, List, Optional, Sequence, Tuple
+from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.daemon_link import ask_daemon
 from opensvc_hb.agent.frozen import REFUSAL, is_frozen
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.lock import YIELDING
+from opensvc_hb.agent.lock import PREEMPTIBLE
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.sequences import START_ORDER, Options, order_for
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
 from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.core.config import NOTHING_WATCHED, MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.health import answer_of_down
+from opensvc_hb.core.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
+from opensvc_hb.core.health import down_status
 from opensvc_hb.core.states import Avail, ProbeStatus
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.locks import is_held_by_ours, lock_now, open_existing
+from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
 from opensvc_hb.paths import Root
 
 RESTART_PAUSE_S = 1.0
 CONTAINER_RESTARTS = 5  # within `restart_window`, in place of a restart policy
 RESTART_STOP_S = 30.0  # how long a failed program may take to exit before it is killed and restarted
-READY_LOOK_S = 1.0  # interval between probes of a restarted resource that is not up yet
+READY_POLL_S = 1.0  # interval between probes of a restarted resource that is not up yet
 COMMAND_LIMIT_S = 60.0  # time limit of `pre_monitor_action`; the daemon enforces it too
 
-_ANSWERS = {
+_STATUSES = {
     Status.UP: ProbeStatus.UP,
     Status.STDBY_UP: ProbeStatus.UP,
     Status.DOWN: ProbeStatus.DOWN,
@@ -44,17 +44,17 @@ _ANSWERS = {
 }
 
 
-def monitoring_of(service: Optional[Service], asks: bool = False) -> Monitoring:
-    """Return the monitoring settings of a service here; with `asks`, also those of `restarted_members`."""
+def monitoring_of(service: Optional[Service], query_managers: bool = False) -> Monitoring:
+    """Return the monitoring settings of a service here; with `query_managers`, also those of `restarted_members`."""
     if service is None:
-        return NOTHING_WATCHED
+        return NO_MONITORING
     defaults = service.defaults
     return Monitoring(
         resources=(
-            *(Monitored(m.rid, m.restart_count_max) for m in watched_members(service)),
+            *(Monitored(m.rid, m.restart_count_max) for m in monitored_members(service)),
             *(
                 Monitored(m.rid, m.restart_count_max or CONTAINER_RESTARTS, moves=False)
-                for m in (restarted_members(service) if asks else ())
+                for m in (restarted_members(service) if query_managers else ())
             ),
         ),
         action=MonitorAction(defaults["monitor_action"]),
@@ -65,10 +65,10 @@ def monitoring_of(service: Optional[Service], asks: bool = False) -> Monitoring:
     )
 
 
-def watched_members(service: Service) -> Tuple[ServiceResource, ...]:
+def monitored_members(service: Service) -> tuple[ServiceResource, ...]:
     order = order_for(START_ORDER, {member.group for member in service.members})
-    watched = [m for m in service.members if m.monitor and not m.disable and m.group in order]
-    in_order = sorted(watched, key=lambda member: order.index(member.group))
+    monitored = [m for m in service.members if m.monitor and not m.disable and m.group in order]
+    in_order = sorted(monitored, key=lambda member: order.index(member.group))
     return tuple(member for member in in_order if member.group != "hb")
 
 
@@ -100,7 +100,7 @@ def restart_resource(
         log.error(f"no resource {rid} in this service")
         return 1
     if member.group == "ip":  # a start cannot bring a link back: wait, the switch may be rebooting
-        _comes_true(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
+        _wait_until(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
 
     def act(verb: str) -> int:
         return run_action(loader, service, verb, options, may_begin=may_begin)
@@ -130,19 +130,19 @@ def restart_until_up(
         status = act(verb)
         if status != 0:
             return status
-    if not _comes_true(is_up, limit_s, sleep):
+    if not _wait_until(is_up, limit_s, sleep):
         log.error(f"resource {rid} was started and is not up")
         return 1
     return 0
 
 
-def _comes_true(condition: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
+def _wait_until(condition: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
     waited_s = 0.0
     while not condition():
         if waited_s >= limit_s:
             return False
-        sleep(READY_LOOK_S)
-        waited_s += READY_LOOK_S
+        sleep(READY_POLL_S)
+        waited_s += READY_POLL_S
     return True
 
 
@@ -165,20 +165,20 @@ def run_prepare(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callabl
     return result.status
 
 
-def is_in_hand(root: Root, svcname: str) -> bool:
+def is_busy(root: Root, svcname: str) -> bool:
     """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
-    return _is_in_hand(f"{root.locks}/{svcname}") or _is_in_hand(f"{root.earlier_locks}/{svcname}")
+    return _is_locked(f"{root.locks}/{svcname}") or _is_locked(f"{root.legacy_locks}/{svcname}")
 
 
-def _is_in_hand(path: str) -> bool:
+def _is_locked(path: str) -> bool:
     descriptor = open_existing(path)
     if descriptor is None:
         return False
     try:
-        if lock_now(descriptor, fcntl.LOCK_SH) or not is_held_by_ours(descriptor):
+        if try_lock(descriptor, fcntl.LOCK_SH) or not is_held_by_ours(descriptor):
             return False
-        words = os.pread(descriptor, 64, 0).decode("ascii", "replace").split()
-        return len(words) < 2 or words[1] not in YIELDING
+        fields = os.pread(descriptor, 64, 0).decode("ascii", "replace").split()
+        return len(fields) < 2 or fields[1] not in PREEMPTIBLE
     finally:
         os.close(descriptor)
 
@@ -205,7 +205,7 @@ class ResourceMonitorCommand:
         down = self._first_down(service, status)
         if down is None:
             return 0
-        member, seen = down
+        member, probed = down
         for number in range(1, member.restart_count_max + 1):
             if number > 1 and not dry_run:
                 self._sleep(RESTART_PAUSE_S)
@@ -219,49 +219,49 @@ class ResourceMonitorCommand:
         if action is MonitorAction.NONE:
             log.info("Would TOC but no (or unknown) resource monitor action set.")
             return 0
-        words = f" ({', '.join(seen.messages)})" if seen.messages else ""
-        log.info(f"monitored resource {member.rid} is in state {seen.status.text}{words}")
+        detail = f" ({', '.join(probed.messages)})" if probed.messages else ""
+        log.info(f"monitored resource {member.rid} is in state {probed.status.text}{detail}")
         log.info(f"start monitor action '{action.value}'")
         if not dry_run:
-            self._tell_daemon(service, status)
+            self._report_to_daemon(service, status)
         return 0
 
     @staticmethod
     def _first_down(
         service: Service, status: ServiceStatus
-    ) -> Optional[Tuple[ServiceResource, ResourceStatus]]:
+    ) -> Optional[tuple[ServiceResource, ResourceStatus]]:
         by_rid = {resource.rid: resource for resource in status.resources}
-        for member in watched_members(service):
+        for member in monitored_members(service):
             resource = by_rid[member.rid]
-            if _answer(resource) is ProbeStatus.DOWN:
+            if _status_of(resource) is ProbeStatus.DOWN:
                 return member, resource
         return None
 
-    def _tell_daemon(self, service: Service, status: ServiceStatus) -> None:
+    def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
         """Report the monitored resources' statuses to the daemon, which decides whether to move."""
-        watched = {member.rid for member in watched_members(service)}
-        told: List[List[str]] = [
-            [r.rid, _answer(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in watched
+        watched = {member.rid for member in monitored_members(service)}
+        reports: list[list[str]] = [
+            [r.rid, _status_of(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in watched
         ]
         request = {
             "request": "monitor",
             "service": service.name,
             "avail": Avail.UNKNOWN.value,
-            "resources": told,
+            "resources": reports,
         }
-        ask = self._loader.ask
-        answer = ask_daemon(self._loader.root, request) if ask is None else ask(request)
-        if not answer.get("ok"):
-            raise NotToldError(str(answer.get("error", "it does not answer")))
+        send = self._loader.send
+        reply = ask_daemon(self._loader.root, request) if send is None else send(request)
+        if not reply.get("ok"):
+            raise ReportFailedError(str(reply.get("error", "it does not answer")))
 
 
-def _answer(resource: ResourceStatus) -> ProbeStatus:
-    answer = _ANSWERS.get(resource.status, ProbeStatus.UNKNOWN) if resource.known else ProbeStatus.UNKNOWN
-    return answer_of_down("".join(resource.messages[:1])) if answer is ProbeStatus.DOWN else answer
+def _status_of(resource: ResourceStatus) -> ProbeStatus:
+    status = _STATUSES.get(resource.status, ProbeStatus.UNKNOWN) if resource.known else ProbeStatus.UNKNOWN
+    return down_status("".join(resource.messages[:1])) if status is ProbeStatus.DOWN else status
 
 
-class NotToldError(HbError):
+class ReportFailedError(HbError):
     """The heartbeat daemon could not be told of a resource that is down."""
 
-    def __init__(self, why: str) -> None:
-        super().__init__(f"the heartbeat daemon was not told, nothing moves: {why}")
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the heartbeat daemon was not told, nothing moves: {reason}")

@@ -17,25 +17,25 @@ REFUSAL = (
     "the --cluster option circumvent this safety net."
 )
 # The hbmgr command to suggest for each action, because --cluster bypasses the heartbeat.
-_INSTEAD = {"start": "on", "stop": "off", "shutdown": "off"}
-MAINTENANCE = (
+_HBMGR_VERBS = {"start": "on", "stop": "off", "shutdown": "off"}
+MAINTENANCE_REFUSAL = (
     "this service has heartbeat resources, but all disabled. this state is interpreted as a "
     "maintenance mode. actions submitted with --cluster are not allowed to inhibit actions "
     "triggered by the heartbeat daemon."
 )
 
 
-def refusal(svcname: str, action: str) -> str:
+def refusal_text(svcname: str, action: str) -> str:
     """Return the agents' refusal message, followed by the equivalent heartbeat command."""
-    word = _INSTEAD.get(action)
-    return f"{REFUSAL} the heartbeat does it by: hbmgr {word} {svcname}" if word else REFUSAL
+    verb = _HBMGR_VERBS.get(action)
+    return f"{REFUSAL} the heartbeat does it by: hbmgr {verb} {svcname}" if verb else REFUSAL
 
 
-def objection(service: Service, action: str, cluster: bool) -> str:
+def refusal_reason(service: Service, action: str, cluster: bool) -> str:
     """Return why an action is refused, "" if it is allowed."""
     heartbeats = service.of_group("hb")
     if not heartbeats or action in ALLOWED_ACTIONS:
         return ""
     if all(member.disable for member in heartbeats):
-        return MAINTENANCE if cluster else ""
-    return "" if cluster else refusal(service.name, action)
+        return MAINTENANCE_REFUSAL if cluster else ""
+    return "" if cluster else refusal_text(service.name, action)

@@ -14,40 +14,40 @@ import functools
 from typing import Callable, Mapping, Optional
 
 from opensvc_hb.agent import safety_net
-from opensvc_hb.agent.check_script import RunScript, call, refusal
+from opensvc_hb.agent.check_script import RunScript, call_script, run_check
 from opensvc_hb.agent.command import run
 from opensvc_hb.agent.foreign_script import run_script
 from opensvc_hb.agent.lock import WAIT_S, LockHeldError, service_lock
 from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.agent.marking import marked
+from opensvc_hb.agent.marking import tagged
 from opensvc_hb.agent.service_file.names import NoSuchServiceError, service_file
 from opensvc_hb.errors import ActionError, ConfigurationError
-from opensvc_hb.installed_agent import Driver, choose
+from opensvc_hb.installed_agent import Driver, choose_agent
 from opensvc_hb.linux import started_mark
 from opensvc_hb.linux.belongings import Application, Belongings
-from opensvc_hb.linux.ending import end_those
+from opensvc_hb.linux.ending import end_after
 from opensvc_hb.linux.lasting_mark import started_by
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root
-from opensvc_hb.services_table import CHECKS_NOTHING, ServiceLine, agent_service, find_service, services_path
+from opensvc_hb.services_table import NO_OP_CHECKS, ServiceLine, find_service, linked_service, services_path
 
 # After a stop script, its processes get EXIT_WAIT_S to exit; in an urgent stop, GRACE_S more after SIGTERM.
-LEAVE_S = GRACE_S = 5.0
+EXIT_WAIT_S = GRACE_S = 5.0
 START_LIMIT_S = 600.0
 STOP_LIMIT_S = 600.0  # OpenHA has no limit, and blocks the whole node while it waits
 
 
-def foreign_line(root: Root, svcname: str) -> Optional[ServiceLine]:
+def script_line(root: Root, svcname: str) -> Optional[ServiceLine]:
     """Return the line of a script-driven service, even if other lines are invalid; else None."""
     line = find_service(services_path(root), svcname)
-    if line is None or agent_service(line.script) is not None or has_file(root, svcname):
+    if line is None or linked_service(line.script) is not None or has_file(root, svcname):
         return None
     return line
 
 
 def has_file(root: Root, svcname: str) -> bool:
     """Tell whether an agent drives this service: the service has a file, and this node has an agent."""
-    if choose(root).driver is Driver.NONE:
+    if choose_agent(root).driver is Driver.NONE:
         return False
     try:
         service_file(root, svcname)
@@ -61,8 +61,8 @@ def has_file(root: Root, svcname: str) -> bool:
 def declare_states(root: Root, states: Mapping[str, str]) -> None:
     """Record the states that an operator declared by force-start and force-stop, which run no script."""
     for svcname, state in states.items():
-        if state in ("STARTED", "STOPPED") and foreign_line(root, svcname) is not None:
-            (started_mark.set_mark if state == "STARTED" else started_mark.remove_mark)(root, svcname)
+        if state in ("STARTED", "STOPPED") and script_line(root, svcname) is not None:
+            (started_mark.set_started if state == "STARTED" else started_mark.clear_started)(root, svcname)
 
 
 def script_belongings(root: Root, script: str) -> Belongings:
@@ -70,7 +70,7 @@ def script_belongings(root: Root, script: str) -> Belongings:
     return Belongings(Application(command=(script, "start"), has_section=False), str(root.run), run)
 
 
-class ForeignService:
+class ScriptService:
     """One service that scripts alone drive."""
 
     def __init__(self, root: Root, line: ServiceLine, log: ServiceLog, run: RunScript = run_script) -> None:
@@ -95,17 +95,17 @@ class ForeignService:
             self._log.error(f"{action}: a service driven by scripts alone can start and stop, nothing else")
             return 1
         if not cluster:
-            self._log.error(safety_net.refusal(self._line.name, action))
+            self._log.error(safety_net.refusal_text(self._line.name, action))
             return 1
         name = self._line.name
         if dry_run:
             check = self._line.check_script
-            if action == "start" and check not in CHECKS_NOTHING:
+            if action == "start" and check not in NO_OP_CHECKS:
                 self._log.info(f"spawn: {check} {action}")
             self._log.info(f"spawn: {self._line.script} {action}")
             return 0
         try:
-            with service_lock(self._root, name, wait_lock_s, action), marked(self._root, name, action):
+            with service_lock(self._root, name, wait_lock_s, action), tagged(self._root, name, action):
                 return self._start(may_begin) if action == "start" else self._stop(at_once)
         except LockHeldError as error:
             self._log.error(str(error))
@@ -116,21 +116,21 @@ class ForeignService:
 
     def _start(self, may_begin: Callable[[], bool]) -> int:
         check = self._line.check_script
-        if check not in CHECKS_NOTHING:
+        if check not in NO_OP_CHECKS:
             if not may_begin():
                 return 1
-            status = refusal(check, self._line.name, self._root, self._log, self._run)
+            status = run_check(check, self._line.name, self._root, self._log, self._run)
             if status != 0:
                 return status
         if not may_begin():
             return 1
         # An earlier successful start proves nothing once a later start has failed halfway.
-        started_mark.remove_mark(self._root, self._line.name)
+        started_mark.clear_started(self._root, self._line.name)
         status = self._call("start")
         with contextlib.suppress(ActionError):  # the service's status reports the error
             self.belongings.protect(self._line.name)
         if status == 0:
-            started_mark.set_mark(self._root, self._line.name)
+            started_mark.set_started(self._root, self._line.name)
             self._log.info("started")
         else:
             self._log.error("failed to start")
@@ -142,17 +142,17 @@ class ForeignService:
         if status != 0:
             self._log.error("failed to stop")
             return status
-        left = functools.partial(started_by, str(self._root.run), self._line.name)
+        find_leftovers = functools.partial(started_by, str(self._root.run), self._line.name)
         grace_s = GRACE_S if at_once else STOP_LIMIT_S / 2
-        end_those(left, LEAVE_S, grace_s, self._log.warning)
+        end_after(find_leftovers, EXIT_WAIT_S, grace_s, self._log.warning)
         try:
             self.belongings.stop(boottime() + grace_s, self._log.warning)
         except ActionError as error:
             self._log.error(f"failed to stop: {error}")
             return 1
-        started_mark.remove_mark(self._root, self._line.name)
+        started_mark.clear_started(self._root, self._line.name)
         self._log.info("stopped")
         return 0
 
     def _call(self, verb: str) -> int:
-        return call(self._line.script, verb, self._line.name, self._root, self._log, self._run)
+        return call_script(self._line.script, verb, self._line.name, self._root, self._log, self._run)

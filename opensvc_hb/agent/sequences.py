@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Container, Mapping, Sequence, Tuple
+from typing import Container, Mapping, Sequence
 
 from opensvc_hb.agent.lock import WAIT_S
 from opensvc_hb.agent.service_file.service import RESERVATIONS
@@ -24,7 +24,7 @@ _STOP_SHARING = ("hb", "app", "container", "ip", "share", "fs", "disk", RESERVAT
 _SHARING: Mapping[Sequence[str], Sequence[str]] = {START_ORDER: _START_SHARING, STOP_ORDER: _STOP_SHARING}
 
 # For each action: its verbs, each with the resource groups or types that it applies to, in order.
-SEQUENCES: Mapping[str, Tuple[Tuple[str, Tuple[str, ...]], ...]] = {
+SEQUENCES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
     "start": ((START, START_ORDER),),
     "stop": ((STOP, STOP_ORDER),),
     "shutdown": ((STOP, STOP_ORDER),),
@@ -61,16 +61,16 @@ class Options:
     force: bool = False
     dry_run: bool = False
     disable_rollback: bool = False
-    rids: Tuple[str, ...] = ()  # resource names or families; () for all
-    tags: Tuple[str, ...] = ()  # only resources with one of these tags; () for all
+    rids: tuple[str, ...] = ()  # resource names or families; () for all
+    tags: tuple[str, ...] = ()  # only resources with one of these tags; () for all
     wait_lock_s: float = WAIT_S
     at_once: bool = False  # programs get a few seconds to exit, instead of their `stop_timeout`
     stop_within_s: float = math.inf  # a limit for programs to end, if it is shorter than `stop_timeout`
-    thawed: bool = False  # act even if the service is frozen, for a stop that safety requires
+    ignore_frozen: bool = False  # act even if the service is frozen, for a stop that safety requires
     by_hand: bool = False  # a manual action: no daemon enforces `start_timeout` or `stop_timeout`
 
     @property
-    def is_whole(self) -> bool:
+    def selects_all(self) -> bool:
         return not self.rids and not self.tags
 
 

@@ -12,10 +12,10 @@ from opensvc_hb.agent.service_file.service import ServiceResource
 TRIGGER_LIMIT_S = 300.0  # for the trigger of a copy; other triggers have the limit of their start or stop
 
 
-def run_triggers(member: ServiceResource, moment: str, verb: str, dry_run: bool = False) -> bool:
+def run_triggers(member: ServiceResource, phase: str, verb: str, dry_run: bool = False) -> bool:
     """Run the triggers before (`pre`) or after (`post`) a verb; False if the blocking one failed."""
-    run_trigger(member, f"{moment}_{verb}", dry_run)
-    return run_trigger(member, f"blocking_{moment}_{verb}", dry_run)
+    run_trigger(member, f"{phase}_{verb}", dry_run)
+    return run_trigger(member, f"blocking_{phase}_{verb}", dry_run)
 
 
 def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bool:
@@ -37,8 +37,8 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
         return False
     if result.status != 0:
         if name.startswith("blocking_"):  # fatal: log a single line, because the alarm shows it
-            said = (result.stderr or result.stdout).strip().splitlines()[-1:]
-            context.error(": ".join([f"{name} exited with {result.status}", *said]))
+            last_line = (result.stderr or result.stdout).strip().splitlines()[-1:]
+            context.error(": ".join([f"{name} exited with {result.status}", *last_line]))
         if result.stdout or not result.stderr:
             context.error(f"command failed with stdout:\n{result.stdout}")
         if result.stderr:

@@ -6,56 +6,56 @@ Its file cannot have our keywords, so comments in its scripts and units have the
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Dict, Iterator, Mapping, NamedTuple, Sequence, Tuple
+from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
-from opensvc_hb.agent.holdings import looked_up
-from opensvc_hb.core.health import ALARM, ProbeResult
+from opensvc_hb.agent.holdings import all_holdings
+from opensvc_hb.core.health import ALARM_PREFIX, ProbeResult
 from opensvc_hb.core.states import Avail
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.belongings import Belongings
 from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.started_mark import is_marked
-from opensvc_hb.ownership import Holding, HoldingKind, compared
+from opensvc_hb.linux.started_mark import is_started
+from opensvc_hb.ownership import Holding, HoldingKind, comparable_names
 from opensvc_hb.paths import Root
 
 
-class Unsectioned(NamedTuple):
+class ExternalUse(NamedTuple):
     """The holdings of such a service, and its applications by rid."""
 
-    holdings: Tuple[Holding, ...]
+    holdings: tuple[Holding, ...]
     applications: Mapping[str, Belongings]
 
     @classmethod
-    def of(cls, in_file: Sequence[Holding], applications: Mapping[str, Belongings]) -> Unsectioned:
-        return cls(looked_up(in_file, applications.values()), applications)
+    def lookup(cls, in_file: Sequence[Holding], applications: Mapping[str, Belongings]) -> ExternalUse:
+        return cls(all_holdings(in_file, applications.values()), applications)
 
-    def dangers(self) -> Iterator[Tuple[str, str]]:
+    def dangers(self) -> Iterator[tuple[str, str]]:
         """Yield each alarm with its rid."""
-        for rid, each in self.applications.items():
-            yield from ((rid, text) for text in each.dangers(lambda: self.holdings))
+        for rid, app in self.applications.items():
+            yield from ((rid, text) for text in app.dangers(lambda: self.holdings))
 
-    def completed(self, document: Dict[str, Any], root: Root, svcname: str) -> Dict[str, Any]:
+    def extend_status(self, document: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
         """Protect a service that runs here, and add its holdings and alarms to its status document."""
         crashes = []
-        for rid, each in self.applications.items() if is_marked(root, svcname) else ():
+        for rid, app in self.applications.items() if is_started(root, svcname) else ():
             with contextlib.suppress(ActionError):  # the next status tries again
-                each.protect(svcname)
-                crashes.append((rid, "" if each.units else each.crashed(svcname, must_run=False)[0]))
+                app.protect(svcname)
+                crashes.append((rid, "" if app.units else app.crash_report(svcname, must_run=False)[0]))
         for rid, text in (*self.dangers(), *crashes):
             if text and rid in document["resources"]:
-                document["resources"][rid]["log"] += f"warn: {ALARM}{text}\n"
-        return {**document, "holds": compared(self.holdings)}
+                document["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{text}\n"
+        return {**document, "holds": comparable_names(self.holdings)}
 
-    def left(self) -> ProbeResult:
+    def probe_leftovers(self) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""
-        listed = [it for it in self.holdings if it.kind.endangers and it.kind is not HoldingKind.PULLED_UNIT]
+        watched = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
         try:
-            found = [
-                *NodeHoldings().still_held(listed),
-                *(it for each in self.applications.values() for it in each.held()),
+            active = [
+                *NodeHoldings().still_held(watched),
+                *(h for app in self.applications.values() for h in app.held()),
             ]
         except ActionError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))
-        if not found:
+        if not active:
             return ProbeResult(Avail.DOWN)
-        return ProbeResult(Avail.MIXED, f"still here: {', '.join(map(str, found))}")
+        return ProbeResult(Avail.MIXED, f"still here: {', '.join(map(str, active))}")

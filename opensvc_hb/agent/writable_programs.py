@@ -11,44 +11,44 @@ import os
 import re
 import stat
 from pathlib import Path
-from typing import Iterator, Optional, Sequence, Tuple
+from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.agent.service_file.scopes import scopes_of
 from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.ini import DEFAULT, Configuration, Entry, Notice
 
 _LINKS_MAX = 40
-_WORD = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
+_SECRET_NAME = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
 # Matches `POSTGRES_PASSWORD=...` and `--password ...`, but not `PASSWORD_FILE=...` or a reference to a
 # keyword.
-_PASSWORD = re.compile(rf"{_WORD}=[^\s,;{{$]|--[\w-]*{_WORD}\s+[^\s{{$-]", re.IGNORECASE)
+_PASSWORD = re.compile(rf"{_SECRET_NAME}=[^\s,;{{$]|--[\w-]*{_SECRET_NAME}\s+[^\s{{$-]", re.IGNORECASE)
 
 
-def changeable_programs(service: Service, file: Configuration) -> Iterator[Notice]:
+def permission_notices(service: Service, file: Configuration) -> Iterator[Notice]:
     """Yield a notice if other users can change a service's file or programs, or read a password in it."""
-    what = who_can_change(file.path)
-    if what:
-        yield Notice(file.path, 1, DEFAULT, what)
-    password = password_in(file)
-    who = who_can_read(file.path) if password is not None else ""
-    if password is not None and who:
-        what = f"{who} can read this password: chmod 600 {file.path}, on each node"
-        yield Notice(file.path, password.line, f"{password.section}.{password.keyword}", what)
+    problem = writable_warning(file.path)
+    if problem:
+        yield Notice(file.path, 1, DEFAULT, problem)
+    password = find_password(file)
+    user = other_reader(file.path) if password is not None else ""
+    if password is not None and user:
+        problem = f"{user} can read this password: chmod 600 {file.path}, on each node"
+        yield Notice(file.path, password.line, f"{password.section}.{password.keyword}", problem)
     scopes = scopes_of(service.node, service.nodes, service.drpnodes)
     for section, keyword, program in _programs(service):
-        what = who_can_change(program)
-        if what:
+        problem = writable_warning(program)
+        if problem:
             entry = file.lookup(section, keyword, tuple(scopes))
             line = file.section_lines.get(section, 0) if entry is None else entry.line
-            yield Notice(file.path, line, f"{section}.{keyword}", what)
+            yield Notice(file.path, line, f"{section}.{keyword}", problem)
 
 
-def password_in(file: Configuration) -> Optional[Entry]:
+def find_password(file: Configuration) -> Optional[Entry]:
     entries = (entry for section in file.sections for entry in file.entries(section))
-    return next((one for one in entries if _PASSWORD.search(f"{one.keyword}={one.value}")), None)
+    return next((item for item in entries if _PASSWORD.search(f"{item.keyword}={item.value}")), None)
 
 
-def _programs(service: Service) -> Iterator[Tuple[str, str, str]]:
+def _programs(service: Service) -> Iterator[tuple[str, str, str]]:
     """Yield the section, keyword and path of each program that runs as root for a service."""
     commands: Sequence[str] = service.defaults["pre_monitor_action"]
     if commands:
@@ -62,66 +62,64 @@ def _programs(service: Service) -> Iterator[Tuple[str, str, str]]:
             yield member.rid, keyword, argv[0]
 
 
-def who_can_change(program: str) -> str:
+def writable_warning(program: str) -> str:
     """Return which part of a path a user other than root can write, with a remedy; "" for none."""
-    at = Path("/")
-    left = list(reversed(Path(program).parts[1:])) if program.startswith("/") else []
+    part = Path("/")
+    remaining = list(reversed(Path(program).parts[1:])) if program.startswith("/") else []
     links = 0
-    while left:
-        name = left.pop()
+    while remaining:
+        name = remaining.pop()
         if name == "..":
-            at = at.parent
+            part = part.parent
             continue
         try:
-            facts = (at / name).lstat()
-            target = (at / name).readlink() if stat.S_ISLNK(facts.st_mode) else None
+            info = (part / name).lstat()
+            target = (part / name).readlink() if stat.S_ISLNK(info.st_mode) else None
         except OSError:
             return ""
         if target is not None:
             links += 1
             if links > _LINKS_MAX:
                 return ""
-            at = Path("/") if target.is_absolute() else at
-            left.extend(reversed(target.parts[1:] if target.is_absolute() else target.parts))
+            part = Path("/") if target.is_absolute() else part
+            remaining.extend(reversed(target.parts[1:] if target.is_absolute() else target.parts))
             continue
-        at /= name
-        who = _writer(facts)
-        if who:
-            return (
-                f"{at} can be written by {who}, who thus acts as root here: chown root {at}; chmod go-w {at}"
-            )
+        part /= name
+        user = _other_writer(info)
+        if user:
+            return f"{part} can be written by {user}, who thus acts as root here: chown root {part}; chmod go-w {part}"
     return ""
 
 
-def who_can_read(file: str) -> str:
+def other_reader(file: str) -> str:
     try:
         path = Path(file).resolve()
-        facts = path.stat()
+        info = path.stat()
         if any(not folder.stat().st_mode & (stat.S_IXGRP | stat.S_IXOTH) for folder in path.parents):
             return ""
     except OSError:
         return ""
-    return _who_may(facts, stat.S_IROTH, stat.S_IRGRP)
+    return _other_user(info, stat.S_IROTH, stat.S_IRGRP)
 
 
-def _writer(facts: os.stat_result) -> str:
-    if stat.S_ISDIR(facts.st_mode) and facts.st_mode & stat.S_ISVTX:
-        return _who_may(facts, 0, 0)  # sticky, like /tmp: only root can move root's files
-    return _who_may(facts, stat.S_IWOTH, stat.S_IWGRP)
+def _other_writer(info: os.stat_result) -> str:
+    if stat.S_ISDIR(info.st_mode) and info.st_mode & stat.S_ISVTX:
+        return _other_user(info, 0, 0)  # sticky, like /tmp: only root can move root's files
+    return _other_user(info, stat.S_IWOTH, stat.S_IWGRP)
 
 
-def _who_may(facts: os.stat_result, as_anybody: int, as_group: int) -> str:
+def _other_user(info: os.stat_result, other_bit: int, group_bit: int) -> str:
     """Name who, other than root and the current user, owns a file or has these permissions; else ""."""
-    if facts.st_uid not in (0, os.geteuid()):
-        return f"user {_name_of(facts.st_uid, is_group=False)}"
-    if facts.st_mode & as_anybody:
+    if info.st_uid not in (0, os.geteuid()):
+        return f"user {_owner_name(info.st_uid, is_group=False)}"
+    if info.st_mode & other_bit:
         return "everybody"
-    if facts.st_mode & as_group and facts.st_gid != 0:
-        return f"group {_name_of(facts.st_gid, is_group=True)}"
+    if info.st_mode & group_bit and info.st_gid != 0:
+        return f"group {_owner_name(info.st_gid, is_group=True)}"
     return ""
 
 
-def _name_of(number: int, is_group: bool) -> str:
+def _owner_name(number: int, is_group: bool) -> str:
     import grp
     import pwd
 

@@ -16,7 +16,7 @@ from typing import Callable, NoReturn, Optional
 from opensvc_hb.errors import ExitCode, HbError
 
 
-def say(text: str) -> None:
+def print_error(text: str) -> None:
     sys.stderr.write(f"{text}\n")
 
 
@@ -26,12 +26,12 @@ def os_error_text(error: OSError) -> str:
     return f"output cannot be written: {reason}" if error.filename is None else f"{error.filename}: {reason}"
 
 
-def run_to_end(
+def run_and_exit(
     name: str, run: Callable[[], int], failed: int, code_of: Optional[Callable[[HbError], int]] = None
 ) -> NoReturn:
     """Run a command line and exit; an error becomes one line."""
     # `failed`: the exit code of a failure. `code_of`: returns the exit code of an HbError, if that differs.
-    _be_ordinary()
+    _reset_process()
     try:
         try:
             code = run()
@@ -54,7 +54,7 @@ def run_to_end(
     sys.exit(code)
 
 
-def _be_ordinary() -> None:
+def _reset_process() -> None:
     """Reset an inherited SIGCHLD handling, and reopen standard streams that are closed."""
     # If the parent process ignores SIGCHLD, as some schedulers do, all its descendants inherit that,
     # and a launcher's exit status would be lost.
@@ -70,11 +70,11 @@ def _be_ordinary() -> None:
             setattr(sys, name, Path(os.devnull).open("w"))  # noqa: SIM115  # the process's own
 
 
-def be_command(main: Callable[[], int]) -> NoReturn:
+def run_and_exit_fast(main: Callable[[], int]) -> NoReturn:
     """Run a command, and end the process as soon as its output is written."""
     # A normal exit would first tear down all imported modules: a tenth of a short command's time, for memory
     # that the kernel frees anyway.
-    _be_ordinary()
+    _reset_process()
     status = main()
     try:
         for stream in (sys.stdout, sys.stderr):

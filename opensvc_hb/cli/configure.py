@@ -9,22 +9,22 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Callable, List, Mapping, Tuple
+from typing import Callable, Mapping
 
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.service_file import change as file_change
 from opensvc_hb.agent.service_file import text as file_text
-from opensvc_hb.agent.service_file.declared_keywords import declared
+from opensvc_hb.agent.service_file.declared_keywords import find_keyword
 from opensvc_hb.agent.service_file.keywords import boolean, kind_of
 from opensvc_hb.agent.service_file.names import SUFFIXES
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.sections import WORDS, misnamed
+from opensvc_hb.agent.service_file.sections import KEYS, section_name_error
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.ini import DEFAULT, parse, section_name
 from opensvc_hb.paths import Root
-from opensvc_hb.text_file import MAX_BYTES, decode, within_limit
-from opensvc_hb.values import as_written, meant
+from opensvc_hb.text_file import MAX_BYTES, check_size, decode
+from opensvc_hb.values import parse_value, quote_for_file
 
 NO_PARAMETER = "no parameter. set --param"
 MALFORMED = "malformed parameter. format as 'section.key'"
@@ -36,7 +36,7 @@ class _RefusedError(HbError):
 
 
 # Errors that are printed without time and level in front, as the OpenSVC agents do.
-_PLAIN = (
+_PLAIN_ERRORS = (
     _RefusedError,
     file_text.MissingSectionError,
     file_text.MissingKeyError,
@@ -60,7 +60,7 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 def _run(action: Callable[[str], None], svcname: str) -> int:
     try:
         action(svcname)
-    except _PLAIN as error:
+    except _PLAIN_ERRORS as error:
         sys.stderr.write(f"{error}\n")
         return int(ExitCode.FAILED)
     return int(ExitCode.DONE)
@@ -82,33 +82,33 @@ class _Configure:
         section, key = file_change.split_parameter(parameters[-1])
         if not section or not key:
             raise _RefusedError(MALFORMED)
-        reading = self.loader.reading(svcname)
-        file = reading.file
+        config = self.loader.resolved(svcname)
+        file = config.file
         if section not in file.sections:
             raise file_text.MissingSectionError(section)
         entry = file.own(section, key) or file.own(DEFAULT, key)
         if self.line.has("eval"):
-            entry = file.lookup(section, key, reading.scopes)
+            entry = file.lookup(section, key, config.scopes)
         if entry is None:
             raise file_text.MissingKeyError(section, key)
-        keyword = declared(self.loader.finder, reading, entry.section, entry.keyword)
-        text = meant(entry.value, kind_of(keyword)).text
+        keyword = find_keyword(self.loader.finder, config, entry.section, entry.keyword)
+        text = parse_value(entry.value, kind_of(keyword)).text
         if self.line.has("eval"):
             try:
-                text = reading.text(entry, keyword).text
+                text = config.text(entry, keyword).text
             except ValueError as error:
                 raise ConfigurationError(file.path, entry.line, f"{section}.{key}", str(error)) from None
         sys.stdout.write(f"{text}\n")
 
     def set(self, svcname: str) -> None:
         """Set one keyword or several, all of them or none."""
-        pairs = self._pairs()
+        assignments = self._assignments()
         force = self.line.has("force")
-        reading = self.loader.reading(svcname)
+        config = self.loader.resolved(svcname)
 
         def edit(text: str) -> str:
-            for section, key, given in pairs:
-                value = self._as_written(reading, section, key, given)
+            for section, key, raw in assignments:
+                value = self._as_written(config, section, key, raw)
                 try:
                     text = file_text.set_value(text, section, key, value, may_add_section=force)
                 except file_text.MissingSectionError as error:
@@ -117,25 +117,25 @@ class _Configure:
 
         file_change.change_file(self.loader, svcname, edit, self.dry_run)
         if self.dry_run:
-            for section, key, value in pairs:
+            for section, key, value in assignments:
                 self.loader.log(svcname).info(f"set {section}.{key} = {value}")
 
-    def _as_written(self, reading: ResolvedConfig, section: str, key: str, value: str) -> str:
+    def _as_written(self, config: ResolvedConfig, section: str, key: str, value: str) -> str:
         """Return a value with quotes if the file needs them."""
-        keyword = declared(self.loader.finder, reading, section, key.partition("@")[0])
-        return as_written(value, kind_of(keyword))
+        keyword = find_keyword(self.loader.finder, config, section, key.partition("@")[0])
+        return quote_for_file(value, kind_of(keyword))
 
     def unset(self, svcname: str) -> None:
-        places = self._places()
+        parameters = self._parameters()
 
         def edit(text: str) -> str:
-            for section, key in places:
+            for section, key in parameters:
                 text = file_text.unset(text, section, key)
             return text
 
         file_change.change_file(self.loader, svcname, edit, self.dry_run)
         if self.dry_run:
-            for section, key in places:
+            for section, key in parameters:
                 self.loader.log(svcname).info(f"unset {section}.{key}")
 
     def enable(self, svcname: str) -> None:
@@ -163,9 +163,9 @@ class _Configure:
 
     def _all_disabled(self, svcname: str) -> bool:
         try:
-            reading = self.loader.reading(svcname)
-            disable = declared(self.loader.finder, reading, DEFAULT, "disable")
-            return boolean(reading.value(DEFAULT, disable) or "no")
+            config = self.loader.resolved(svcname)
+            disable = find_keyword(self.loader.finder, config, DEFAULT, "disable")
+            return boolean(config.value(DEFAULT, disable) or "no")
         except (ValueError, ConfigurationErrors):
             return False  # the file was valid a moment ago; the new error is reported elsewhere
 
@@ -185,13 +185,13 @@ class _Configure:
     def create(self, svcname: str) -> None:
         """Make the file of a new service, and the link that makes its name a command."""
         has_keywords = self.line.has("param") or self.line.has("kw")
-        pairs = self._pairs() if has_keywords else []
-        text, suffix = self._model()
+        assignments = self._assignments() if has_keywords else []
+        text, suffix = self._initial_text()
         try:
-            for section, key, value in pairs:
-                file = parse(text, self.line.options.get("config", "the template"), WORDS)
-                reading = ResolvedConfig(file, svcname, self.loader.node, self.loader.cluster_nodes)
-                new = self._as_written(reading, section, key, value)
+            for section, key, value in assignments:
+                file = parse(text, self.line.options.get("config", "the template"), KEYS)
+                config = ResolvedConfig(file, svcname, self.loader.node, self.loader.cluster_nodes)
+                new = self._as_written(config, section, key, value)
                 text = file_text.set_value(text, section, key, new, may_add_section=True)
             path = file_change.create_file(self.loader, svcname, text, suffix, self.dry_run)
         except ConfigurationErrors as error:
@@ -200,66 +200,66 @@ class _Configure:
             link_command(self.loader.root, svcname)
         sys.stdout.write(f"{path}\n")
 
-    def _model(self) -> Tuple[str, str]:
+    def _initial_text(self) -> tuple[str, str]:
         """Return the new file's text before --param applies, and its suffix."""
-        given = self.line.options.get("config")
-        if given is not None:
-            if not given.strip():
+        source = self.line.options.get("config")
+        if source is not None:
+            if not source.strip():
                 raise UsageError("--config: is empty")
-            path = Path(given)
+            path = Path(source)
             with path.open("rb") as file:  # it may be a pipe, or /dev/stdin
-                text = decode(within_limit(file.read(MAX_BYTES + 1), given), given).text
+                text = decode(check_size(file.read(MAX_BYTES + 1), source), source).text
             return text, path.suffix if path.suffix in SUFFIXES else SUFFIXES[0]
         nodes = self.loader.cluster_nodes or (self.loader.node,)
         environment = self.loader.node_configuration.environment
         return TEMPLATE.format(service_type=environment, nodes=" ".join(nodes)), SUFFIXES[0]
 
-    def _pairs(self) -> List[Tuple[str, str, str]]:
+    def _assignments(self) -> list[tuple[str, str, str]]:
         """Return (section, key, value) for each --param and --kw."""
-        places = self._places()
+        parameters = self._parameters()
         values = list(self.line.values("value"))
         if len(values) != len(self.line.values("param")):
             raise _RefusedError("no value. set --value, once for each --param")
         for pair in self.line.values("kw"):
-            keyword, sign, value = pair.partition("=")
-            if not sign:
+            keyword, equals, value = pair.partition("=")
+            if not equals:
                 raise _RefusedError(f"--kw {keyword}: no value. write SECTION.KEYWORD=TEXT")
             values.append(value)
-        return [(section, key, value) for (section, key), value in zip(places, values)]
+        return [(section, key, value) for (section, key), value in zip(parameters, values)]
 
-    def _places(self) -> List[Tuple[str, str]]:
-        of_pairs = [pair.partition("=")[0] for pair in self.line.values("kw")]
-        places = [file_change.split_parameter(each) for each in (*self.line.values("param"), *of_pairs)]
-        if not places:
+    def _parameters(self) -> list[tuple[str, str]]:
+        kw_names = [pair.partition("=")[0] for pair in self.line.values("kw")]
+        params = [file_change.split_parameter(param) for param in (*self.line.values("param"), *kw_names)]
+        if not params:
             raise _RefusedError(NO_PARAMETER)
-        if not all(section and key for section, key in places):
+        if not all(section and key for section, key in params):
             raise _RefusedError(MALFORMED)
-        return places
+        return params
 
-    def _sections(self, svcname: str) -> List[str]:
+    def _sections(self, svcname: str) -> list[str]:
         """Return the sections that --rid names; an unknown name is refused."""
         rids = self.line.items("rid")
         if self.line.has("rid") and not rids:
             raise UsageError("--rid option requires an argument")
-        there = [section for section in self.loader.file(svcname).sections if section != DEFAULT]
-        named = {rid: [section for section in there if _names(rid, section)] for rid in rids}
-        absent = [rid for rid, sections in named.items() if not sections]
-        if absent:
-            raise _RefusedError(f"no section and no family {', '.join(absent)} in this file")
-        return [section for section in there if any(section in sections for sections in named.values())]
+        existing = [section for section in self.loader.file(svcname).sections if section != DEFAULT]
+        matches = {rid: [section for section in existing if _rid_matches(rid, section)] for rid in rids}
+        unknown = [rid for rid, sections in matches.items() if not sections]
+        if unknown:
+            raise _RefusedError(f"no section and no family {', '.join(unknown)} in this file")
+        return [section for section in existing if any(section in sections for sections in matches.values())]
 
 
-def link_command(place: Root, svcname: str) -> None:
+def link_command(root: Root, svcname: str) -> None:
     """Create the link `etc/opensvc/SVC` to svcmgr, if svcmgr exists and the name is free."""
     import shutil
 
     program = shutil.which("svcmgr")
-    link = place.etc / svcname
+    link = root.etc / svcname
     if program is not None and not link.exists() and not link.is_symlink():
         link.symlink_to(program)
 
 
-def _names(rid: str, section: str) -> bool:
+def _rid_matches(rid: str, section: str) -> bool:
     """Tell whether an item of --rid names this section or its family."""
     name = section_name(rid)
-    return name == section or (not misnamed(section) and name == section.partition("#")[0])
+    return name == section or (not section_name_error(section) and name == section.partition("#")[0])

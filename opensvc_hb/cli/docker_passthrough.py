@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import Callable, List, Mapping, Optional, Protocol, Sequence, Tuple, cast
+from typing import Callable, Mapping, Optional, Protocol, Sequence, cast
 
 from opensvc_hb.agent import frozen, safety_net
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.marking import marked
+from opensvc_hb.agent.marking import tagged
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.cli.svcmgr_options import CommandLine
@@ -31,15 +31,15 @@ class DockerResource(Protocol):
     def prepare_client(self) -> None:
         """Start the service's docker daemon, if it can run."""
 
-    def client_command(self, arguments: Tuple[str, ...]) -> Tuple[str, ...]: ...
+    def client_command(self, arguments: tuple[str, ...]) -> tuple[str, ...]: ...
 
 
 def handlers(
-    loader: Loader, line: CommandLine, become: Callable[[str, List[str]], object] = os.execvp
+    loader: Loader, line: CommandLine, exec_program: Callable[[str, list[str]], object] = os.execvp
 ) -> Mapping[str, Callable[[str], int]]:
     """Return the function for each action, by the action's name."""
     # `exec_program`: replaces this process by a program; only a test's version returns.
-    several = len(line.items("service")) > 1
+    has_several = len(line.items("service")) > 1
 
     def docker(svcname: str) -> int:
         service = loader.service(svcname)
@@ -47,22 +47,22 @@ def handlers(
         if frozen.is_frozen(loader.root, svcname):
             log.info(frozen.REFUSAL)
             return int(ExitCode.FAILED)
-        objection = safety_net.objection(service, ACTION, line.has("cluster"))
-        resource = None if objection else docker_resource(service)
+        refusal = safety_net.refusal_reason(service, ACTION, line.has("cluster"))
+        resource = None if refusal else docker_resource(service)
         if resource is None:
-            log.error(objection or NO_DOCKER)
+            log.error(refusal or NO_DOCKER)
             return int(ExitCode.FAILED)
-        with marked(loader.root, svcname, "start"):
+        with tagged(loader.root, svcname, "start"):
             try:
                 resource.prepare_client()
             except ActionError as error:
                 # the client reports a missing daemon itself, but cannot know the other errors
                 if str(error) != "docker daemon is not running":
                     log.warning(str(error))
-        argv = resource.client_command(line.passed)
-        if several:
+        argv = resource.client_command(line.passthrough)
+        if has_several:
             return _run(argv)
-        return _become(argv, become)
+        return _exec_client(argv, exec_program)
 
     return {ACTION: docker}
 
@@ -75,13 +75,13 @@ def docker_resource(service: Service) -> Optional[DockerResource]:
     return None
 
 
-def _become(argv: Sequence[str], become: Callable[[str, List[str]], object]) -> int:
+def _exec_client(argv: Sequence[str], exec_program: Callable[[str, list[str]], object]) -> int:
     sys.stdout.flush()
     sys.stderr.flush()
     try:
-        become(argv[0], list(argv))
+        exec_program(argv[0], list(argv))
     except OSError as error:
-        return _no_client(argv, error)
+        return _report_no_client(argv, error)
     return int(ExitCode.DONE)
 
 
@@ -91,16 +91,16 @@ def _run(argv: Sequence[str]) -> int:
     import subprocess
 
     # The client handles Ctrl-C. Unlike SIG_IGN, a handler function is not inherited by the client.
-    before = signal.signal(signal.SIGINT, lambda *_: None)
+    old_handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
         status = subprocess.call(list(argv))
     except OSError as error:
-        return _no_client(argv, error)
+        return _report_no_client(argv, error)
     finally:
-        signal.signal(signal.SIGINT, before)
+        signal.signal(signal.SIGINT, old_handler)
     return 128 - status if status < 0 else status
 
 
-def _no_client(argv: Sequence[str], error: OSError) -> int:
+def _report_no_client(argv: Sequence[str], error: OSError) -> int:
     sys.stderr.write(f"{argv[0]}: {error.strerror}: install docker's client, or set docker_exe\n")
     return NOT_FOUND

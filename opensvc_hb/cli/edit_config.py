@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Callable, List, Mapping
+from typing import Callable, Mapping
 
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.service_file.change import (
@@ -19,14 +19,14 @@ from opensvc_hb.agent.service_file.change import (
     read_text,
     replace_text,
 )
-from opensvc_hb.cli.command_end import say
+from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.outputs import own_folder
 from opensvc_hb.text_file import TextFile, read
 
 QUESTION = "(e)dit again or (d)iscard? "
-LAST_RESORT = "vi"
+DEFAULT_EDITOR = "vi"
 
 
 class BadEditorError(HbError):
@@ -37,7 +37,7 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
     return {"edit_config": lambda svcname: edit(loader, svcname, line.has("dry-run"))}
 
 
-def editor_of(environment: Mapping[str, str]) -> List[str]:
+def editor_of(environment: Mapping[str, str]) -> list[str]:
     """Return the operator's editor and its arguments: VISUAL, EDITOR, else vi."""
     # Raises BadEditorError if a variable cannot be split as a shell would.
     import shlex
@@ -45,87 +45,87 @@ def editor_of(environment: Mapping[str, str]) -> List[str]:
     for name in ("VISUAL", "EDITOR"):
         text = environment.get(name, "")
         try:
-            words = shlex.split(text)
+            argv = shlex.split(text)
         except ValueError as error:
             raise BadEditorError(
                 f"{name}: '{text}' cannot be split into words: {str(error).lower()}"
             ) from None
-        if words:
-            return words
-    return [LAST_RESORT]
+        if argv:
+            return argv
+    return [DEFAULT_EDITOR]
 
 
 def edit(loader: Loader, svcname: str, dry_run: bool) -> int:
     """Edit the file of one service."""
     # Raises HbError: there is no such service, the file cannot be read or replaced, or no editor is named.
-    before = read_text(loader, svcname)
+    original = read_text(loader, svcname)
     editor = editor_of(os.environ)
     if dry_run:
         import shlex
 
-        loader.log(svcname).info(f"exec {shlex.join([*editor, str(before.path)])}, on a copy")
+        loader.log(svcname).info(f"exec {shlex.join([*editor, str(original.path)])}, on a copy")
         return int(ExitCode.DONE)
-    copy = _copy(loader, svcname, before)
+    copy = _make_copy(loader, svcname, original)
     try:
-        return _until_right(loader, svcname, before, copy, editor)
+        return _edit_until_valid(loader, svcname, original, copy, editor)
     except BaseException:
-        _end(copy, before.text)
+        _abort_edit(copy, original.text)
         raise
 
 
-def _until_right(loader: Loader, svcname: str, before: FileText, copy: Path, editor: List[str]) -> int:
+def _edit_until_valid(loader: Loader, svcname: str, original: FileText, copy: Path, editor: list[str]) -> int:
     import subprocess
 
     while True:
         try:
             status = subprocess.call([*editor, str(copy)])
         except OSError as error:
-            say(f"{editor[0]}: {error.strerror}: set EDITOR to the editor that you want")
+            print_error(f"{editor[0]}: {error.strerror}: set EDITOR to the editor that you want")
             status = 127
         if status != 0:
-            say(f"{before.path}: left as it is: the editor failed (exit status {status})")
-            return _end(copy, before.text)
+            print_error(f"{original.path}: left as it is: the editor failed (exit status {status})")
+            return _abort_edit(copy, original.text)
         try:
             text = read(copy).text
         except FileNotFoundError:
-            say(f"{before.path}: left as it is: the editor has removed the text")
+            print_error(f"{original.path}: left as it is: the editor has removed the text")
         except ConfigurationError as error:
-            say(str(error))
+            print_error(str(error))
         else:
             try:
-                changed = replace_text(loader, svcname, before, text)
+                changed = replace_text(loader, svcname, original, text)
             except ChangedMeanwhileError as error:
-                say(str(error))
-                return _end(copy, before.text)
+                print_error(str(error))
+                return _abort_edit(copy, original.text)
             except RefusedTextError as error:
-                say(str(error))
+                print_error(str(error))
             else:
                 copy.unlink()
                 if not changed:
-                    say(f"{before.path}: not changed")
+                    print_error(f"{original.path}: not changed")
                 return int(ExitCode.DONE)
         if not _wants_to_edit_again():
-            return _end(copy, before.text, is_wanted=not _has_terminal())
+            return _abort_edit(copy, original.text, keep_copy=not _has_terminal())
 
 
-def _copy(loader: Loader, svcname: str, before: FileText) -> Path:
+def _make_copy(loader: Loader, svcname: str, original: FileText) -> Path:
     import tempfile
 
     folder = loader.root.outputs
-    told = own_folder(folder)
-    if told:
-        say(told)
+    warning = own_folder(folder)
+    if warning:
+        print_error(warning)
 
-    descriptor, name = tempfile.mkstemp(prefix=f"{svcname}.", suffix=before.path.suffix, dir=folder)
+    descriptor, name = tempfile.mkstemp(prefix=f"{svcname}.", suffix=original.path.suffix, dir=folder)
     with os.fdopen(descriptor, "wb") as file:
-        file.write(TextFile(before.text).to_bytes(before.text))
+        file.write(TextFile(original.text).to_bytes(original.text))
     return Path(name)
 
 
-def _end(copy: Path, original: str, is_wanted: bool = True) -> int:
+def _abort_edit(copy: Path, original: str, keep_copy: bool = True) -> int:
     """Keep the edited copy and print its path; return the exit code of a failure."""
-    if is_wanted and copy.exists() and copy.read_bytes() != TextFile(original).to_bytes(original):
-        say(f"your text is kept in {copy}")
+    if keep_copy and copy.exists() and copy.read_bytes() != TextFile(original).to_bytes(original):
+        print_error(f"your text is kept in {copy}")
     else:
         copy.unlink(missing_ok=True)
     return int(ExitCode.FAILED)

@@ -5,8 +5,6 @@ Pure. A pipe gets the table as it is.
 
 from __future__ import annotations
 
-from typing import List, Tuple
-
 
 def folded(table: str, columns: int) -> str:
     """Split a table that is wider than the screen into several parts, between its columns."""
@@ -15,11 +13,11 @@ def folded(table: str, columns: int) -> str:
     if max(map(len, lines), default=0) <= columns:
         return table
     ruler = next((line for line in lines if line.strip() and not set(line) - {"-", " "}), "")
-    starts = [at for at, sign in enumerate(ruler) if sign == "-" and (at == 0 or ruler[at - 1] == " ")]
+    starts = [i for i, char in enumerate(ruler) if char == "-" and (i == 0 or ruler[i - 1] == " ")]
     if len(starts) < 3:
         return table
-    name = slice(starts[0], starts[1])
-    parts: List[Tuple[int, int]] = []
+    name_col = slice(starts[0], starts[1])
+    parts: list[tuple[int, int]] = []
     begin = starts[1]
     for start, end in zip(starts[1:], [*starts[2:], max(map(len, lines))]):
         if start > begin and starts[1] + end - begin > columns:
@@ -27,6 +25,6 @@ def folded(table: str, columns: int) -> str:
             begin = start
     parts.append((begin, max(map(len, lines))))
     folds = [
-        "\n".join((line[name].ljust(starts[1]) + line[b:e]).rstrip() for line in lines) for b, e in parts
+        "\n".join((line[name_col].ljust(starts[1]) + line[b:e]).rstrip() for line in lines) for b, e in parts
     ]
     return "\n\n".join(folds) + "\n"

@@ -20,7 +20,7 @@ from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.agent.sync import remote
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.started_mark import is_marked
+from opensvc_hb.linux.started_mark import is_started
 
 # The daemon answers when the actions that it causes have ended, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0
@@ -51,22 +51,22 @@ class Handover:
         if frozen.is_frozen(self.loader.root, svcname):
             log.info(frozen.REFUSAL)
             return int(ExitCode.FAILED)
-        driven = _is_driven(service)
-        problem = "" if self.destination is None else self._wrong_destination(service, driven)
+        is_driven = _is_driven(service)
+        problem = "" if self.destination is None else self._destination_error(service, is_driven)
         if not (problem or self.options.force or self.options.dry_run):
-            check_stop(self.loader.root, [svcname], by_daemon=driven, obstacles=not driven)
-        if driven and not problem:
-            return self._ask(svcname, "switch")
-        problem = problem or safety_net.objection(service, "switch", self.options.cluster)
+            check_stop(self.loader.root, [svcname], by_daemon=is_driven, obstacles=not is_driven)
+        if is_driven and not problem:
+            return self._send_order(svcname, "switch")
+        problem = problem or safety_net.refusal_reason(service, "switch", self.options.cluster)
         if problem or self.destination is None:
             log.error(problem or NO_DESTINATION)
             return int(ExitCode.FAILED)
-        ran_here = is_marked(self.loader.root, svcname)
-        stopped = run_action(self.loader, service, "stop", self.options, self.progress)
-        if stopped and ran_here:
+        ran_here = is_started(self.loader.root, svcname)
+        stop_status = run_action(self.loader, service, "stop", self.options, self.progress)
+        if stop_status and ran_here:
             is_back = not run_action(self.loader, service, "start", self.options, self.progress)
             log.error(f"the stop failed, so it was started here again{'' if is_back else ', in vain'}")
-        return stopped or self._start_there(service, self.destination)
+        return stop_status or self._start_remotely(service, self.destination)
 
     def freezestop(self, svcname: str) -> int:
         """Stop and freeze a service on this node through the daemon; return an exit code."""
@@ -74,16 +74,16 @@ class Handover:
         if not _is_driven(self.loader.service(svcname, self.options.cluster)):
             self.loader.log(svcname).error(NO_HEARTBEAT)
             return int(ExitCode.FAILED)
-        return self._ask(svcname, "freeze-stop")
+        return self._send_order(svcname, "freeze-stop")
 
-    def _wrong_destination(self, service: Service, driven: bool) -> str:
+    def _destination_error(self, service: Service, is_driven: bool) -> str:
         if self.destination not in (*service.nodes, *service.drpnodes):
             return f"destination node {self.destination} is not in service node list"
-        if self.destination == service.node and not driven:
+        if self.destination == service.node and not is_driven:
             return f"destination node {self.destination} is this node"
         return ""
 
-    def _ask(self, svcname: str, verb: str) -> int:
+    def _send_order(self, svcname: str, verb: str) -> int:
         """Send an operator's order to the daemon, and wait until it completes."""
         log = self.loader.log(svcname)
         if self.options.dry_run:
@@ -97,10 +97,10 @@ class Handover:
             "reason": f"svcmgr {verb}",
             "to": self.destination or "",
         }
-        from opensvc_hb.cli.hbmgr.status.waiting import shown
+        from opensvc_hb.cli.hbmgr.status.waiting import show_progress
 
-        with shown(lambda: self._answer({"request": "status"}).get("status"), [svcname], os.environ):
-            answer = self._answer(message)
+        with show_progress(lambda: self._request({"request": "status"}).get("status"), [svcname], os.environ):
+            answer = self._request(message)
         text = str(answer.get("text") or answer.get("error") or "no answer")
         if not answer.get("ok"):
             log.error(text)
@@ -108,22 +108,22 @@ class Handover:
         log.info(text)
         return int(ExitCode.DONE)
 
-    def _answer(self, message: Mapping[str, Any]) -> Mapping[str, Any]:
-        if self.loader.ask is not None:
-            return self.loader.ask(message)
+    def _request(self, message: Mapping[str, Any]) -> Mapping[str, Any]:
+        if self.loader.send is not None:
+            return self.loader.send(message)
         answer = daemon_link.ask_daemon(self.loader.root, message, COMMAND_LIMIT_S)
         if answer.get("ok") or answer.get("running", True):
             return answer
         return {"ok": False, "error": "the hb daemon of this node is not running: systemctl start opensvc-hb"}
 
-    def _start_there(self, service: Service, node: str) -> int:
+    def _start_remotely(self, service: Service, node: str) -> int:
         log = self.loader.log(service.name)
-        words = ("svcmgr", "-s", service.name, "start")
-        log.info(f"exec '{' '.join(words)}' on node {node}")
+        argv = ("svcmgr", "-s", service.name, "start")
+        log.info(f"exec '{' '.join(argv)}' on node {node}")
         if self.options.dry_run:
             return int(ExitCode.DONE)
         limit_s = float(service.defaults["start_timeout"]) + SSH_EXTRA_S
-        result = self.loader.run(remote.ssh_argv(node, words), timeout_s=limit_s)
+        result = self.loader.run(remote.ssh_argv(node, argv), timeout_s=limit_s)
         sys.stderr.write(result.stdout + result.stderr)
         if result.status == 0:
             return int(ExitCode.DONE)

@@ -10,9 +10,9 @@ import inspect
 import json
 import textwrap
 from dataclasses import dataclass, is_dataclass
-from typing import Any, Dict, List, Sequence, Tuple, Type
+from typing import Any, Sequence
 
-from opensvc_hb.agent.drivers import DriverFinder, Missing, chooser_of
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver, selecting_keyword
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service_file.keywords import Keyword, boolean, kind_of
 from opensvc_hb.agent.service_file.sections import (
@@ -25,7 +25,7 @@ from opensvc_hb.agent.service_file.sections import (
 )
 
 NAME_WIDTH = 20
-NARROW = 64  # on a narrower terminal, a keyword's text goes below its name
+NARROW_COLUMNS = 64  # on a narrower terminal, a keyword's text goes below its name
 
 
 @dataclass(frozen=True)
@@ -33,12 +33,12 @@ class Table:
     """The keywords of one kind of section."""
 
     head: str  # the section's header, with the keyword that chooses its driver
-    names: Tuple[str, ...]  # the names that select this table: families, types, `fs.ext4`
+    names: tuple[str, ...]  # the names that select this table: families, types, `fs.ext4`
     text: str  # what the section is for, one sentence
-    keywords: Tuple[Keyword, ...]
+    keywords: tuple[Keyword, ...]
 
 
-def all_tables(finder: DriverFinder) -> Tuple[List[Table], List[str]]:
+def all_tables(finder: DriverFinder) -> tuple[list[Table], list[str]]:
     """Return the keyword tables in display order, and the errors of drivers that cannot be loaded."""
     # Drivers of the same sections whose keywords differ in `type` alone share a table.
     tables = [
@@ -63,36 +63,36 @@ def all_tables(finder: DriverFinder) -> Tuple[List[Table], List[str]]:
             STONITH_KEYWORDS,
         ),
     ]
-    problems: List[str] = []
-    alike: Dict[Tuple[Any, ...], List[Type[Resource]]] = {}
+    problems: list[str] = []
+    by_keywords: dict[tuple[Any, ...], list[type[Resource]]] = {}
     for driver in finder.all():
-        if isinstance(driver, Missing):
+        if isinstance(driver, NoDriver):
             problems.append(driver.reason)
         elif driver.sections:
-            own = tuple(repr(keyword) for keyword in driver.keywords if keyword.name != "type")
-            alike.setdefault((driver.group, driver.sections, own), []).append(driver)
-    tables.extend(_table(drivers) for drivers in alike.values())
+            signature = tuple(repr(keyword) for keyword in driver.keywords if keyword.name != "type")
+            by_keywords.setdefault((driver.group, driver.sections, signature), []).append(driver)
+    tables.extend(_table(drivers) for drivers in by_keywords.values())
     return tables, problems
 
 
-def _table(drivers: Sequence[Type[Resource]]) -> Table:
+def _table(drivers: Sequence[type[Resource]]) -> Table:
     families = drivers[0].sections
     types = [name for driver in drivers for name in driver.types]
-    heads = ", ".join(f"[{family}#N]" for family in families)
-    head = f"{heads} type = {' or '.join(types)}" if types else heads
-    chooser = chooser_of(drivers[0])
-    head = f"{head} {chooser} = ..." if chooser else head
+    headers = ", ".join(f"[{family}#N]" for family in families)
+    header = f"{headers} type = {' or '.join(types)}" if types else headers
+    chooser = selecting_keyword(drivers[0])
+    header = f"{header} {chooser} = ..." if chooser else header
     chosen_by = types or [chooser] if chooser else types
     names = (*families, drivers[0].group, *(f"{family}.{name}" for family in families for name in chosen_by))
     keywords = [keyword for keyword in drivers[0].keywords if keyword.name != "type" or len(drivers) == 1]
     sentences = [(inspect.getdoc(driver) or "").partition("\n\n")[0] for driver in drivers]
     text = " ".join(dict.fromkeys(" ".join(sentence.split()) for sentence in sentences))
-    return Table(head, tuple(dict.fromkeys(names)), text, tuple(keywords))
+    return Table(header, tuple(dict.fromkeys(names)), text, tuple(keywords))
 
 
-def chosen(tables: Sequence[Table], words: str) -> List[Table]:
+def select_tables(tables: Sequence[Table], selector: str) -> list[Table]:
     """Return the tables that a word names: `fs`, `fs.ext4`, `DEFAULT`, `subset`; all of them for ""."""
-    word = words.partition("#")[0].lower()
+    word = selector.partition("#")[0].lower()
     return [table for table in tables if not word or word in [name.lower() for name in table.names]]
 
 
@@ -110,10 +110,10 @@ def default_text(keyword: Keyword) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def notes_of(keyword: Keyword) -> List[str]:
+def notes_of(keyword: Keyword) -> list[str]:
     """Return the notes that follow a keyword's description: kind, default, aliases."""
     notes = [
-        name for name, holds in (("required", keyword.required), ("scopable", keyword.scopable)) if holds
+        name for name, applies in (("required", keyword.required), ("scopable", keyword.scopable)) if applies
     ]
     kind = kind_of(keyword)
     if kind is not None and not keyword.candidates and keyword.convert is not boolean:
@@ -142,18 +142,18 @@ def keywords_text(tables: Sequence[Table], columns: int = 0) -> str:
     return "\n".join(blocks)
 
 
-def _wrapped(name: str, text: str, columns: int) -> List[str]:
+def _wrapped(name: str, text: str, columns: int) -> list[str]:
     head = f"    {name:<{NAME_WIDTH}} "
     if not columns:
         return [f"{head}{text}"]
-    if columns < NARROW:
+    if columns < NARROW_COLUMNS:
         indent = " " * 8
         lines = textwrap.wrap(text, max(columns, 20), initial_indent=indent, subsequent_indent=indent)
         return [f"    {name}", *lines]
     return textwrap.wrap(f"{head}{text}", columns, subsequent_indent=" " * len(head), break_on_hyphens=False)
 
 
-def keywords_document(tables: Sequence[Table]) -> Dict[str, Any]:
+def keywords_document(tables: Sequence[Table]) -> dict[str, Any]:
     """Return the tables as a JSON object, keyed by section header."""
     return {
         table.head: {

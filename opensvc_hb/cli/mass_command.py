@@ -12,32 +12,32 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import List, Mapping, NoReturn, Optional, Sequence, Tuple
+from typing import Mapping, NoReturn, Optional, Sequence
 
 from opensvc_hb import paths
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.service_file.names import list_services
 from opensvc_hb.agent.service_file.service import NotAllowedHereError, NotManagedHereError, Service
 from opensvc_hb.cli import svcmgr
-from opensvc_hb.cli.command_end import be_command
-from opensvc_hb.cli.other_agent import OtherAgentDrives, must_be_ours
+from opensvc_hb.cli.command_end import run_and_exit_fast
+from opensvc_hb.cli.other_agent import OtherAgentDrives, require_embedded_agent
 from opensvc_hb.cli.svcmgr_options import (
     ACTION_HELP,
     OPTIONS,
     CommandLine,
-    OptionShape,
+    OptionSpec,
     UsageError,
     check_common,
-    explains_itself,
     options_text,
+    print_help_or_version,
     read_command_line,
     run_command,
-    unsupported,
+    unsupported_action_error,
 )
 from opensvc_hb.errors import ExitCode, HbError
 
 # The commands, and the services that each acts on.
-ABOUT: Mapping[str, str] = {
+DESCRIPTIONS: Mapping[str, str] = {
     "allservices": "every service of this node",
     "allupservices": "every service that is up here",
     "alldownservices": "every service that is down here",
@@ -46,7 +46,7 @@ ABOUT: Mapping[str, str] = {
 }
 
 # The message if a command selects no service; that is no failure.
-NONE: Mapping[str, str] = {
+NO_SERVICES_TEXT: Mapping[str, str] = {
     "allservices": "no service is configured here",
     "allupservices": "no service is up here",
     "alldownservices": "no service is down here",
@@ -55,28 +55,28 @@ NONE: Mapping[str, str] = {
 }
 
 # Actions that are about one service, or about none.
-NOT_FOR_MANY = ("create", "edit_config", "print_node", "print_config_keywords", "logs", "docker")
+SINGLE_SERVICE_ACTIONS = ("create", "edit_config", "print_node", "print_config_keywords", "logs", "docker")
 
-MASS_OPTIONS: Tuple[OptionShape, ...] = (
+MASS_OPTIONS: tuple[OptionSpec, ...] = (
     *(shape for shape in OPTIONS if shape.name != "service"),
-    OptionShape(("-p", "--parallel"), "", "act on all of them at the same time"),
+    OptionSpec(("-p", "--parallel"), "", "act on all of them at the same time"),
 )
 
 
 def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = None) -> int:
     name = Path(sys.argv[0] if command is None else command).name
-    words = list(sys.argv[1:] if arguments is None else arguments)
-    if name not in ABOUT and words and words[0] in ABOUT:
-        name = words.pop(0)
+    argv = list(sys.argv[1:] if arguments is None else arguments)
+    if name not in DESCRIPTIONS and argv and argv[0] in DESCRIPTIONS:
+        name = argv.pop(0)
     return run_command(
-        name, f"{name} [options] command", lambda: _main(name, read_command_line(words, MASS_OPTIONS))
+        name, f"{name} [options] command", lambda: _main(name, read_command_line(argv, MASS_OPTIONS))
     )
 
 
 def usage(name: str) -> str:
     return (
         f"Usage: {name} [options] command\n\n"
-        f"Does what svcmgr does with this command, on {ABOUT[name]}, by name.\n\n"
+        f"Does what svcmgr does with this command, on {DESCRIPTIONS[name]}, by name.\n\n"
         f"Options:\n{options_text(MASS_OPTIONS)}\n"
         "Commands: see svcmgr --help.\n\n"
         "Exit status: the sum of those of svcmgr over the services; 0 when there is none,\n"
@@ -85,53 +85,53 @@ def usage(name: str) -> str:
 
 
 def _main(name: str, line: CommandLine) -> int:
-    if name not in ABOUT:
-        raise UsageError(f"called as '{name}', which is none of {', '.join(ABOUT)}")
-    if explains_itself(line, name, lambda: usage(name)):
+    if name not in DESCRIPTIONS:
+        raise UsageError(f"called as '{name}', which is none of {', '.join(DESCRIPTIONS)}")
+    if print_help_or_version(line, name, lambda: usage(name)):
         return int(ExitCode.DONE)
     check_common(line)
     if line.action not in ACTION_HELP:
-        raise unsupported(line.action)
-    if line.action in NOT_FOR_MANY:
+        raise unsupported_action_error(line.action)
+    if line.action in SINGLE_SERVICE_ACTIONS:
         raise UsageError("unsupported action")
     try:
-        must_be_ours(paths.root())
+        require_embedded_agent(paths.root())
     except OtherAgentDrives as error:
         if line.has("cron"):  # a timer runs regardless, and nobody reads its errors
             return int(ExitCode.DONE)
         sys.stderr.write(f"{name}: {error}\n")
         return int(ExitCode.FAILED)
     loader = Loader(paths.root(), paths.node_name())
-    chosen, status = chosen_services(loader, name, line.has("cluster"))
+    selected, status = select_services(loader, name, line.has("cluster"))
     if line.action == "shutdown" and line.has("cron"):  # a halt: the daemon stops its own services
-        chosen = [svcname for svcname in chosen if not loader.service(svcname).of_group("hb")]
-    if not chosen and status == ExitCode.DONE and not line.has("cron"):
-        sys.stderr.write(f"{name}: {NONE[name]}\n")
+        selected = [svcname for svcname in selected if not loader.service(svcname).of_group("hb")]
+    if not selected and status == ExitCode.DONE and not line.has("cron"):
+        sys.stderr.write(f"{name}: {NO_SERVICES_TEXT[name]}\n")
     if line.has("parallel") and not line.has("format"):
-        status += _at_once(loader, line, chosen)
-    elif chosen:
-        status += svcmgr.act_on(loader, line, line.has("cluster"), chosen)
+        status += _run_in_parallel(loader, line, selected)
+    elif selected:
+        status += svcmgr.act_on(loader, line, line.has("cluster"), selected)
     return min(status, svcmgr.EXIT_MAX)
 
 
-def chosen_services(loader: Loader, name: str, cluster: bool = False) -> Tuple[List[str], int]:
+def select_services(loader: Loader, name: str, cluster: bool = False) -> tuple[list[str], int]:
     """Return the services that a mass command selects, and exit code 1 if a service failed to load."""
     # Errors in a service's file go to stderr.
-    chosen: List[str] = []
+    selected: list[str] = []
     status = int(ExitCode.DONE)
     for svcname in list_services(loader.root):
         try:
-            if _is_meant(loader, loader.service(svcname, cluster), name):
-                chosen.append(svcname)
+            if _is_selected(loader, loader.service(svcname, cluster), name):
+                selected.append(svcname)
         except (NotManagedHereError, NotAllowedHereError):
             continue
         except HbError as error:
             sys.stderr.write(f"{error}\n")
             status = int(ExitCode.FAILED)
-    return chosen, status
+    return selected, status
 
 
-def _is_meant(loader: Loader, service: Service, name: str) -> bool:
+def _is_selected(loader: Loader, service: Service, name: str) -> bool:
     if name == "allservices":
         return True
     if name in ("allprimaryservices", "allsecondaryservices"):
@@ -139,8 +139,8 @@ def _is_meant(loader: Loader, service: Service, name: str) -> bool:
     from opensvc_hb.agent.resource import Status
     from opensvc_hb.agent.status.evaluate import evaluate
 
-    wanted = Status.UP if name == "allupservices" else Status.DOWN
-    return evaluate(loader, service).totals.avail is wanted
+    expected = Status.UP if name == "allupservices" else Status.DOWN
+    return evaluate(loader, service).totals.avail is expected
 
 
 def is_primary(service: Service) -> bool:
@@ -150,13 +150,13 @@ def is_primary(service: Service) -> bool:
     return service.nodes[:1] == (service.node,)
 
 
-def _at_once(loader: Loader, line: CommandLine, names: Sequence[str]) -> int:
+def _run_in_parallel(loader: Loader, line: CommandLine, names: Sequence[str]) -> int:
     """Act on all services in parallel child processes; each output line has its service's name."""
-    from opensvc_hb.agent.status.parallel import answer_all
+    from opensvc_hb.agent.status.parallel import run_forked
 
     tasks = [partial(svcmgr.act_on, loader, line, line.has("cluster"), [svcname]) for svcname in names]
     status = 0
-    for svcname, answer in zip(names, answer_all(tasks, None)):
+    for svcname, answer in zip(names, run_forked(tasks, None)):
         if answer.problem:
             sys.stderr.write(f"{svcname}: {line.action}: {answer.problem}\n")
         status += int(ExitCode.FAILED) if answer.problem else int(answer.value)
@@ -164,7 +164,7 @@ def _at_once(loader: Loader, line: CommandLine, names: Sequence[str]) -> int:
 
 
 def command() -> NoReturn:
-    be_command(main)
+    run_and_exit_fast(main)
 
 
 if __name__ == "__main__":

@@ -11,8 +11,8 @@ import os
 from typing import Callable, Sequence
 
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.installed_agent import Driver, choose
-from opensvc_hb.ownership import AT_ONCE_MARK
+from opensvc_hb.installed_agent import Driver, choose_agent
+from opensvc_hb.ownership import AT_ONCE_VARIABLE
 from opensvc_hb.paths import Root
 
 
@@ -22,29 +22,29 @@ class OtherAgentDrives(HbError):
     exit_code = ExitCode.REFUSED
 
 
-def must_be_ours(root: Root) -> None:
+def require_embedded_agent(root: Root) -> None:
     """Raise OtherAgentDrives if another agent drives the services."""
-    choice = choose(root)
+    choice = choose_agent(root)
     if choice.driver is not Driver.EMBEDDED:
-        use = f": use {choice.driving.command}" if choice.driving is not None else " (hbmgr agent)"
-        raise OtherAgentDrives(f"this command acts on no service here: {choice.why}{use}")
+        hint = f": use {choice.active.command}" if choice.active is not None else " (hbmgr agent)"
+        raise OtherAgentDrives(f"this command acts on no service here: {choice.reason}{hint}")
 
 
-def passes_on(root: Root, action: str, cluster: bool) -> bool:
+def must_forward(root: Root, action: str, cluster: bool) -> bool:
     """Tell whether an action must be forwarded because the embedded agent does not drive the services."""
     # Raises OtherAgentDrives if the action cannot be forwarded either.
-    if choose(root).driver is Driver.EMBEDDED:
+    if choose_agent(root).driver is Driver.EMBEDDED:
         return False
     if action not in ("start", "stop") or not cluster:
-        must_be_ours(root)
+        require_embedded_agent(root)
     return True
 
 
-def act(root: Root, node: str, action: str, names: Sequence[str]) -> int:
+def forward_action(root: Root, node: str, action: str, names: Sequence[str]) -> int:
     """Start or stop services as the heartbeat does; returns the sum of the exit codes."""
     from opensvc_hb.agent.adapter import NodeAdapter
 
     adapter = NodeAdapter(root, node)
-    stop = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_MARK)))
-    does: Callable[[str], int] = adapter.start if action == "start" else stop
-    return sum(min(does(name), int(ExitCode.FAILED)) for name in names)
+    stop = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_VARIABLE)))
+    run: Callable[[str], int] = adapter.start if action == "start" else stop
+    return sum(min(run(name), int(ExitCode.FAILED)) for name in names)

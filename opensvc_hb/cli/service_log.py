@@ -12,7 +12,7 @@ import sys
 import time
 from collections import deque
 from pathlib import Path
-from typing import BinaryIO, Callable, Iterable, Iterator, List, Mapping, Optional
+from typing import BinaryIO, Callable, Iterable, Iterator, Mapping, Optional
 
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.log import KEPT_FILES
@@ -21,7 +21,7 @@ from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ExitCode
 
 # The poll interval of a followed log: the kernel cannot watch a file that does not exist yet.
-LOOK_S = 0.25
+POLL_S = 0.25
 
 
 def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], int]]:
@@ -30,32 +30,32 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 
 def print_log(loader: Loader, svcname: str, line: CommandLine) -> int:
     # Raises NoSuchServiceError: there is neither such a service nor a log of it.
-    count = _count(line.options.get("lines"))
+    count = _parse_count(line.options.get("lines"))
     newest = loader.root.log / f"{svcname}.log"
     files = log_files(newest)
     if not files:
-        from opensvc_hb.agent.script_services import foreign_line
+        from opensvc_hb.agent.script_services import script_line
 
         try:
             service_file(loader.root, svcname)
         except NoSuchServiceError:
-            if foreign_line(loader.root, svcname) is None:
+            if script_line(loader.root, svcname) is None:
                 raise
-    opened = [path.open("rb") for path in files]
-    for text in last_lines(opened, count):
+    streams = [path.open("rb") for path in files]
+    for text in last_lines(streams, count):
         sys.stdout.buffer.write(text)
     sys.stdout.flush()
     if line.has("follow"):
         is_newest = bool(files) and files[-1] == newest
-        for text in _followed(newest, opened[-1] if is_newest else None):
+        for text in _follow(newest, streams[-1] if is_newest else None):
             sys.stdout.buffer.write(text)
             sys.stdout.flush()
-    for file in opened:
+    for file in streams:
         file.close()
     return int(ExitCode.DONE)
 
 
-def log_files(newest: Path) -> List[Path]:
+def log_files(newest: Path) -> list[Path]:
     rotated = [newest.with_name(f"{newest.name}.{number}") for number in range(KEPT_FILES, 0, -1)]
     return [path for path in (*rotated, newest) if path.exists()]
 
@@ -66,7 +66,7 @@ def last_lines(files: Iterable[BinaryIO], count: Optional[int]) -> Iterable[byte
     return lines if count is None else deque(lines, maxlen=count)
 
 
-def _followed(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
+def _follow(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
     """Yield new text of the log; after a rotation, read the new file from its start."""
     while True:
         if file is not None:
@@ -74,13 +74,13 @@ def _followed(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
             if text:
                 yield text
                 continue
-            if _is_same(path, file):
-                time.sleep(LOOK_S)
+            if _is_same_file(path, file):
+                time.sleep(POLL_S)
                 continue
             file.close()
         file = _open(path)
         if file is None:
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
 
 
 def _open(path: Path) -> Optional[BinaryIO]:
@@ -90,7 +90,7 @@ def _open(path: Path) -> Optional[BinaryIO]:
         return None
 
 
-def _is_same(path: Path, file: BinaryIO) -> bool:
+def _is_same_file(path: Path, file: BinaryIO) -> bool:
     """Tell whether the path still refers to the open file; a missing path counts as unchanged."""
     try:
         return os.path.samestat(path.stat(), os.fstat(file.fileno()))
@@ -98,7 +98,7 @@ def _is_same(path: Path, file: BinaryIO) -> bool:
         return True
 
 
-def _count(text: Optional[str]) -> Optional[int]:
+def _parse_count(text: Optional[str]) -> Optional[int]:
     if text is None:
         return None
     if not text.isascii() or not text.isdigit():

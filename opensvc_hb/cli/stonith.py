@@ -7,7 +7,7 @@ done, or the node is off.
 
 from __future__ import annotations
 
-from typing import Callable, List, Mapping
+from typing import Callable, Mapping
 
 from opensvc_hb.agent import safety_net
 from opensvc_hb.agent.loader import Loader
@@ -24,17 +24,17 @@ ACTION = "stonith"
 def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], int]]:
     def stonith(svcname: str) -> int:
         service, log = loader.service(svcname), loader.log(svcname)
-        objection = safety_net.objection(service, ACTION, line.has("cluster"))
-        if objection:
-            log.error(objection)
+        refusal = safety_net.refusal_reason(service, ACTION, line.has("cluster"))
+        if refusal:
+            log.error(refusal)
             return int(ExitCode.FAILED)
         silent = silent_nodes(loader, service)
         if not silent or not service.fences:
-            why = "no node of it is silent" if service.fences else "its file has no [stonith#N]"
-            log.info(f"stonith bypassed: {why}")
+            reason = "no node of it is silent" if service.fences else "its file has no [stonith#N]"
+            log.info(f"stonith bypassed: {reason}")
             return int(ExitCode.DONE)
-        for words in service.fences:
-            device = device_of_service(silent[0], words, svcname)
+        for arguments in service.fences:
+            device = device_of_service(silent[0], arguments, svcname)
             log.info(f"{' and '.join(silent)} is silent: {device.agent or device.command}")
             if line.has("dry-run"):
                 continue
@@ -48,7 +48,7 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
     return {ACTION: stonith}
 
 
-def silent_nodes(loader: Loader, service: Service) -> List[str]:
+def silent_nodes(loader: Loader, service: Service) -> list[str]:
     """Return the service's nodes that the heartbeat considers dead; none if it does not answer."""
     status: NodeStatus = loader.ask_daemon({"request": "status"}).get("status", {})
     silent = [node for node, peer in status.get("peers", {}).items() if peer["liveness"] == "unknown"]

@@ -12,37 +12,37 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Callable, Dict, Mapping, NoReturn, Optional, Sequence
+from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Sequence
 
 from opensvc_hb import paths
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.progress import LinesProgress, TerminalProgress, columns_of, terminal_of, write_at_once
+from opensvc_hb.agent.progress import LinesProgress, TerminalProgress, is_terminal, raw_writer, width_getter
 from opensvc_hb.agent.service_file.names import (
-    CalledAs,
+    Invocation,
     NoSuchServiceError,
-    called_as,
     list_services,
     make_heartbeat_command,
+    parse_command_name,
     service_file,
 )
-from opensvc_hb.agent.service_file.node_config import LATER_LOOK
+from opensvc_hb.agent.service_file.node_config import STYLE_1_8
 from opensvc_hb.cli import other_agent, sync_commands
-from opensvc_hb.cli.command_end import be_command, os_error_text
+from opensvc_hb.cli.command_end import os_error_text, run_and_exit_fast
 from opensvc_hb.cli.svcmgr_options import (
     ACTION_HELP,
     CommandLine,
     UsageError,
     check_common,
-    explains_itself,
+    parse_seconds,
+    print_help_or_version,
     read_command_line,
     run_command,
-    seconds_of,
-    unsupported,
+    unsupported_action_error,
     usage,
 )
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
-from opensvc_hb.ownership import AT_ONCE_MARK
-from opensvc_hb.printable import visible
+from opensvc_hb.ownership import AT_ONCE_VARIABLE
+from opensvc_hb.printable import sanitize
 from opensvc_hb.text_file import read
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ EXIT_MAX = 255
 # The action's last word may name a kind of section: `print config keywords fs`.
 KEYWORDS_ACTION = "print_config_keywords"
 # For actions that are slow to import: the module that has their `handlers`.
-MODULES: Mapping[str, str] = {
+HANDLER_MODULES: Mapping[str, str] = {
     **dict.fromkeys(("get", "set", "unset", "enable", "disable", "delete", "create"), "configure"),
     "docker": "docker_passthrough",
     "edit_config": "edit_config",
@@ -63,25 +63,25 @@ MODULES: Mapping[str, str] = {
     "stonith": "stonith",
 }
 # Actions that change nothing: without -s they are for all services.
-WITHOUT_SERVICE = ("print_status", "json_status", "status", "validate_config", "frozen")
+DEFAULT_TO_ALL = ("print_status", "json_status", "status", "validate_config", "frozen")
 # Other actions that skip unknown services of a list; all remaining ones act only if every service exists.
-CHANGES_NOTHING = ("print_config", "get", "logs", "docker", "create")
+ALLOWS_UNKNOWN_SERVICES = ("print_config", "get", "logs", "docker", "create")
 VALIDATE_LINES_MAX = 20  # error lines shown per file: a web page saved by mistake gives hundreds
 
 
 def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = None) -> int:
     name = sys.argv[0] if command is None else command
     root = paths.root()
-    called = called_as(name)
-    shown = Path(name).name if called else "svcmgr"
-    words = sys.argv[1:] if arguments is None else arguments
+    called = parse_command_name(name)
+    program = Path(name).name if called else "svcmgr"
+    argv = sys.argv[1:] if arguments is None else arguments
     return run_command(
-        shown, f"{shown} [options] command", lambda: _main(read_command_line(words), shown, called, root)
+        program, f"{program} [options] command", lambda: _main(read_command_line(argv), program, called, root)
     )
 
 
-def _main(line: CommandLine, shown: str, called: Optional[CalledAs], root: paths.Root) -> int:
-    if explains_itself(line, shown, partial(usage, shown)):
+def _main(line: CommandLine, program: str, called: Optional[Invocation], root: paths.Root) -> int:
+    if print_help_or_version(line, program, partial(usage, program)):
         return int(ExitCode.DONE)
     if called is not None and called.action and not line.action:
         line = line._replace(action=called.action, options={**line.options, "cluster": ""})
@@ -89,34 +89,34 @@ def _main(line: CommandLine, shown: str, called: Optional[CalledAs], root: paths
     if line.action.startswith(KEYWORDS_ACTION):
         return _print_keywords(Loader(root, paths.node_name()), line)
     if line.action not in ACTION_HELP:
-        raise unsupported(line.action)
+        raise unsupported_action_error(line.action)
     if line.action == sync_commands.PRINT_NODE:
         return sync_commands.print_node(Loader(root, paths.node_name()), line)
     names = (called.svcname,) if called else line.items("service")
     if not names:
-        if line.has("service") or line.action not in WITHOUT_SERVICE:
+        if line.has("service") or line.action not in DEFAULT_TO_ALL:
             raise UsageError("no service given: use -s SVC[,SVC]")
         names = tuple(list_services(root))
     cluster = line.has("cluster") or (called is not None and called.cluster)
-    if other_agent.passes_on(root, line.action, cluster):
-        return other_agent.act(root, paths.node_name(), line.action, names)
-    strangers = [name for name in names if not _is_known(root, name)] if len(names) > 1 else []
-    if strangers and line.action not in (*WITHOUT_SERVICE, *CHANGES_NOTHING):
-        sys.stderr.write("".join(f"{name}: service does not exist\n" for name in strangers))
-        sys.stderr.write(f"{shown}: nothing was done\n")
-        return min(len(strangers), EXIT_MAX)
+    if other_agent.must_forward(root, line.action, cluster):
+        return other_agent.forward_action(root, paths.node_name(), line.action, names)
+    unknown = [name for name in names if not _is_known(root, name)] if len(names) > 1 else []
+    if unknown and line.action not in (*DEFAULT_TO_ALL, *ALLOWS_UNKNOWN_SERVICES):
+        sys.stderr.write("".join(f"{name}: service does not exist\n" for name in unknown))
+        sys.stderr.write(f"{program}: nothing was done\n")
+        return min(len(unknown), EXIT_MAX)
     return act_on(Loader(root, paths.node_name()), line, cluster, names)
 
 
 def _is_known(root: paths.Root, svcname: str) -> bool:
     """Tell whether a service has a file, or a line of the services file."""
     from opensvc_hb.agent import as_started
-    from opensvc_hb.agent.script_services import foreign_line
+    from opensvc_hb.agent.script_services import script_line
 
     try:
         service_file(root, svcname)
     except NoSuchServiceError:
-        return foreign_line(root, svcname) is not None or as_started.find(root, svcname) is not None
+        return script_line(root, svcname) is not None or as_started.find(root, svcname) is not None
     except ConfigurationError:
         pass  # the service has two files; the action reports that
     return True
@@ -129,10 +129,10 @@ def act_on(loader: Loader, line: CommandLine, cluster: bool, names: Sequence[str
     """Run a command line on one service after another; returns the exit code."""
     run = _Command(loader, line, cluster)
     before = signal.getsignal(signal.SIGHUP)
-    if line.action not in (*WITHOUT_SERVICE, *MODULES):
+    if line.action not in (*DEFAULT_TO_ALL, *HANDLER_MODULES):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as nohup: a lost terminal must not interrupt an action
     try:
-        return min(sum(run.on(name) for name in names) + run.finish(), EXIT_MAX)
+        return min(sum(run.run_on(name) for name in names) + run.finish(), EXIT_MAX)
     finally:
         signal.signal(signal.SIGHUP, before)
 
@@ -141,15 +141,15 @@ class _Command:
     """One command line, run on service after service."""
 
     def __init__(self, loader: Loader, line: CommandLine, cluster: bool) -> None:
-        self.progress: TerminalProgress = LinesProgress(write_at_once(STDERR))
-        if terminal_of(sys.stderr, os.environ):
+        self.progress: TerminalProgress = LinesProgress(raw_writer(STDERR))
+        if is_terminal(sys.stderr, os.environ):
             terminal = sys.stderr.fileno()
-            self.progress = TerminalProgress(write_at_once(terminal), columns_of(terminal))
+            self.progress = TerminalProgress(raw_writer(terminal), width_getter(terminal))
             loader = loader.logging_to(self.progress.log)
         self.loader = loader
         self.line = line
         self.cluster = cluster
-        self.documents: Dict[str, Any] = {}
+        self.documents: dict[str, Any] = {}
         self.handlers: Mapping[str, Callable[[str], int]] = {
             "status": self._status,
             "print_status": self._print_status,
@@ -165,7 +165,7 @@ class _Command:
             "freezestop": lambda svcname: self._handover().freezestop(svcname),
         }
 
-    def on(self, svcname: str) -> int:
+    def run_on(self, svcname: str) -> int:
         """Run the command on one service; return the exit code."""
         try:
             return self._handler(self.line.action)(svcname)
@@ -183,7 +183,7 @@ class _Command:
         return int(ExitCode.FAILED)
 
     def _handler(self, action: str) -> Callable[[str], int]:
-        module = MODULES.get(action)
+        module = HANDLER_MODULES.get(action)
         if module is None:
             return self.handlers.get(action, self._act)
         import importlib
@@ -202,68 +202,68 @@ class _Command:
 
     def _act(self, svcname: str) -> int:
         from opensvc_hb.agent.actions import run_action
-        from opensvc_hb.agent.script_services import ForeignService, foreign_line
+        from opensvc_hb.agent.script_services import ScriptService, script_line
 
-        line = foreign_line(self.loader.root, svcname)
-        may_begin = self._guard_against_second(svcname)
+        line = script_line(self.loader.root, svcname)
+        may_begin = self._second_start_check(svcname)
         if not may_begin():
             return int(ExitCode.FAILED)
         if line is not None:
             wait_s = self._options().wait_lock_s
-            foreign = ForeignService(self.loader.root, line, self.loader.log(svcname))
-            done = foreign.act(self.line.action, self.cluster, wait_s, self.line.has("dry-run"), may_begin)
-            return min(done, int(ExitCode.FAILED))
-        build = self.loader.running if self.line.action in ("stop", "shutdown") else self.loader.service
-        service = build(svcname, self.cluster, self.line.has("force"))
+            foreign = ScriptService(self.loader.root, line, self.loader.log(svcname))
+            result = foreign.act(self.line.action, self.cluster, wait_s, self.line.has("dry-run"), may_begin)
+            return min(result, int(ExitCode.FAILED))
+        load = self.loader.running if self.line.action in ("stop", "shutdown") else self.loader.service
+        service = load(svcname, self.cluster, self.line.has("force"))
         if service.of_group("hb") and not self.line.has("dry-run"):
             make_heartbeat_command(self.loader.root, svcname)
-        if self._is_in_the_way(service):
+        if self._has_conflict(service):
             return int(ExitCode.FAILED)
         action, options = self.line.action, self._options()
-        is_asked = options.by_hand and options.is_whole and not (options.force or options.dry_run)
+        is_asked = options.by_hand and options.selects_all and not (options.force or options.dry_run)
         if is_asked and action in ("stop", "restart", "stopfs") and service.of_group("fs"):
             from opensvc_hb.cli.before_stop import check_stop
 
             check_stop(self.loader.root, [svcname])
-        done = run_action(self.loader, service, action, options, self.progress, may_begin=may_begin)
-        status = min(1, done)
-        is_start = action in ("start", "restart", "boot") and options.is_whole
+        result = run_action(self.loader, service, action, options, self.progress, may_begin=may_begin)
+        status = min(1, result)
+        is_start = action in ("start", "restart", "boot") and options.selects_all
         if status == 0 and is_start and not options.dry_run and not service.of_group("hb"):
-            from opensvc_hb.agent.declared import file_mark
-            from opensvc_hb.service_history import started_alone
+            from opensvc_hb.agent.declared import file_digest
+            from opensvc_hb.service_history import record_standalone
 
-            started_alone(self.loader.root, svcname, file_mark(self.loader.reading(svcname)))
+            record_standalone(self.loader.root, svcname, file_digest(self.loader.resolved(svcname)))
         return status
 
-    def _guard_against_second(self, svcname: str) -> Callable[[], bool]:
+    def _second_start_check(self, svcname: str) -> Callable[[], bool]:
         """Return a check that refuses a second instance; without --cluster the safety net does this."""
         if not self.cluster or self.line.has("force") or self.line.has("dry-run"):
             return lambda: True
-        from opensvc_hb.cli.second_start import SecondStart, without_daemon
+        from opensvc_hb.cli.second_start import SecondStartCheck, risk_without_daemon
 
-        unasked = partial(without_daemon, self.loader, svcname)
-        start = SecondStart(self.loader.ask_daemon, svcname, self.line.action, unasked)
+        fallback = partial(risk_without_daemon, self.loader, svcname)
+        start = SecondStartCheck(self.loader.ask_daemon, svcname, self.line.action, fallback)
 
         def may_begin() -> bool:
-            why = start.why()
-            if why:
-                self.loader.log(svcname).error(why)
-            return not why
+            refusal = start.refusal()
+            if refusal:
+                self.loader.log(svcname).error(refusal)
+            return not refusal
 
         return may_begin
 
-    def _is_in_the_way(self, service: Service) -> bool:
+    def _has_conflict(self, service: Service) -> bool:
         """Tell whether a manual start conflicts with another service on this node, and log the conflict."""
         is_start = self.line.action.startswith("start") or self.line.action in ("restart", "boot")
         if not is_start or self.cluster or self.line.has("force"):
             return False
-        from opensvc_hb.agent.declare import clash_of
-        from opensvc_hb.linux.started_mark import is_marked
+        from opensvc_hb.agent.declare import conflict_text
+        from opensvc_hb.linux.started_mark import is_started
 
-        clash = "" if is_marked(self.loader.root, service.name) else clash_of(self.loader, service)
-        if clash:
-            self.loader.log(service.name).error(f"{clash}; --force starts it anyway")
-        return bool(clash)
+        conflict = "" if is_started(self.loader.root, service.name) else conflict_text(self.loader, service)
+        if conflict:
+            self.loader.log(service.name).error(f"{conflict}; --force starts it anyway")
+        return bool(conflict)
 
     def _options(self) -> Options:
         from opensvc_hb.agent.sequences import Options
@@ -275,10 +275,10 @@ class _Command:
             disable_rollback=self.line.has("disable-rollback"),
             rids=self.line.items("rid"),
             tags=self.line.items("tags"),
-            wait_lock_s=seconds_of(self.line.options.get("waitlock"), Options.wait_lock_s),
-            at_once=AT_ONCE_MARK in os.environ,
-            thawed=AT_ONCE_MARK in os.environ,
-            by_hand=AT_ONCE_MARK not in os.environ,
+            wait_lock_s=parse_seconds(self.line.options.get("waitlock"), Options.wait_lock_s),
+            at_once=AT_ONCE_VARIABLE in os.environ,
+            ignore_frozen=AT_ONCE_VARIABLE in os.environ,
+            by_hand=AT_ONCE_VARIABLE not in os.environ,
         )
 
     def _resource_monitor(self, svcname: str) -> int:
@@ -292,20 +292,20 @@ class _Command:
         return Handover(self.loader, self._options(), self.line.options.get("to"), self.progress)
 
     def _status(self, svcname: str) -> int:
-        return int(self._evaluated(svcname).totals.overall)
+        return int(self._evaluate(svcname).totals.overall)
 
-    def _evaluated(self, svcname: str) -> ServiceStatus:
+    def _evaluate(self, svcname: str) -> ServiceStatus:
         from opensvc_hb.agent.status.evaluate import evaluate
 
         return evaluate(self.loader, self.loader.service(svcname))
 
     def _print_status(self, svcname: str) -> int:
-        status = self._evaluated(svcname)
+        status = self._evaluate(svcname)
         if self.line.has("format"):
             from opensvc_hb.agent.status.document import status_document
 
             self.documents[svcname] = status_document(status, time.time())
-        elif self.loader.node_configuration.status_look == LATER_LOOK:
+        elif self.loader.node_configuration.status_look == STYLE_1_8:
             from opensvc_hb.agent.status import render_later
 
             sys.stdout.write(render_later.render_tree(status))
@@ -319,15 +319,15 @@ class _Command:
     def _json_status(self, svcname: str) -> int:
         import json
 
-        from opensvc_hb.agent.status.document import line_document
+        from opensvc_hb.agent.status.document import json_status_document
 
-        status = self._evaluated(svcname)
-        sys.stdout.write(json.dumps(line_document(status)) + "\n")
+        status = self._evaluate(svcname)
+        sys.stdout.write(json.dumps(json_status_document(status)) + "\n")
         return int(ExitCode.DONE)
 
     def _print_config(self, svcname: str) -> int:
         path = service_file(self.loader.root, svcname)
-        text = visible(read(path).text.encode("utf-8", "surrogateescape").decode("utf-8", "replace"))
+        text = sanitize(read(path).text.encode("utf-8", "surrogateescape").decode("utf-8", "replace"))
         sys.stdout.write(text if text.endswith("\n") or not text else f"{text}\n")
         return int(ExitCode.DONE)
 
@@ -374,22 +374,22 @@ def _print_keywords(loader: Loader, line: CommandLine) -> int:
     from opensvc_hb.cli import keywords_text
 
     tables, problems = keywords_text.all_tables(loader.finder)
-    word = line.action[len(KEYWORDS_ACTION) :].strip("_")
-    wanted = keywords_text.chosen(tables, word)
-    if not wanted:
+    section = line.action[len(KEYWORDS_ACTION) :].strip("_")
+    selected = keywords_text.select_tables(tables, section)
+    if not selected:
         known = sorted({name for table in tables for name in table.names if "." not in name})
-        problems.append(f"no section '{word}' (have {', '.join(known)})")
+        problems.append(f"no section '{section}' (have {', '.join(known)})")
     if line.has("format"):
-        sys.stdout.write(json.dumps(keywords_text.keywords_document(wanted), indent=4) + "\n")
+        sys.stdout.write(json.dumps(keywords_text.keywords_document(selected), indent=4) + "\n")
     else:
         columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
-        sys.stdout.write(keywords_text.keywords_text(wanted, columns))
+        sys.stdout.write(keywords_text.keywords_text(selected, columns))
     sys.stderr.write("".join(f"{problem}\n" for problem in problems))
     return int(ExitCode.FAILED if problems else ExitCode.DONE)
 
 
 def command() -> NoReturn:
-    be_command(main)
+    run_and_exit_fast(main)
 
 
 if __name__ == "__main__":

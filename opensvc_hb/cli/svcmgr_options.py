@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from types import MappingProxyType
-from typing import Callable, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.errors import ExitCode, HbError
@@ -80,13 +80,13 @@ ALIASES: Mapping[str, str] = {
 }
 
 
-PASSES_ON = "docker"  # all arguments after this action belong to docker's client
+PASSTHROUGH_ACTION = "docker"  # all arguments after this action belong to docker's client
 
 
-class OptionShape(NamedTuple):
+class OptionSpec(NamedTuple):
     """One option: its spellings, the name of its value ("" for a switch), its text."""
 
-    spellings: Tuple[str, ...]
+    spellings: tuple[str, ...]
     value: str
     text: str
 
@@ -96,30 +96,30 @@ class OptionShape(NamedTuple):
         return self.spellings[-1].lstrip("-")
 
 
-OPTIONS: Tuple[OptionShape, ...] = (
-    OptionShape(("-s", "--service"), "SVC[,SVC]", "services to act on"),
-    OptionShape(("-c", "--cluster"), "", "act although a heartbeat drives the service"),
-    OptionShape(("-f", "--force"), "", "override protections, stop standby resources too"),
-    OptionShape(("--rid",), "RID[,RID]", "only these resources; a family's name takes all of it"),
-    OptionShape(("--tags",), "TAG[,TAG]", "only resources that have one of these tags"),
-    OptionShape(("--to",), "NODE", "node to switch to"),
-    OptionShape(("--dry-run",), "", "say what would be done"),
-    OptionShape(("--disable-rollback",), "", "leave what was started when a start fails"),
-    OptionShape(("--waitlock",), "SECONDS", "how long to wait for another action (60)"),
-    OptionShape(
+OPTIONS: tuple[OptionSpec, ...] = (
+    OptionSpec(("-s", "--service"), "SVC[,SVC]", "services to act on"),
+    OptionSpec(("-c", "--cluster"), "", "act although a heartbeat drives the service"),
+    OptionSpec(("-f", "--force"), "", "override protections, stop standby resources too"),
+    OptionSpec(("--rid",), "RID[,RID]", "only these resources; a family's name takes all of it"),
+    OptionSpec(("--tags",), "TAG[,TAG]", "only resources that have one of these tags"),
+    OptionSpec(("--to",), "NODE", "node to switch to"),
+    OptionSpec(("--dry-run",), "", "say what would be done"),
+    OptionSpec(("--disable-rollback",), "", "leave what was started when a start fails"),
+    OptionSpec(("--waitlock",), "SECONDS", "how long to wait for another action (60)"),
+    OptionSpec(
         ("--param",), "SECTION.KEYWORD", "keyword to get, set or unset, its scope behind it: fs#1.dev@n2"
     ),
-    OptionShape(("--value",), "TEXT", "what to set the keyword to; once for each --param"),
-    OptionShape(("--kw",), "SECTION.KEYWORD=TEXT", "both in one word, for set and create"),
-    OptionShape(("--eval",), "", "get: the value that holds on this node, scopes and all"),
-    OptionShape(("--config",), "FILE", "create: a file to begin with"),
-    OptionShape(("--lines",), "N", "logs: only the last lines"),
-    OptionShape(("--follow",), "", "logs: go on with what is written from now on"),
-    OptionShape(("--cron",), "", "syncnodes: say nothing of what is not sent now"),
-    OptionShape(("--format",), "json", "print JSON"),
-    OptionShape(("--refresh",), "", "accepted: a status is always evaluated"),
-    OptionShape(("-h", "--help"), "", "show this help and exit"),
-    OptionShape(("--version",), "", "show the version and exit"),
+    OptionSpec(("--value",), "TEXT", "what to set the keyword to; once for each --param"),
+    OptionSpec(("--kw",), "SECTION.KEYWORD=TEXT", "both in one word, for set and create"),
+    OptionSpec(("--eval",), "", "get: the value that holds on this node, scopes and all"),
+    OptionSpec(("--config",), "FILE", "create: a file to begin with"),
+    OptionSpec(("--lines",), "N", "logs: only the last lines"),
+    OptionSpec(("--follow",), "", "logs: go on with what is written from now on"),
+    OptionSpec(("--cron",), "", "syncnodes: say nothing of what is not sent now"),
+    OptionSpec(("--format",), "json", "print JSON"),
+    OptionSpec(("--refresh",), "", "accepted: a status is always evaluated"),
+    OptionSpec(("-h", "--help"), "", "show this help and exit"),
+    OptionSpec(("--version",), "", "show the version and exit"),
 )
 
 
@@ -132,29 +132,29 @@ class CommandLine(NamedTuple):
 
     action: str
     options: Mapping[str, str] = MappingProxyType({})
-    given: Tuple[Tuple[str, str], ...] = ()  # (name, value) of each option with a value, repeats included
-    passed: Tuple[str, ...] = ()  # the arguments after `docker`, for docker's client
+    pairs: tuple[tuple[str, str], ...] = ()  # (name, value) of each option with a value, repeats included
+    passthrough: tuple[str, ...] = ()  # the arguments after `docker`, for docker's client
 
     def has(self, name: str) -> bool:
         """Tell whether a switch, or an option with a value, was given."""
         return name in self.options
 
-    def values(self, name: str) -> Tuple[str, ...]:
+    def values(self, name: str) -> tuple[str, ...]:
         """Return the values of an option that may be given more than once, in order."""
-        return tuple(value for known, value in self.given if known == name)
+        return tuple(value for option, value in self.pairs if option == name)
 
-    def items(self, name: str) -> Tuple[str, ...]:
+    def items(self, name: str) -> tuple[str, ...]:
         """Return the comma separated items of an option; () when it was not given."""
         # Raises UsageError for an empty item: an unset shell variable must never mean "all".
         if name not in self.options:
             return ()
         try:
-            return named_items(self.options[name])
+            return split_names(self.options[name])
         except ValueError as error:
             raise UsageError(f"--{name} {error}; without --{name} all are meant") from None
 
 
-def named_items(text: str) -> Tuple[str, ...]:
+def split_names(text: str) -> tuple[str, ...]:
     """Split a list of names at its commas, and remove blanks around them."""
     # Raises ValueError if a name is empty.
     items = tuple(part.strip() for part in text.split(","))
@@ -163,38 +163,38 @@ def named_items(text: str) -> Tuple[str, ...]:
     return tuple(dict.fromkeys(items))
 
 
-def read_command_line(arguments: Sequence[str], shapes: Sequence[OptionShape] = OPTIONS) -> CommandLine:
+def read_command_line(arguments: Sequence[str], specs: Sequence[OptionSpec] = OPTIONS) -> CommandLine:
     """Read arguments (without the command's own name)."""
     # Raises UsageError for an unknown option, or a missing or unexpected value.
-    by_spelling = {spelling: shape for shape in shapes for spelling in shape.spellings}
-    options: Dict[str, str] = {}
-    given: List[Tuple[str, str]] = []
-    words: List[str] = []
-    waiting = list(arguments)
-    while waiting:
-        argument = waiting.pop(0)
-        if not words and argument == PASSES_ON:
-            return CommandLine(argument, options, tuple(given), tuple(waiting))
+    by_spelling = {spelling: spec for spec in specs for spelling in spec.spellings}
+    options: dict[str, str] = {}
+    pairs: list[tuple[str, str]] = []
+    words: list[str] = []
+    remaining = list(arguments)
+    while remaining:
+        argument = remaining.pop(0)
+        if not words and argument == PASSTHROUGH_ACTION:
+            return CommandLine(argument, options, tuple(pairs), tuple(remaining))
         if not argument.startswith("-") or argument == "-":
             words.append(argument)
             continue
         spelling, equals, value = argument.partition("=")
-        shape = by_spelling.get(spelling)
-        if shape is None:
+        spec = by_spelling.get(spelling)
+        if spec is None:
             raise UsageError(f"no such option: {spelling}")
-        if not shape.value:
+        if not spec.value:
             if equals:
                 raise UsageError(f"{spelling} option does not take a value")
-            options[shape.name] = ""
+            options[spec.name] = ""
             continue
         if not equals:
-            if not waiting:
+            if not remaining:
                 raise UsageError(f"{spelling} option requires an argument")
-            value = waiting.pop(0)
-        options[shape.name] = value
-        given.append((shape.name, value))
+            value = remaining.pop(0)
+        options[spec.name] = value
+        pairs.append((spec.name, value))
     action = "_".join(words)
-    return CommandLine(ALIASES.get(action, action), options, tuple(given))
+    return CommandLine(ALIASES.get(action, action), options, tuple(pairs))
 
 
 def run_command(name: str, usage_name: str, run: Callable[[], int]) -> int:
@@ -215,7 +215,7 @@ def run_command(name: str, usage_name: str, run: Callable[[], int]) -> int:
     return int(ExitCode.FAILED)
 
 
-def explains_itself(line: CommandLine, name: str, help_text: Callable[[], str]) -> bool:
+def print_help_or_version(line: CommandLine, name: str, help_text: Callable[[], str]) -> bool:
     """Print the help or the version if it is asked for; tell whether it was."""
     if line.has("help"):
         sys.stdout.write(help_text())
@@ -226,13 +226,13 @@ def explains_itself(line: CommandLine, name: str, help_text: Callable[[], str]) 
     return line.has("help") or line.has("version")
 
 
-def unsupported(action: str) -> UsageError:
+def unsupported_action_error(action: str) -> UsageError:
     """Return the error for an unknown action, with a suggestion of a similar one."""
     import difflib
 
-    close = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)
-    meant = f"; did you mean: {close[0].replace('_', ' ')}" if close else ""
-    return UsageError(f"unsupported action{meant}")
+    matches = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)
+    hint = f"; did you mean: {matches[0].replace('_', ' ')}" if matches else ""
+    return UsageError(f"unsupported action{hint}")
 
 
 def check_common(line: CommandLine) -> None:
@@ -241,12 +241,12 @@ def check_common(line: CommandLine) -> None:
         raise UsageError("Missing action")
     if line.options.get("format", "json") != "json":
         raise UsageError(f"invalid format: '{line.options['format']}' (have json)")
-    seconds_of(line.options.get("waitlock"), 0.0)
+    parse_seconds(line.options.get("waitlock"), 0.0)
     for name in ("service", "rid", "tags"):
         line.items(name)
 
 
-def seconds_of(text: Optional[str], default: float) -> float:
+def parse_seconds(text: Optional[str], default: float) -> float:
     # Raises UsageError if the text is not a number of seconds.
     if text is None:
         return default
@@ -256,11 +256,11 @@ def seconds_of(text: Optional[str], default: float) -> float:
     raise UsageError(f"invalid number of seconds: '{text}'")
 
 
-def options_text(shapes: Sequence[OptionShape] = OPTIONS) -> str:
+def options_text(specs: Sequence[OptionSpec] = OPTIONS) -> str:
     """Return the list of options for a help text."""
-    heads = [", ".join(s.spellings) + (f" {s.value}" if s.value else "") for s in shapes]
-    width = max(len(head) for head in heads)
-    return "".join(f"  {head:<{width}}  {shape.text}\n" for head, shape in zip(heads, shapes))
+    labels = [", ".join(s.spellings) + (f" {s.value}" if s.value else "") for s in specs]
+    width = max(len(label) for label in labels)
+    return "".join(f"  {label:<{width}}  {spec.text}\n" for label, spec in zip(labels, specs))
 
 
 def usage(name: str) -> str:

@@ -14,39 +14,39 @@ import functools
 import os
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Callable, Dict, Mapping, NoReturn, Optional, Sequence, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Sequence
 
 from opensvc_hb import paths
 from opensvc_hb.agent.daemon_link import ask_daemon
-from opensvc_hb.agent.heartbeats import Heartbeats
+from opensvc_hb.agent.heartbeats import InstanceCache
 from opensvc_hb.agent.service_file.names import list_services
-from opensvc_hb.agent.service_file.node_config import LATER_LOOK, read_node_configuration
-from opensvc_hb.cli.command_end import be_command
-from opensvc_hb.cli.other_agent import must_be_ours
+from opensvc_hb.agent.service_file.node_config import STYLE_1_8, read_node_configuration
+from opensvc_hb.cli.command_end import run_and_exit_fast
+from opensvc_hb.cli.other_agent import require_embedded_agent
 from opensvc_hb.cli.svcmgr_options import (
     CommandLine,
-    OptionShape,
+    OptionSpec,
     UsageError,
-    explains_itself,
     options_text,
+    parse_seconds,
+    print_help_or_version,
     read_command_line,
     run_command,
-    seconds_of,
 )
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 
 if TYPE_CHECKING:
     from opensvc_hb.agent.loader import Loader
 
-OPTIONS: Tuple[OptionShape, ...] = (
-    OptionShape(("-s", "--service"), "SVC[,SVC]", "services to show, in this order"),
-    OptionShape(("-v", "--verbose"), "", "print the status tree of each service (1.8's look: more columns)"),
-    OptionShape(("-w", "--watch"), "", "show again every few seconds, until interrupted"),
-    OptionShape(("--interval",), "SECONDS", "pause between two looks with --watch (2)"),
-    OptionShape(("--refresh",), "", "evaluate every service now"),
-    OptionShape(("--format",), "json", "print JSON"),
-    OptionShape(("-h", "--help"), "", "show this help and exit"),
-    OptionShape(("--version",), "", "show the version and exit"),
+OPTIONS: tuple[OptionSpec, ...] = (
+    OptionSpec(("-s", "--service"), "SVC[,SVC]", "services to show, in this order"),
+    OptionSpec(("-v", "--verbose"), "", "print the status tree of each service (1.8's look: more columns)"),
+    OptionSpec(("-w", "--watch"), "", "show again every few seconds, until interrupted"),
+    OptionSpec(("--interval",), "SECONDS", "pause between two looks with --watch (2)"),
+    OptionSpec(("--refresh",), "", "evaluate every service now"),
+    OptionSpec(("--format",), "json", "print JSON"),
+    OptionSpec(("-h", "--help"), "", "show this help and exit"),
+    OptionSpec(("--version",), "", "show the version and exit"),
 )
 
 USAGE = f"""Usage: svcmon [options]
@@ -66,43 +66,43 @@ MAX_AGE_S = 120.0
 WATCH_S = 2.0
 WATCH_MIN_S = 0.1
 
-Documents = Dict[str, Mapping[str, Any]]
+Documents = dict[str, Mapping[str, Any]]
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
     """Run svcmon; arguments without the command's name, the process's own by default."""
-    words = sys.argv[1:] if arguments is None else arguments
-    return run_command("svcmon", "svcmon [options]", lambda: _main(read_command_line(words, OPTIONS)))
+    argv = sys.argv[1:] if arguments is None else arguments
+    return run_command("svcmon", "svcmon [options]", lambda: _main(read_command_line(argv, OPTIONS)))
 
 
 def _main(line: CommandLine) -> int:
-    if explains_itself(line, "svcmon", lambda: USAGE):
+    if print_help_or_version(line, "svcmon", lambda: USAGE):
         return int(ExitCode.DONE)
     if line.action:
         raise UsageError(f"unexpected argument: {line.action}")
     if line.options.get("format", "json") != "json":
         raise UsageError(f"invalid format: '{line.options['format']}' (have json)")
-    pause_s = max(WATCH_MIN_S, seconds_of(line.options.get("interval"), WATCH_S))
-    must_be_ours(paths.root())
-    look = _Look(paths.root(), paths.node_name(), line.items("service"), line.has("refresh"))
+    pause_s = max(WATCH_MIN_S, parse_seconds(line.options.get("interval"), WATCH_S))
+    require_embedded_agent(paths.root())
+    display = _StatusDisplay(paths.root(), paths.node_name(), line.items("service"), line.has("refresh"))
     if not line.has("watch"):
-        return look.show(line.has("format"), line.has("verbose"))
+        return display.show(line.has("format"), line.has("verbose"))
     while True:
         if sys.stdout.isatty():
             sys.stdout.write("\x1b[H\x1b[2J")
-        look.show(line.has("format"), line.has("verbose"))
+        display.show(line.has("format"), line.has("verbose"))
         time.sleep(pause_s)
 
 
-class _Look:
+class _StatusDisplay:
     """One run of svcmon."""
 
     # `requested`: the services to show, in order; () for all. `refresh`: evaluate all, and ignore the
     # daemon's cache.
-    def __init__(self, root: paths.Root, node: str, wanted: Tuple[str, ...], refresh: bool) -> None:
+    def __init__(self, root: paths.Root, node: str, requested: tuple[str, ...], refresh: bool) -> None:
         self.root = root
         self.node = node
-        self.wanted = wanted
+        self.requested = requested
         self.refresh = refresh
         self.failed = False
 
@@ -110,104 +110,104 @@ class _Look:
         """Show the services; returns the exit code."""
         self.failed = False
         existing = list_services(self.root)
-        names = list(self.wanted) or existing
+        names = list(self.requested) or existing
         for name in [name for name in names if name not in existing]:
-            self._complain(f"{name}: service does not exist")
+            self._report_error(f"{name}: service does not exist")
         names = [name for name in names if name in existing]
-        look = read_node_configuration(self.root).status_look
-        if verbose and not as_json and look != LATER_LOOK:
-            self._trees(names)
+        style = read_node_configuration(self.root).status_look
+        if verbose and not as_json and style != STYLE_1_8:
+            self._print_trees(names)
         else:
             documents = self._documents(names)
             shown = {name: documents[name] for name in names if name in documents}
             if as_json:
-                self._json(shown)
+                self._print_json(shown)
             else:
-                self._table(shown, look, verbose)
+                self._print_table(shown, style, verbose)
         sys.stdout.flush()
         return int(ExitCode.FAILED if self.failed else ExitCode.DONE)
 
-    def _complain(self, text: str) -> None:
+    def _report_error(self, text: str) -> None:
         self.failed = True
         sys.stderr.write(f"{text}\n")
 
     def _documents(self, names: Sequence[str]) -> Documents:
-        documents = {} if self.refresh else self._kept(names)
+        documents = {} if self.refresh else self._cached(names)
         missing = [name for name in names if name not in documents]
-        documents.update(self._evaluated(missing))
+        documents.update(self._evaluate(missing))
         return documents
 
-    def _kept(self, names: Sequence[str]) -> Documents:
+    def _cached(self, names: Sequence[str]) -> Documents:
         """Return the daemon's recent cached results, updated with the current hb status."""
         answer = ask_daemon(self.root, {"request": "statuses"})
         if not answer.get("ok"):
             return {}
-        from opensvc_hb.agent.status.cached import is_fresh, made_current
+        from opensvc_hb.agent.status.cached import is_fresh, refresh_cached
 
         max_age_s = _status_max_age_s(self.root)
         fresh = {
-            name: kept["status"]
-            for name, kept in answer.get("services", {}).items()
-            if name in names and is_fresh(self.root, name, kept["status"], float(kept["age_s"]), max_age_s)
+            name: entry["status"]
+            for name, entry in answer.get("services", {}).items()
+            if name in names and is_fresh(self.root, name, entry["status"], float(entry["age_s"]), max_age_s)
         }
         if not fresh:
             return {}
-        heartbeats = Heartbeats(functools.partial(ask_daemon, self.root))
+        heartbeats = InstanceCache(functools.partial(ask_daemon, self.root))
         return {
-            name: made_current(self.root, name, document, heartbeats.of(name))
+            name: refresh_cached(self.root, name, document, heartbeats.instance(name))
             for name, document in fresh.items()
         }
 
-    def _evaluated(self, names: Sequence[str]) -> Documents:
+    def _evaluate(self, names: Sequence[str]) -> Documents:
         """Evaluate services locally in a few child processes, and print the failures."""
         if not names:
             return {}
         from opensvc_hb.agent.loader import Loader
-        from opensvc_hb.agent.status.parallel import answer_all
+        from opensvc_hb.agent.status.parallel import run_forked
 
-        heartbeats = Heartbeats(functools.partial(ask_daemon, self.root), names)
-        loader = Loader(self.root, self.node, ask=heartbeats.ask)
+        heartbeats = InstanceCache(functools.partial(ask_daemon, self.root), names)
+        loader = Loader(self.root, self.node, send_request=heartbeats.request)
         with contextlib.suppress(HbError):
             loader.service(names[0])  # imports the drivers once, before the children are forked
-        heartbeats.of(names[0])  # queries the daemon once, for all children
-        answers = answer_all([_evaluation(loader, name) for name in names], SERVICE_LIMIT_S, PARALLEL_MAX)
-        found: Documents = {}
+        heartbeats.instance(names[0])  # queries the daemon once, for all children
+        answers = run_forked([_status_task(loader, name) for name in names], SERVICE_LIMIT_S, PARALLEL_MAX)
+        documents: Documents = {}
         for name, answer in zip(names, answers):
             if answer.problem:
-                self._complain(f"{name}: could not be evaluated: {answer.problem}")
+                self._report_error(f"{name}: could not be evaluated: {answer.problem}")
                 loader.log(name).trace(answer.trace or answer.problem)
             elif "file_error" in answer.value:
-                self._complain(answer.value["file_error"])
+                self._report_error(answer.value["file_error"])
             elif "error" in answer.value:
                 self.failed = True
                 loader.log(name).error(answer.value["error"])
             else:
-                found[name] = answer.value["status"]
-                for rid in found[name]["unknown"]:
+                documents[name] = answer.value["status"]
+                for rid in documents[name]["unknown"]:
                     sys.stderr.write(f"{name}: {rid} could not be evaluated\n")
-        return found
+        return documents
 
-    def _table(self, documents: Documents, look: str, verbose: bool) -> None:
+    def _print_table(self, documents: Documents, style: str, verbose: bool) -> None:
         from opensvc_hb.agent.status.document import row_of_document
 
         rows = [row_of_document(name, document) for name, document in documents.items()]
-        if look == LATER_LOOK:
+        if style == STYLE_1_8:
             from opensvc_hb.agent.status import render_later
 
-            codes = [str(document.get("service", {}).get("app", "")) for document in documents.values()]
-            table = render_later.render_table(rows, codes, verbose)
+            app_codes = [str(document.get("service", {}).get("app", "")) for document in documents.values()]
+            table = render_later.render_table(rows, app_codes, verbose)
         else:
             from opensvc_hb.agent.status import render
 
             table = render.render_table(rows)
-        sys.stdout.write(_on_screen(table) if sys.stdout.isatty() else table)
+        sys.stdout.write(_fit_to_terminal(table) if sys.stdout.isatty() else table)
 
-    def _json(self, documents: Documents) -> None:
+    def _print_json(self, documents: Documents) -> None:
         import json
 
         sys.stdout.write(json.dumps(documents, indent=4, sort_keys=True) + "\n")
 
-    def _trees(self, names: Sequence[str]) -> None:
+    def _print_trees(self, names: Sequence[str]) -> None:
         from opensvc_hb.cli import svcmgr
 
         for name in names:
@@ -215,7 +215,7 @@ class _Look:
                 self.failed = True
 
 
-def _on_screen(table: str) -> str:
+def _fit_to_terminal(table: str) -> str:
     """Fold a table to the terminal's width; without a terminal, return it unchanged."""
     from opensvc_hb.cli.folding import folded
 
@@ -226,13 +226,13 @@ def _on_screen(table: str) -> str:
     return folded(table, columns) if columns > 0 else table
 
 
-def _evaluation(loader: Loader, name: str) -> Callable[[], Any]:
+def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
     """Return a task for a child process that evaluates a service and returns its status or an error."""
     from opensvc_hb.agent.status.document import status_document
     from opensvc_hb.agent.status.evaluate import evaluate
-    from opensvc_hb.agent.status.probe_threads import answer_in_threads
+    from opensvc_hb.agent.status.probe_threads import run_in_threads
 
-    def evaluated() -> Any:
+    def task() -> Any:
         began_s = time.time()  # before the file is read, so that a concurrent change outdates the document
         try:
             service = loader.service(name)
@@ -240,9 +240,9 @@ def _evaluation(loader: Loader, name: str) -> Callable[[], Any]:
             return {"file_error": str(error)}
         except HbError as error:
             return {"error": str(error)}
-        return {"status": status_document(evaluate(loader, service, ask=answer_in_threads), began_s)}
+        return {"status": status_document(evaluate(loader, service, run_probes=run_in_threads), began_s)}
 
-    return evaluated
+    return task
 
 
 def _status_max_age_s(root: paths.Root) -> float:
@@ -264,7 +264,7 @@ def _status_max_age_s(root: paths.Root) -> float:
 
 
 def command() -> NoReturn:
-    be_command(main)
+    run_and_exit_fast(main)
 
 
 if __name__ == "__main__":

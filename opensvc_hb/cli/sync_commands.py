@@ -15,7 +15,7 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.progress import Progress
 from opensvc_hb.agent.service_file.names import make_heartbeat_command
-from opensvc_hb.cli.svcmgr_options import CommandLine, seconds_of
+from opensvc_hb.cli.svcmgr_options import CommandLine, parse_seconds
 from opensvc_hb.errors import ExitCode
 
 PRINT_NODE = "print_node"  # an action that is about no service
@@ -27,47 +27,47 @@ def handlers(
     """Return the function for each action on one service, by the action's name."""
 
     def send(svcname: str) -> int:
-        from opensvc_hb.agent.script_services import ForeignService, foreign_line
+        from opensvc_hb.agent.script_services import ScriptService, script_line
         from opensvc_hb.agent.sequences import Options
         from opensvc_hb.agent.sync.action import run_sync
 
-        foreign = foreign_line(loader.root, svcname)
+        foreign = script_line(loader.root, svcname)
         if foreign is not None:
-            return ForeignService(loader.root, foreign, loader.log(svcname)).act(line.action, cluster)
+            return ScriptService(loader.root, foreign, loader.log(svcname)).act(line.action, cluster)
         options = Options(
             cluster=cluster,
             force=line.has("force"),
             dry_run=line.has("dry-run"),
             rids=line.items("rid"),
             tags=line.items("tags"),
-            wait_lock_s=seconds_of(line.options.get("waitlock"), 0.0),
+            wait_lock_s=parse_seconds(line.options.get("waitlock"), 0.0),
         )
         service = loader.service(svcname, cluster)
         if service.of_group("hb") and not options.dry_run:
             make_heartbeat_command(loader.root, svcname)
         if options.force:
-            from opensvc_hb.agent.sync.renewal import renew
+            from opensvc_hb.agent.sync.renewal import apply_changes
 
-            ended = renew(loader, service, options, _agrees, progress)
-            if ended is not None:
-                return ended
-            copies = {member.rid for member in service.of_group("sync")}
-            options = replace(options, rids=tuple(rid for rid in options.rids if rid in copies))
+            status = apply_changes(loader, service, options, _confirm_restart, progress)
+            if status is not None:
+                return status
+            sync_rids = {member.rid for member in service.of_group("sync")}
+            options = replace(options, rids=tuple(rid for rid in options.rids if rid in sync_rids))
         return run_sync(loader, service, line.action, options, line.has("cron"), progress)
 
-    def judge(svcname: str) -> int:
-        from opensvc_hb.agent.sync.action import judge_arrived
+    def validate(svcname: str) -> int:
+        from opensvc_hb.agent.sync.action import validate_received
 
-        return judge_arrived(loader, svcname)
+        return validate_received(loader, svcname)
 
-    return {"syncnodes": send, "syncdrp": send, "syncall": send, "presync": judge, "postsync": judge}
+    return {"syncnodes": send, "syncdrp": send, "syncall": send, "presync": validate, "postsync": validate}
 
 
-def _agrees(what: str) -> bool:
+def _confirm_restart(reason: str) -> bool:
     """Ask for confirmation at the terminal; without a terminal, return False."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return False
-    sys.stderr.write(f"{what}. Stop it, and start it again? [y/N] ")
+    sys.stderr.write(f"{reason}. Stop it, and start it again? [y/N] ")
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in ("y", "yes")
 
@@ -81,8 +81,8 @@ def print_node(loader: Loader, line: CommandLine) -> int:
     facts = NodeFacts(loader.node, str(loader.root.top), environment)
     if line.has("format"):
         sys.stdout.write(f"{facts_line(facts)}\n")
-    elif configuration.wrong:
-        sys.stderr.writelines(f"{error}\n" for error in configuration.wrong)
+    elif configuration.errors:
+        sys.stderr.writelines(f"{error}\n" for error in configuration.errors)
         return int(ExitCode.FAILED)
     else:
         sys.stdout.write(f"node {facts.node}\nroot {facts.top}\nhost mode {configuration.environment}\n")

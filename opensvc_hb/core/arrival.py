@@ -14,73 +14,73 @@ from __future__ import annotations
 
 from typing import Optional, Union
 
-from opensvc_hb.core.events import BeatReceived, LegacyBeat, SlotView
+from opensvc_hb.core.events import BeatReceived, OpenHaBeatReceived, SlotView
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.node_state import Peer, PeerLink
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.turn import Turn
 
 # A beat is backdated by at most these seconds, and by at most this share of its link's timeout.
-EARLIER_MAX_S = 0.02
-EARLIER_SHARE = 0.02
+BACKDATE_MAX_S = 0.02
+BACKDATE_SHARE = 0.02
 
-NEAR_SHARE = 0.5  # a silence of this share of the timeout is journaled
+NEAR_MISS_SHARE = 0.5  # a silence of this share of the timeout is journaled
 # A shorter silence than the last journaled one is journaled only after this time, to spare the journal.
-NEAR_AGAIN_S = 86_400.0
+NEAR_MISS_REPEAT_S = 86_400.0
 
 
-def arrived_at(peer: Peer, event: Union[BeatReceived, LegacyBeat], now: float) -> float:
-    said = event.at
+def arrived_at(peer: Peer, event: Union[BeatReceived, OpenHaBeatReceived], now: float) -> float:
+    reported = event.at
     if isinstance(event, BeatReceived):
-        first = _first_at(peer, event.beat.sequence)
-        said = first if said is None or (first is not None and first < said) else said
-    if said is None:
+        first = _first_arrival(peer, event.beat.sequence)
+        reported = first if reported is None or (first is not None and first < reported) else reported
+    if reported is None:
         return now
-    earliest = _earliest(peer, event.link_id, now)
-    return min(max(said, earliest), now)
+    earliest = _earliest_arrival(peer, event.link_id, now)
+    return min(max(reported, earliest), now)
 
 
-def link_heard(turn: Turn, peer: Peer, link_id: str, at: float) -> PeerLink:
+def record_arrival(turn: Turn, peer: Peer, link_id: str, at: float) -> PeerLink:
     """Return a link after a beat that arrived at `at`; journal it if the link was not UP."""
     link = peer.links[link_id]
     if not link.up:
         facts = Facts(peer.node, link_id, after="UP")
         turn.journal("", "link", f"{link_id} from {peer.node} is UP", facts=facts)
-    return replace(_silence_ended(turn, peer, link, at), heard_at=at, up=True, error="")
+    return replace(_note_near_miss(turn, peer, link, at), heard_at=at, up=True, error="")
 
 
-def _silence_ended(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
+def _note_near_miss(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
     """If a link's silence came close to its timeout, journal that; return the updated link."""
     if not link.up or link.heard_at is None:
         return link
     silent_s = at - max(link.heard_at, peer.silent_from)
-    if silent_s < NEAR_SHARE * link.timeout_s:
+    if silent_s < NEAR_MISS_SHARE * link.timeout_s:
         return link
-    if silent_s <= link.near_s and at < link.near_at + NEAR_AGAIN_S:
+    if silent_s <= link.near_miss_s and at < link.near_miss_at + NEAR_MISS_REPEAT_S:
         return link
-    what = f"{link.link_id} from {peer.node} was silent for {silent_s:.1f} s"
+    text = f"{link.link_id} from {peer.node} was silent for {silent_s:.1f} s"
     facts = Facts(peer.node, link.link_id, seconds=round(silent_s, 3))
-    turn.journal("", "link", what, f"its timeout is {link.timeout_s:g} s", facts=facts)
-    return replace(link, near_s=silent_s, near_at=at)
+    turn.journal("", "link", text, f"its timeout is {link.timeout_s:g} s", facts=facts)
+    return replace(link, near_miss_s=silent_s, near_miss_at=at)
 
 
-def since_its_beat(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optional[SlotView]:
+def backdate_slot(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optional[SlotView]:
     """Return the peer's slot, with `unchanged_since` moved back to the first arrival of its beat."""
     # The node's lease counts from before that beat was sent, whenever the slot was written.
     if slot is None or slot.problem or not slot.sequence or slot.incarnation != peer.incarnation:
         return slot
-    first = _first_at(peer, slot.sequence)
+    first = _first_arrival(peer, slot.sequence)
     if first is None or first >= slot.unchanged_since:
         return slot
-    return replace(slot, unchanged_since=max(first, _earliest(peer, link_id, slot.unchanged_since)))
+    return replace(slot, unchanged_since=max(first, _earliest_arrival(peer, link_id, slot.unchanged_since)))
 
 
-def _first_at(peer: Peer, sequence: int) -> Optional[float]:
+def _first_arrival(peer: Peer, sequence: int) -> Optional[float]:
     """Return when a beat of the peer with at least this sequence first arrived on any link."""
     links = [link for link in peer.links.values() if link.sequence >= sequence]
     return min((link.heard_at for link in links if link.heard_at is not None), default=None)
 
 
-def _earliest(peer: Peer, link_id: str, now: float) -> float:
-    early_s = min(EARLIER_MAX_S, EARLIER_SHARE * peer.links[link_id].timeout_s)
-    return max(now - early_s, peer.silent_from)
+def _earliest_arrival(peer: Peer, link_id: str, now: float) -> float:
+    backdate_s = min(BACKDATE_MAX_S, BACKDATE_SHARE * peer.links[link_id].timeout_s)
+    return max(now - backdate_s, peer.silent_from)

@@ -16,20 +16,20 @@ from typing import Iterator, Optional
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core import lease, next_start, pill
-from opensvc_hb.core.arrival import since_its_beat
+from opensvc_hb.core.arrival import backdate_slot
 from opensvc_hb.core.events import LinkDrained, SlotWritten
 from opensvc_hb.core.guardian import END_SHARE
 from opensvc_hb.core.instance import Instance
-from opensvc_hb.core.node_state import GIVEN_UP, Claim, Drain, NodeState, Peer, Written
+from opensvc_hb.core.node_state import OVERDUE, Claim, DrainRequest, NodeState, Peer, SlotWrite
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.silence_times import claimable_at, contender_timeout_s, slot_problem
+from opensvc_hb.core.silence_times import claimable_at, slot_problem, takeover_timeout_s
 from opensvc_hb.core.situation import ProofState
-from opensvc_hb.core.states import STARTS
+from opensvc_hb.core.states import START_VERBS
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
 # A read of the peer's slot serves a claim for this share of T; after that the slot is read again.
-FRESH_LOOK_SHARE = 0.1
+FRESH_READ_SHARE = 0.1
 
 # A write of our own slot counts as a claim for this share of T: a start must begin by `END_SHARE`.
 FRESH_WRITE_SHARE = 0.3
@@ -40,45 +40,45 @@ CLAIM_ANSWER_SHARE = 0.5
 CLAIM_ANSWER_MIN_S = 0.5
 
 
-def guard_answer(state: NodeState, peer: Peer, now: float) -> ProofState:
+def proof_state(state: NodeState, peer: Peer, now: float) -> ProofState:
     """Return the state of the lease claim that must succeed before a takeover from this peer."""
-    if not lease.is_leased(state) or peer.confirmed_dead:
+    if not lease.uses_lease(state) or peer.confirmed_dead:
         return ProofState.NONE
     claim = peer.claim
-    if claim is not None and claim.passed:
-        passed = claim.written_at is not None and now < claim.written_at + _hold_s(state)
-        return ProofState.PASSED if passed else ProofState.WANTED
-    if claim is not None and claim.refused:
+    if claim is not None and claim.succeeded:
+        is_valid = claim.written_at is not None and now < claim.written_at + _validity_s(state)
+        return ProofState.PASSED if is_valid else ProofState.WANTED
+    if claim is not None and claim.refusal:
         return ProofState.REFUSED if now < claim.retry_at else ProofState.WANTED
     if claim is not None:
-        return ProofState.ASKED
+        return ProofState.PENDING
     return ProofState.EARLY if now < claimable_at(state, peer) else ProofState.WANTED
 
 
-def _hold_s(state: NodeState) -> float:
+def _validity_s(state: NodeState) -> float:
     return END_SHARE * state.config.longest_timeout_s
 
 
-def passed_until(state: NodeState, peer: Peer) -> Optional[float]:
+def valid_until(state: NodeState, peer: Peer) -> Optional[float]:
     """Return until when our claim permits a start against this peer; None without a claim."""
-    if peer.claim is None or not peer.claim.passed or peer.claim.written_at is None:
+    if peer.claim is None or not peer.claim.succeeded or peer.claim.written_at is None:
         return None
-    return peer.claim.written_at + _hold_s(state)
+    return peer.claim.written_at + _validity_s(state)
 
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     """Yield when the deadlines and retries of claims are due."""
     for peer in state.peers.values():
-        if not lease.is_leased(state) or peer.liveness not in GIVEN_UP:
+        if not lease.uses_lease(state) or peer.liveness not in OVERDUE:
             continue
         claim = peer.claim
         if claim is None:
             yield claimable_at(state, peer)
             continue
-        yield claim.retry_at if claim.refused else claim.deadline
-        if claim.look is not None:
-            yield claim.look.until
-        yield passed_until(state, peer)
+        yield claim.retry_at if claim.refusal else claim.deadline
+        if claim.pending_read is not None:
+            yield claim.pending_read.deadline
+        yield valid_until(state, peer)
 
 
 # -- one claim -----------------------------------------------------------------------------------
@@ -88,107 +88,115 @@ def begin(turn: Turn, node: str, after: float = 0.0) -> None:
     """Begin to claim a silent peer's lease, with a recent read of its slot or a new one."""
     # Reads of the slot up to the time `after` do not count.
     peer = turn.peers[node]
-    timeout_s = contender_timeout_s(turn.state, peer)
-    last = peer.claim if peer.claim is not None and peer.claim.refused else None
-    tries, before, lives = (last.tries, last.refused, last.lives) if last is not None else (0, "", False)
+    timeout_s = takeover_timeout_s(turn.state, peer)
+    last = peer.claim if peer.claim is not None and peer.claim.refusal else None
+    refusals, last_refusal, is_writing = (
+        (last.refusals, last.refusal, last.peer_writes) if last is not None else (0, "", False)
+    )
     deadline = turn.now + max(CLAIM_ANSWER_SHARE * timeout_s, CLAIM_ANSWER_MIN_S)
-    begun = Claim(begun_at=turn.now, deadline=deadline, tries=tries, before=before, lives=lives)
-    peer = replace(peer, claim=begun)
+    claim = Claim(
+        started_at=turn.now,
+        deadline=deadline,
+        refusals=refusals,
+        last_refusal=last_refusal,
+        peer_writes=is_writing,
+    )
+    peer = replace(peer, claim=claim)
     slot = peer.slot
-    fresh = (
+    is_fresh = (
         slot is not None
         and slot.read_at > after
-        and turn.now - slot.read_at <= FRESH_LOOK_SHARE * timeout_s
+        and turn.now - slot.read_at <= FRESH_READ_SHARE * timeout_s
         and slot.read_at >= slot.unchanged_since + timeout_s
     )
-    if fresh and tries == 0:
-        _weigh(turn, peer, begun)
+    if is_fresh and refusals == 0:
+        _check_first_read(turn, peer, claim)
     else:
-        _read_slot(turn, peer, begun)
+        _read_slot(turn, peer, claim)
 
 
-def _claims_already(state: NodeState, written: Written, now: float) -> bool:
+def _counts_as_claim(state: NodeState, write: SlotWrite, now: float) -> bool:
     """Tell whether our newest write serves as a claim: the peer sees any change of our slot."""
-    is_young = now < written.began_at + FRESH_WRITE_SHARE * state.config.longest_timeout_s
-    return is_young and written.sequence >= state.longer_from
+    is_recent = now < write.began_at + FRESH_WRITE_SHARE * state.config.longest_timeout_s
+    return is_recent and write.sequence >= state.longer_t_sequence
 
 
-def slot_written(turn: Turn, event: SlotWritten) -> None:
+def on_slot_written(turn: Turn, event: SlotWritten) -> None:
     """Handle a verified write of our slot: renew the lease, and continue the claims that waited for it."""
-    if not lease.slot_written(turn, event):
+    if not lease.renew_on_write(turn, event):
         return
     for peer in list(turn.peers.values()):
         claim = peer.claim
-        waits = claim is not None and not claim.refused and claim.written_at is None
-        if claim is not None and waits and claim.sequence is not None and event.sequence >= claim.sequence:
+        waiting = claim is not None and not claim.refusal and claim.written_at is None
+        if claim is not None and waiting and claim.sequence is not None and event.sequence >= claim.sequence:
             claim = replace(claim, written_at=event.began_at)
             _read_slot(turn, replace(peer, claim=claim), claim)
 
 
-def slot_seen(turn: Turn, node: str, event: LinkDrained) -> None:
-    """Record a listener's answer to `AskLinks`, including what it read from the peer's slot."""
+def on_link_drained(turn: Turn, node: str, event: LinkDrained) -> None:
+    """Record a listener's answer to `DrainLinks`, including what it read from the peer's slot."""
     peer = turn.peers[node]
     link = turn.config.lease_links.get(node)
     if link is not None and link.id == event.link_id:
-        peer = replace(peer, slot=since_its_beat(peer, link.id, event.slot))
+        peer = replace(peer, slot=backdate_slot(peer, link.id, event.slot))
     claim = peer.claim
-    if claim is not None and claim.look is not None and claim.look.token == event.token:
-        look = replace(claim.look, missing=claim.look.missing - {event.link_id})
-        peer = replace(peer, claim=replace(claim, look=look))
+    if claim is not None and claim.pending_read is not None and claim.pending_read.token == event.token:
+        read = replace(claim.pending_read, pending=claim.pending_read.pending - {event.link_id})
+        peer = replace(peer, claim=replace(claim, pending_read=read))
     turn.put_peer(peer)
 
 
-def looked(turn: Turn, node: str) -> None:
+def on_slot_read(turn: Turn, node: str) -> None:
     """Continue the claim if the lease link has answered and the other links have answered or timed out."""
     # The lease link must answer; any other link that does not answer counts as silent.
     peer = turn.peers[node]
     claim = peer.claim
-    if claim is None or claim.refused or claim.passed or claim.look is None:
+    if claim is None or claim.refusal or claim.succeeded or claim.pending_read is None:
         return
     link = turn.config.lease_links.get(node)
-    waits = bool(claim.look.missing) and turn.now < claim.look.until
-    if link is None or link.id in claim.look.missing or waits:
+    is_waiting = bool(claim.pending_read.pending) and turn.now < claim.pending_read.deadline
+    if link is None or link.id in claim.pending_read.pending or is_waiting:
         return
-    claim = replace(claim, look=None)
+    claim = replace(claim, pending_read=None)
     if claim.written_at is None:
-        _weigh(turn, peer, claim)
+        _check_first_read(turn, peer, claim)
     else:
-        _conclude(turn, peer, claim)
+        _check_last_read(turn, peer, claim)
 
 
 def progress(turn: Turn) -> None:
     """Refuse claims whose disk does not answer, continue the others, and re-evaluate if one is due."""
     for peer in list(turn.peers.values()):
         claim = peer.claim
-        if peer.liveness in GIVEN_UP and guard_answer(turn.state, peer, turn.now) is ProofState.WANTED:
+        if peer.liveness in OVERDUE and proof_state(turn.state, peer, turn.now) is ProofState.WANTED:
             turn.dirty.update(turn.summary().idle)
-        if claim is None or claim.refused or claim.passed:
+        if claim is None or claim.refusal or claim.succeeded:
             continue
         if turn.now >= claim.deadline:
-            if claim.look is None:
-                what = "our own slot was not written and read back"
+            if claim.pending_read is None:
+                problem = "our own slot was not written and read back"
             else:
-                what = f"the slot of {peer.node} was not read"
+                problem = f"the slot of {peer.node} was not read"
             _refuse(
                 turn,
                 peer,
                 claim,
-                f"{what} within {turn.now - claim.begun_at:.1f} s: it does not answer",
+                f"{problem} within {turn.now - claim.started_at:.1f} s: it does not answer",
             )
         else:
-            looked(turn, peer.node)
+            on_slot_read(turn, peer.node)
 
 
 def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Have every listener of this peer deliver what has arrived, and read its slot again."""
     token = turn.new_id()
-    turn.effects.append(fx.AskLinks(token))
-    until = min(claim.deadline, turn.now + FRESH_LOOK_SHARE * contender_timeout_s(turn.state, peer))
-    look = Drain(token, frozenset(peer.links), until)
-    turn.put_peer(replace(peer, claim=replace(claim, look=look)))
+    turn.effects.append(fx.DrainLinks(token))
+    until = min(claim.deadline, turn.now + FRESH_READ_SHARE * takeover_timeout_s(turn.state, peer))
+    read = DrainRequest(token, frozenset(peer.links), until)
+    turn.put_peer(replace(peer, claim=replace(claim, pending_read=read)))
 
 
-def _weigh(turn: Turn, peer: Peer, claim: Claim) -> None:
+def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Evaluate the first read of the peer's slot: if it was unchanged for T, continue the claim."""
     # Only the order keeps two nodes from taking each other's lease: each writes first, and then reads. After
     # a recent write, this read or the next one decides; otherwise a claim is written first. After a refusal a
@@ -197,58 +205,58 @@ def _weigh(turn: Turn, peer: Peer, claim: Claim) -> None:
     if slot is None or problem:
         _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
         return
-    if slot.read_at < slot.unchanged_since + contender_timeout_s(turn.state, peer):
+    if slot.read_at < slot.unchanged_since + takeover_timeout_s(turn.state, peer):
         turn.put_peer(replace(peer, claim=None))  # too early: try again at `claimable_at`
-        turn.all_dirty()
+        turn.mark_all_dirty()
         return
-    written = turn.state.written
-    if claim.tries == 0 and written is not None and _claims_already(turn.state, written, turn.now):
-        claim = replace(claim, seen=slot, written_at=written.began_at)
-        if written.known_at <= slot.read_at:
-            _conclude(turn, peer, claim)
+    write = turn.state.last_write
+    if claim.refusals == 0 and write is not None and _counts_as_claim(turn.state, write, turn.now):
+        claim = replace(claim, first_read=slot, written_at=write.began_at)
+        if write.verified_at <= slot.read_at:
+            _check_last_read(turn, peer, claim)
         else:
             _read_slot(turn, peer, claim)
         return
-    turn.put_peer(replace(peer, claim=replace(claim, seen=slot, sequence=turn.next_sequence)))
+    turn.put_peer(replace(peer, claim=replace(claim, first_read=slot, sequence=turn.next_sequence)))
     turn.send()
-    if claim.tries == 0:
+    if claim.refusals == 0:
         why = f"it is silent, and its slot unchanged for {slot.read_at - slot.unchanged_since:.1f} s"
         turn.journal("", "lease", f"the lease of {peer.node} is claimed", why, "U10")
 
 
-def _conclude(turn: Turn, peer: Peer, claim: Claim) -> None:
+def _check_last_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Acquire the lease if the peer's slot is still unchanged in a read that began after our write."""
-    slot, problem, seen = peer.slot, slot_problem(peer), claim.seen
-    assert seen is not None, "a claim is written after a first look"
+    slot, problem, first_read = peer.slot, slot_problem(peer), claim.first_read
+    assert first_read is not None, "a claim is written after a first look"
     assert claim.written_at is not None, "the second look follows the write"
     if slot is None or problem:
         _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
         return
-    if slot.digest != seen.digest or slot.unchanged_since != seen.unchanged_since:
+    if slot.digest != first_read.digest or slot.unchanged_since != first_read.unchanged_since:
         why = f"the slot of {peer.node} changed while it was claimed: it lives"
-        _refuse(turn, peer, claim, why, lives=True)
+        _refuse(turn, peer, claim, why, is_writing=True)
         return
     inputs = (
         (f"slot of {peer.node}", f"unchanged for {slot.read_at - slot.unchanged_since:.1f} s"),
         ("our claim", f"written and read back, begun {turn.now - claim.written_at:.3f} s ago"),
     )
-    turn.put_peer(pill.record_acquired(turn, replace(peer, claim=replace(claim, passed=True))))
+    turn.put_peer(pill.record_acquired(turn, replace(peer, claim=replace(claim, succeeded=True))))
     turn.journal("", "lease", f"the lease of {peer.node} is ours", "it has expired", "U10", inputs)
-    turn.all_dirty()
+    turn.mark_all_dirty()
 
 
-def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, lives: bool = False) -> None:
-    pause_s = min(CLAIM_RETRY_MAX_S, turn.config.beat_interval_s * 2.0 ** min(claim.tries, 10))
+def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, is_writing: bool = False) -> None:
+    pause_s = min(CLAIM_RETRY_MAX_S, turn.config.beat_interval_s * 2.0 ** min(claim.refusals, 10))
     refused = replace(
         claim,
-        look=None,
+        pending_read=None,
         sequence=None,
-        refused=why,
+        refusal=why,
         retry_at=turn.now + pause_s,
-        tries=claim.tries + 1,
-        lives=lives,
+        refusals=claim.refusals + 1,
+        peer_writes=is_writing,
     )
-    if why != claim.before:
+    if why != claim.last_refusal:
         turn.journal(
             "",
             "alarm",
@@ -256,16 +264,18 @@ def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, lives: bool = False)
             f"{why}; tried again in {pause_s:.1f} s, then more seldom",
         )
     turn.put_peer(replace(peer, claim=refused))
-    turn.all_dirty()
+    turn.mark_all_dirty()
     for instance in list(turn.instances.values()):
-        if instance.next_start.takeover_requested or any(each.verb in STARTS for each in instance.waiting):
-            _answer_called(turn, instance, why)
+        if instance.next_start.takeover_requested or any(
+            each.verb in START_VERBS for each in instance.pending
+        ):
+            _refuse_takeover(turn, instance, why)
 
 
-def _answer_called(turn: Turn, instance: Instance, why: str) -> None:
+def _refuse_takeover(turn: Turn, instance: Instance, why: str) -> None:
     """Refuse the operator's takeover order, so that the service does not start later unattended."""
-    for waiter in instance.waiting:
-        if waiter.verb in STARTS:
+    for waiter in instance.pending:
+        if waiter.verb in START_VERBS:
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {why}")
-    waiting = tuple(w for w in instance.waiting if w.verb not in STARTS)
-    turn.put(replace(next_start.request_takeover(instance, False), waiting=waiting))
+    waiting = tuple(w for w in instance.pending if w.verb not in START_VERBS)
+    turn.put(replace(next_start.request_takeover(instance, False), pending=waiting))

@@ -6,7 +6,7 @@ import enum
 import math
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Dict, FrozenSet, Mapping, Sequence, Tuple
+from typing import Mapping, Sequence
 
 from opensvc_hb.core.states import Role
 
@@ -37,7 +37,7 @@ BEAT_INTERVAL_MAX_S = 1.0
 BEATS_PER_TIMEOUT = 9
 
 
-def interval_within(timeouts_s: Sequence[float]) -> float:
+def beat_interval_for(timeouts_s: Sequence[float]) -> float:
     # The longest timeout decides when a node is dead. The last beat before that moment is due half an
     # interval earlier, so that it cannot arrive in the very moment in which it is missed.
     if not timeouts_s:
@@ -65,8 +65,8 @@ class Link:
     @property
     def id(self) -> str:
         """Name of the link, the same on every node: `type:device:address[:port]`."""
-        end = f":{self.port}" if self.port else ""
-        return f"{self.type.value}:{self.device}:{self.address}{end}"
+        port_suffix = f":{self.port}" if self.port else ""
+        return f"{self.type.value}:{self.device}:{self.address}{port_suffix}"
 
 
 class Protocol(enum.Enum):
@@ -134,7 +134,7 @@ class Monitoring:
     """How the resources of a service are watched on this node."""
 
     # the monitored resources, in their start order; () turns monitoring off
-    resources: Tuple[Monitored, ...] = ()
+    resources: tuple[Monitored, ...] = ()
     action: MonitorAction = MonitorAction.FREEZE_STOP
     restart_window_s: float = 600.0  # how long a restart counts towards `restart_count_max`
     moves_max: int = 2  # how often the monitors of all nodes together may move it within `move_window_s`
@@ -142,7 +142,7 @@ class Monitoring:
     prepares: bool = False  # the service has a `pre_monitor_action`
 
 
-NOTHING_WATCHED = Monitoring()
+NO_MONITORING = Monitoring()
 
 
 @dataclass(frozen=True)
@@ -151,11 +151,11 @@ class Service:
 
     name: str  # the hb name (wire, OpenHA's commands)
     svcname: str  # the agent's name of the service
-    nodes: Tuple[str, ...]  # the nodes that may run it, the primary first
+    nodes: tuple[str, ...]  # the nodes that may run it, the primary first
     # start_limit_s, stop_limit_s: time limits of its actions, seconds
     start_limit_s: float = 600.0
     stop_limit_s: float = 600.0
-    monitoring: Monitoring = NOTHING_WATCHED  # the resource monitor's settings on this node
+    monitoring: Monitoring = NO_MONITORING  # the resource monitor's settings on this node
     # why the service cannot start here; "" if it can. Its file is gone or invalid, or it conflicts with
     # another service here. A running instance keeps running.
     obstacle: str = ""
@@ -163,10 +163,10 @@ class Service:
     file: str = ""
     # when the file was written, wall clock seconds, for display; 0 if unknown or over a month ago
     file_at: int = 0
-    fences: Tuple[Tuple[str, ...], ...] = ()  # the service's commands that power the other node off
+    fences: tuple[tuple[str, ...], ...] = ()  # the service's commands that power the other node off
     reserves: bool = False  # the service has disks that are reserved for the node that runs it
     # names of the service's DRBD resources, of which each node has a replica; see `replica`
-    replicates: Tuple[str, ...] = ()
+    replicates: tuple[str, ...] = ()
     # the service's file disables it, or its hb resource, while it runs here: the agent then refuses the
     # daemon's actions
     is_disabled: bool = False
@@ -197,29 +197,29 @@ class Config:
     """Everything core knows of the cluster's configuration, as read on one node."""
 
     node: str  # this node
-    nodes: Tuple[str, ...]  # all nodes, this one included, as listed
-    links: Tuple[Link, ...]  # the monitor file, in file order
+    nodes: tuple[str, ...]  # all nodes, this one included, as listed
+    links: tuple[Link, ...]  # the monitor file, in file order
     services: Mapping[str, Service]  # by hb name; only those that list this node
     policies: Policies = Policies()
     digest: bytes = b""  # digest of the shared part (links, services, protocol), `DIGEST_BYTES` bytes
     # the wire format; there is no lease unless it is native, because the C program has none
     protocol: Protocol = Protocol.NATIVE
-    fenced: FrozenSet[str] = frozenset()  # the peers that this node can power off
+    fenced: frozenset[str] = frozenset()  # the peers that this node can power off
 
     @cached_property
-    def peers(self) -> Tuple[str, ...]:
+    def peers(self) -> tuple[str, ...]:
         return tuple(n for n in self.nodes if n != self.node)
 
     @cached_property
-    def alone(self) -> Tuple[str, ...]:
+    def local(self) -> tuple[str, ...]:
         """The services that only this node may run, by hb name."""
         others = frozenset(self.peers)
-        return tuple(name for name, each in self.services.items() if others.isdisjoint(each.nodes))
+        return tuple(name for name, service in self.services.items() if others.isdisjoint(service.nodes))
 
     @cached_property
-    def replicated(self) -> Tuple[str, ...]:
+    def replicated(self) -> tuple[str, ...]:
         """The services whose data are copied to another node, by hb name."""
-        return tuple(name for name, each in self.services.items() if each.replicates)
+        return tuple(name for name, service in self.services.items() if service.replicates)
 
     @cached_property
     def longest_timeout_s(self) -> float:
@@ -229,7 +229,7 @@ class Config:
     @cached_property
     def beat_interval_s(self) -> float:
         """Seconds between steady beats: about 1, or a ninth of the shortest timeout if that is less."""
-        return interval_within([link.timeout_s for link in self.links if link.node == self.node])
+        return beat_interval_for([link.timeout_s for link in self.links if link.node == self.node])
 
     @cached_property
     def lease_links(self) -> Mapping[str, Link]:
@@ -238,15 +238,15 @@ class Config:
             return {}
         if self.protocol is not Protocol.NATIVE:
             return {}
-        found: Dict[str, Link] = {}
+        links: dict[str, Link] = {}
         for link in self.links:
             if link.type.is_slot:
-                found.setdefault(link.node, link)
-        return found if all(node in found for node in self.nodes) else {}
+                links.setdefault(link.node, link)
+        return links if all(node in links for node in self.nodes) else {}
 
-    def is_for_one(self, link: Link) -> bool:
+    def reaches_one_peer(self, link: Link) -> bool:
         """Tell whether a link reaches only one of several peers: unicast, with more than two nodes."""
         return link.type is LinkType.UNICAST and len(self.nodes) > 2
 
-    def links_from(self, node: str) -> Tuple[Link, ...]:
+    def links_from(self, node: str) -> tuple[Link, ...]:
         return tuple(link for link in self.links if link.node == node)

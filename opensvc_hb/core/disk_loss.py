@@ -6,14 +6,14 @@ from typing import Optional
 
 from opensvc_hb.core.instance import DiskLoss, Freeze, Instance
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import RUNS, State
+from opensvc_hb.core.states import RUNS_OR_CHANGES, State
 
-STRANGER_WITHIN_S = 3600.0  # a preemption by a foreign host counts for this long
+PREEMPTION_WINDOW_S = 3600.0  # a preemption by a foreign host counts for this long
 
 
 def note_taken(instance: Instance, freeze: Freeze, is_foreign: bool, now: float) -> Instance:
     times = instance.disk_loss.foreign_preemptions
-    times = (*[at for at in times if now < at + STRANGER_WITHIN_S], now) if is_foreign else times
+    times = (*[at for at in times if now < at + PREEMPTION_WINDOW_S], now) if is_foreign else times
     return replace(instance, disk_loss=replace(instance.disk_loss, freeze=freeze, foreign_preemptions=times))
 
 
@@ -36,5 +36,5 @@ def distrust_beats(instance: Instance, until: Optional[float]) -> Instance:
 
 def in_state(instance: Instance, state: State) -> DiskLoss:
     """Return the part of the record that outlasts a change to `state`."""
-    freeze = instance.disk_loss.freeze if {instance.state, state} <= RUNS else None
+    freeze = instance.disk_loss.freeze if {instance.state, state} <= RUNS_OR_CHANGES else None
     return DiskLoss(freeze, foreign_preemptions=instance.disk_loss.foreign_preemptions)

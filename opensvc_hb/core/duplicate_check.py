@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import FrozenSet, Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.messages import Beat
@@ -15,20 +15,20 @@ class DuplicateCheck:
 
     since: float  # when the check began
     # for each of our own links, since when we listen on it; None while we cannot
-    lines: Mapping[str, Optional[float]] = field(default_factory=dict)
-    trace_at: Optional[float] = None  # when another machine was last noticed
-    trace: str = ""  # how that machine was noticed, as text
+    listening: Mapping[str, Optional[float]] = field(default_factory=dict)
+    evidence_at: Optional[float] = None  # when another machine was last noticed
+    evidence: str = ""  # how that machine was noticed, as text
     # by peer, the newest (incarnation, sequence) in our name that the peer acknowledges
-    told: Mapping[str, Tuple[int, int]] = field(default_factory=dict)
+    acked_by: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     # peers that report hearing a node of our name, or that wait for its daemon to restart
-    heard_by: FrozenSet[str] = frozenset()
+    heard_by: frozenset[str] = frozenset()
     # peers whose present daemon has heard a node of our name, but not within the last timeout
-    gone_for: FrozenSet[str] = frozenset()
+    missed_by: frozenset[str] = frozenset()
     highest: int = 0  # as known of our name to a peer, or to our slot
-    back_at: float = 0.0  # end of a restart promise made by a daemon of our name
+    promised_at: float = 0.0  # end of a restart promise made by a daemon of our name
 
 
-def call(config: Config) -> Beat:
+def name_query(config: Config) -> Beat:
     """Return the message with which a listening node asks whether another machine has its name."""
     # The query is no sign of life. Its numbers are below those of every beat, so a release that does not know
     # queries ignores it.
@@ -40,5 +40,5 @@ def call(config: Config) -> Beat:
         table=None,
         config_digest=config.digest,
         longest_timeout_s=config.longest_timeout_s,
-        calls=True,
+        is_name_query=True,
     )

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import FrozenSet, Optional, Tuple, Union
+from typing import Optional, Union
 
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.link_events import (
     BeatReceived,
     BeatRefused,
+    DuplicateNodeDetected,
     Event,
-    LegacyBeat,
     LinkDrained,
     LinkFailed,
     LinkWorks,
-    NamesakeHeard,
-    OwnLineHeard,
+    OpenHaBeatReceived,
+    OwnLinkListening,
     PromiseFound,
     SlotFound,
     SlotView,
@@ -34,12 +34,12 @@ __all__ = [
     "BeatReceived",
     "BeatRefused",
     "Event",
-    "LegacyBeat",
+    "OpenHaBeatReceived",
     "LinkDrained",
     "LinkFailed",
     "LinkWorks",
-    "NamesakeHeard",
-    "OwnLineHeard",
+    "DuplicateNodeDetected",
+    "OwnLinkListening",
     "PromiseFound",
     "SlotFound",
     "SlotView",
@@ -54,8 +54,8 @@ __all__ = [
 class GuardianActed(Event):
     """The guardian did something to instances of this node, or cannot be reached."""
 
-    services: Tuple[str, ...]  # the services concerned, () for all
-    what: str  # what the guardian did, one line
+    services: tuple[str, ...]  # the services concerned, () for all
+    text: str  # what the guardian did, one line
     alarm: bool = True  # needs attention; with `services`: the guardian stops them, or failed to
 
 
@@ -75,7 +75,7 @@ class ActionResult(enum.Enum):
     DONE = "done"
     FAILED = "failed"
     TIMED_OUT = "timed out"  # the action timed out or was cancelled; its process group was killed
-    NOT_BEGUN = "not begun"  # the action's permit had expired: nothing was done
+    NOT_RUN = "not begun"  # the action's permit had expired: nothing was done
     # The state could not be stored, which every start requires: nothing was done.
     UNSTORED = "not stored"
 
@@ -94,7 +94,7 @@ class ActionFinished(Event):
 
 
 @dataclass(frozen=True)
-class StartAwaits(Event):
+class StartWaits(Event):
     """A start action has succeeded, but some resources are not up yet and still have time to get ready.
 
     Its `ActionFinished` still follows: when all is up, when the time is over, or when it is cancelled.
@@ -102,7 +102,7 @@ class StartAwaits(Event):
 
     service: str
     action_id: int  # the id of the start action
-    what: str  # which resources are not up yet, for people
+    unready: str  # which resources are not up yet, for people
     until: float  # when the first of these resources reaches its `ready_timeout`
 
 
@@ -124,9 +124,9 @@ class CommandGiven(Event):
 
 @dataclass(frozen=True)
 class OrderGiven(Event):
-    """Records who gave an order whose own event has no such field; `what` is the order, such as "leave"."""
+    """Records who gave an order whose own event has no such field; `command` is the order, such as "leave"."""
 
-    what: str
+    command: str
     who: str
 
 
@@ -149,7 +149,7 @@ class ResourceReport:
     """What the agent says of one resource; `detail` is its own message, one line, or ""."""
 
     rid: str
-    answer: ProbeStatus
+    status: ProbeStatus
     detail: str = ""
 
 
@@ -159,13 +159,13 @@ class ResourcesReported(Event):
 
     service: str
     avail: Avail
-    resources: Tuple[ResourceReport, ...] = ()  # the monitored resources; one is missing if its probe failed
+    resources: tuple[ResourceReport, ...] = ()  # the monitored resources; one is missing if its probe failed
     restarts_spent: bool = False  # the reporter has already restarted them without success
     # the needed resources that are down or unknown; None if there is no result, because another action was
     # working on the service
-    ailing: Optional[Tuple[ResourceReport, ...]] = None
-    whole: bool = False  # every needed resource reports that it is up
-    lacks: Optional[str] = None  # why a start here would fail; None if not checked
+    failed: Optional[tuple[ResourceReport, ...]] = None
+    all_up: bool = False  # every needed resource reports that it is up
+    missing: Optional[str] = None  # why a start here would fail; None if not checked
 
 
 @dataclass(frozen=True)
@@ -177,11 +177,11 @@ class DisksTaken(Event):
 
     service: str
     epoch: int  # the epoch of the instance that had the disks
-    what: str  # which disk, and whose it is, one line
+    detail: str  # which disk, and whose it is, one line
 
 
 @dataclass(frozen=True)
-class DisksGivenBack(Event):
+class DisksReleased(Event):
     """No other node has reserved the disks any more of a service that was blocked here for that reason.
 
     Told again and again as long as it is so.
@@ -192,7 +192,7 @@ class DisksGivenBack(Event):
 
 
 @dataclass(frozen=True)
-class ReplicaTold(Event):
+class ReplicaReported(Event):
     """The state of this node's replica of a service's disks has changed."""
 
     service: str
@@ -212,7 +212,7 @@ class ReplicaTold(Event):
 class AgentFlagsSeen(Event):
     """These services, by hb name, are frozen in the agent of this node, and no others."""
 
-    services: FrozenSet[str]
+    services: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -224,8 +224,8 @@ class NodeNotReset(Event):
 
 
 @dataclass(frozen=True)
-class PowerTold(Event):
-    """The fencing device has answered `SwitchOff`; `detail` is one line."""
+class FenceResult(Event):
+    """The fencing device has answered `FenceNode`; `detail` is one line."""
 
     token: int
     node: str
@@ -236,14 +236,14 @@ class PowerTold(Event):
 
 
 @dataclass(frozen=True)
-class CardsSeen(Event):
+class MacAddressesSeen(Event):
     """The MAC addresses of this node's network interfaces, concatenated."""
 
-    cards: bytes
+    mac_addresses: bytes
 
 
 @dataclass(frozen=True)
-class NodeAils(Event):
+class NodeHealthChanged(Event):
     """A start may fail on this node, whatever the service; `why` is one line, "" when that is over."""
 
     why: str
@@ -254,7 +254,7 @@ class ConfigurationChanged(Event):
     """The configuration was reloaded, and is valid."""
 
     config: Config
-    is_whole: bool = True  # as in `DaemonStarted`
+    is_complete: bool = True  # as in `DaemonStarted`
     is_final: bool = False  # forced by an operator: drop unconfigured services even if they run
     has_new_links: bool = False  # this node has closed all links and reopened them
 
@@ -271,11 +271,11 @@ class DaemonStarted(Event):
     lease_until: Optional[float] = None
     lease_timeout_s: float = 0.0  # the T with which that deadline was computed; 0 without one
     # hb name and svcname of each instance to which the deadline applies
-    lease_services: Tuple[Tuple[str, str], ...] = ()
+    lease_services: tuple[tuple[str, str], ...] = ()
     # whether the agent has read every service's file; if not, a service that is missing in the configuration
     # may still run here
-    is_whole: bool = True
-    was_off: bool = False  # no beat was sent since this machine booted: it may be a clone
+    is_complete: bool = True
+    first_start: bool = False  # no beat was sent since this machine booted: it may be a clone
 
 
 class StopKind(enum.Enum):

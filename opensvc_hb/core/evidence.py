@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.node_state import NodeState, Peer
 
@@ -12,20 +12,20 @@ def age_text(at: Optional[float], now: float) -> str:
     return "never" if at is None else f"{max(0.0, now - at):.1f} s"
 
 
-def lease_evidence(state: NodeState, now: float) -> Tuple[Tuple[str, str], ...]:
+def lease_evidence(state: NodeState, now: float) -> tuple[tuple[str, str], ...]:
     """Return the facts on which a decision about our own lease rests; empty if there is no lease."""
-    held = state.lease
-    if not state.config.lease_links or held.counts_from is None:
+    lease = state.lease
+    if not state.config.lease_links or lease.renewed_at is None:
         return ()
-    return (("lease", f"{now - held.counts_from:.1f} s old, by {held.renewed_by}"),)
+    return (("lease", f"{now - lease.renewed_at:.1f} s old, by {lease.renewed_by}"),)
 
 
-def claim_evidence(peer: Peer, now: float) -> Tuple[Tuple[str, str], ...]:
+def claim_evidence(peer: Peer, now: float) -> tuple[tuple[str, str], ...]:
     """Return the facts on which our claim of a silent peer's lease rests."""
     claim = peer.claim
-    if claim is None or not claim.passed or claim.seen is None or claim.written_at is None:
+    if claim is None or not claim.succeeded or claim.first_read is None or claim.written_at is None:
         return ()
-    unchanged_s = claim.seen.read_at - claim.seen.unchanged_since
+    unchanged_s = claim.first_read.read_at - claim.first_read.unchanged_since
     return (
         (f"slot of {peer.node}", f"unchanged for {unchanged_s:.1f} s, and after our claim"),
         ("our claim", f"begun {now - claim.written_at:.3f} s ago, read back"),

@@ -45,14 +45,14 @@ class Fate:
 
     outcome: FailureOutcome
     after_s: int = 0  # seconds from the failure, or from the boot if both nodes were off
-    asks_device: bool = False  # a device's time to power a node off comes on top of `after_s`
+    needs_fencing: bool = False  # a device's time to power a node off comes on top of `after_s`
     # when the hung node resumes, both nodes run the service for a moment, and both may write
-    wakes_twice: bool = False
+    overlaps_on_resume: bool = False
 
     @property
-    def words(self) -> str:
+    def text(self) -> str:
         if self.outcome in (FailureOutcome.STAYS, FailureOutcome.STOPS):
             return str(self.outcome.value)
-        device = " + device" if self.asks_device else ""
-        twice = " (TWICE)" if self.wakes_twice else ""
+        device = " + device" if self.needs_fencing else ""
+        twice = " (TWICE)" if self.overlaps_on_resume else ""
         return f"{self.outcome.value}, {self.after_s} s{device}{twice}"

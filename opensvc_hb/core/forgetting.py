@@ -14,20 +14,20 @@ from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import State
 
-GONE = "its file is gone, or does not give it to the heartbeat any more"
+FILE_GONE = "its file is gone, or does not give it to the heartbeat any more"
 
 
-def may_be_forgotten(instance: Instance) -> bool:
+def may_be_dropped(instance: Instance) -> bool:
     """Tell whether an instance is certainly stopped here, with no action in progress."""
     is_down = instance.state in (State.STOPPED, State.FROZEN_STOP)
     return is_down and instance.action is None and not instance.health.status_unknown
 
 
-def with_what_runs(config: Config, before: Config, instances: Mapping[str, Instance]) -> Config:
+def with_running_services(config: Config, previous: Config, instances: Mapping[str, Instance]) -> Config:
     """Return `config` plus the services of the previous configuration that may still run here."""
-    kept = {
-        name: replace(before.services[name], obstacle=before.services[name].obstacle or GONE)
+    retained = {
+        name: replace(previous.services[name], obstacle=previous.services[name].obstacle or FILE_GONE)
         for name, instance in instances.items()
-        if name not in config.services and name in before.services and not may_be_forgotten(instance)
+        if name not in config.services and name in previous.services and not may_be_dropped(instance)
     }
-    return dataclasses.replace(config, services={**config.services, **kept}) if kept else config
+    return dataclasses.replace(config, services={**config.services, **retained}) if retained else config

@@ -9,21 +9,21 @@ from __future__ import annotations
 
 from typing import Optional, Sequence
 
-from opensvc_hb.core.instance import Asking, Instance, has_let_go
+from opensvc_hb.core.instance import Instance, SwitchRequest, has_released
 from opensvc_hb.core.node_state import Liveness, Peer
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, State, Verb
-from opensvc_hb.core.summarise import tells_taker
+from opensvc_hb.core.summarise import announces_switchover
 from opensvc_hb.core.takeover_candidates import candidates, could_take
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
 
-def is_up_there(peer: Peer, service: str) -> bool:
+def is_up_on_peer(peer: Peer, service: str) -> bool:
     """Tell whether all resources of a service are up on a peer that reports the service as stopped."""
     entry = peer.table.get(service)
     is_stopped = entry is not None and entry.state in PERMISSIVE and entry.resources_up
-    return is_stopped and peer.follows_wishes and not peer.confirmed_dead
+    return is_stopped and peer.follows_targets and not peer.confirmed_dead
 
 
 def holds_nothing(peer: Peer, service: str) -> bool:
@@ -31,14 +31,14 @@ def holds_nothing(peer: Peer, service: str) -> bool:
     # A node of release 0.1.0 reports this even if the probe after a failed start gave no result, so its
     # report does not count.
     entry = peer.table.get(service)
-    return entry is not None and not entry.resources_up and peer.follows_wishes
+    return entry is not None and not entry.resources_up and peer.follows_targets
 
 
 def direct_to(instance: Instance, node: str) -> Instance:
     return replace(instance, switchover=replace(instance.switchover, to=node))
 
 
-def with_request(instance: Instance, request: Optional[Asking]) -> Instance:
+def with_request(instance: Instance, request: Optional[SwitchRequest]) -> Instance:
     return replace(instance, switchover=replace(instance.switchover, request=request))
 
 
@@ -47,27 +47,27 @@ def note_answered(instance: Instance, node: str, sequence: int) -> Instance:
     return replace(instance, switchover=replace(instance.switchover, answered=tuple(answered.items())))
 
 
-def hand_over(turn: Turn, instance: Instance) -> Instance:
+def begin_switchover(turn: Turn, instance: Instance) -> Instance:
     """Block the service here after its stop, for as long as the target node may need to start it."""
     limit_s = turn.config.services[instance.service].start_limit_s
-    goal = _goal(instance.switchover.to) if instance.switchover.to else ""
-    waiting = tuple(replace(w, meanwhile=goal) if w.verb is Verb.SWITCH else w for w in instance.waiting)
-    to = _next_taker(turn, instance.service, instance.switchover.to)
+    target = _target_text(instance.switchover.to) if instance.switchover.to else ""
+    waiting = tuple(replace(w, note=target) if w.verb is Verb.SWITCH else w for w in instance.pending)
+    to = _next_node(turn, instance.service, instance.switchover.to)
     switchover = replace(instance.switchover, to=to, until=turn.now + limit_s + turn.config.longest_timeout_s)
-    return turn.put(replace(instance, waiting=waiting, switchover=switchover))
+    return turn.put(replace(instance, pending=waiting, switchover=switchover))
 
 
-def _next_taker(turn: Turn, name: str, wanted: str = "") -> str:
+def _next_node(turn: Turn, name: str, wanted: str = "") -> str:
     """Return the target of a switch: `wanted` if it can take the service, else the next node that can."""
     service = turn.config.services[name]
-    behind = service.nodes.index(turn.config.node) + 1
-    nodes = (wanted, *service.nodes[behind:], *service.nodes[:behind])
-    heard = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _tells(peer, name)]
+    own_index = service.nodes.index(turn.config.node) + 1
+    nodes = (wanted, *service.nodes[own_index:], *service.nodes[:own_index])
+    heard = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _reports_service(peer, name)]
     able = (peer.node for peer in heard if could_take(peer, service))
     return next(able, heard[0].node if heard else "")
 
 
-def _tells(peer: Peer, name: str) -> bool:
+def _reports_service(peer: Peer, name: str) -> bool:
     return peer.liveness is Liveness.ALIVE and name in peer.table
 
 
@@ -83,47 +83,47 @@ def progress(turn: Turn, name: str) -> None:
     instance = turn.instances[name]
     if instance.switchover.until is None:
         return
-    heard = (peer for peer in turn.peers.values() if _tells(peer, name))
+    heard = (peer for peer in turn.peers.values() if _reports_service(peer, name))
     runs_on = [peer.node for peer in heard if peer.state_of(name) is State.STARTED]
-    taker = turn.peers.get(instance.switchover.to)
-    if taker is None or not _tells(taker, name):
-        instance = turn.put(direct_to(instance, _next_taker(turn, name)))
-        taker = turn.peers.get(instance.switchover.to)
-    late = is_late(instance, turn.now)
-    if instance.state is not State.UNKNOWN and not has_let_go(instance):
-        _answer(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
+    successor = turn.peers.get(instance.switchover.to)
+    if successor is None or not _reports_service(successor, name):
+        instance = turn.put(direct_to(instance, _next_node(turn, name)))
+        successor = turn.peers.get(instance.switchover.to)
+    is_overdue = is_late(instance, turn.now)
+    if instance.state is not State.UNKNOWN and not has_released(instance):
+        _finish(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
     elif runs_on:
-        _answer(turn, instance, ExitCode.DONE, f"STARTED on {runs_on[0]}", runs_on)
-    elif taker is None:
-        _answer(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
-    elif taker.table[name].state is State.START_FAILED:
-        text = f"its start failed on {taker.node}: see hbmgr events there"
-        if holds_nothing(taker, name):
+        _finish(turn, instance, ExitCode.DONE, f"STARTED on {runs_on[0]}", runs_on)
+    elif successor is None:
+        _finish(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
+    elif successor.table[name].state is State.START_FAILED:
+        text = f"its start failed on {successor.node}: see hbmgr events there"
+        if holds_nothing(successor, name):
             text += "; it comes back here"
         else:
             text += "; something of it may still be up there, so that it does not come back by itself"
-        _answer(turn, instance, ExitCode.FAILED, text)
-    elif taker.table[name].state in PERMISSIVE and not could_take(taker, turn.config.services[name]):
-        why = "; ".join(each.words for each in candidates(turn.seen(), name))
-        _answer(turn, instance, ExitCode.FAILED, f"{why}; it comes back here")
-    elif late and taker.table[name].state is not State.STARTING:
-        _answer(turn, instance, ExitCode.TIMED_OUT, f"{taker.node} did not start it in time")
+        _finish(turn, instance, ExitCode.FAILED, text)
+    elif successor.table[name].state in PERMISSIVE and not could_take(successor, turn.config.services[name]):
+        why = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
+        _finish(turn, instance, ExitCode.FAILED, f"{why}; it comes back here")
+    elif is_overdue and successor.table[name].state is not State.STARTING:
+        _finish(turn, instance, ExitCode.TIMED_OUT, f"{successor.node} did not start it in time")
 
 
-def _goal(node: str) -> str:
+def _target_text(node: str) -> str:
     """Return the phrase that names the requested node, for the answer if the service went elsewhere."""
     return f"it was to go to {node}"
 
 
-def _answer(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: Sequence[str] = ()) -> None:
+def _finish(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: Sequence[str] = ()) -> None:
     """End the hand-over and answer the waiting operators; a start on the wrong node counts as failure."""
-    for waiter in instance.waiting:
+    for waiter in instance.pending:
         if waiter.verb is Verb.SWITCH:
-            is_astray = bool(runs_on and waiter.meanwhile) and waiter.meanwhile not in map(_goal, runs_on)
-            ends_as = ExitCode.FAILED if is_astray else code
-            more = f", but {waiter.meanwhile}" if is_astray else ""
-            turn.reply(waiter.command_id, ends_as, f"{instance.service}: {text}{more}")
-    waiting = tuple(w for w in instance.waiting if w.verb is not Verb.SWITCH)
-    is_told = tells_taker(turn.config.services[instance.service], instance)
-    instance = replace(instance, switchover=replace(instance.switchover, to="", until=None), waiting=waiting)
-    (turn.announce if is_told else turn.put)(instance)
+            is_wrong_node = bool(runs_on and waiter.note) and waiter.note not in map(_target_text, runs_on)
+            exit_code = ExitCode.FAILED if is_wrong_node else code
+            suffix = f", but {waiter.note}" if is_wrong_node else ""
+            turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{suffix}")
+    waiting = tuple(w for w in instance.pending if w.verb is not Verb.SWITCH)
+    is_announced = announces_switchover(turn.config.services[instance.service], instance)
+    instance = replace(instance, switchover=replace(instance.switchover, to="", until=None), pending=waiting)
+    (turn.announce if is_announced else turn.put)(instance)

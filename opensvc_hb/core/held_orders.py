@@ -9,7 +9,7 @@ timeout, and the agent has a time limit.
 
 from __future__ import annotations
 
-from typing import FrozenSet, List, Mapping
+from typing import Mapping
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core import lease, operator_commands, pending_stop
@@ -19,110 +19,110 @@ from opensvc_hb.core.node_state import Liveness, Peer
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import FAILED, ActionVerb, State, Verb
-from opensvc_hb.core.target_commands import tells_soon
+from opensvc_hb.core.target_commands import reports_soon
 from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
 from opensvc_hb.errors import ExitCode
 
-_ANYWHERE = frozenset(State)
+_ALL_STATES = frozenset(State)
 _NOT_STARTED = frozenset({State.STOPPED, State.UNKNOWN})
 
 # Verbs whose result depends on the peers' states, each with the local states in which it does.
-_LOOKS_AT_PEERS: Mapping[Verb, FrozenSet[State]] = {
+_DEPENDS_ON_PEERS: Mapping[Verb, frozenset[State]] = {
     Verb.ON: _NOT_STARTED | {State.FROZEN_STOP},
     Verb.START: _NOT_STARTED,
     Verb.FREEZE_START: _NOT_STARTED,
-    Verb.FORCE_START: _ANYWHERE - {State.STARTED},
+    Verb.FORCE_START: _ALL_STATES - {State.STARTED},
     Verb.SWITCH: frozenset({State.STARTED}),
-    Verb.RETRY: _ANYWHERE - FAILED,
+    Verb.RETRY: _ALL_STATES - FAILED,
 }
 
 
-NEWS_S = 5.0  # time within which a peer reads a service's file that was just copied to it
+FILE_SYNC_S = 5.0  # time within which a peer reads a service's file that was just copied to it
 
 
-def take(turn: Turn, order: Order) -> None:
-    """Queue an operator's order; `release` is called in the same turn."""
+def enqueue(turn: Turn, order: Order) -> None:
+    """Queue an operator's order; `run_ready` is called in the same turn."""
     if isinstance(order, CommandGiven):
         order = replace(order, at=turn.now)
-    turn.update(held=(*turn.state.held, order))
+    turn.update(deferred_orders=(*turn.state.deferred_orders, order))
 
 
-def release(turn: Turn) -> None:
+def run_ready(turn: Turn) -> None:
     """Carry out the orders, except those that must wait."""
-    held: List[Order] = []
-    for order in turn.state.held:
-        if turn.state.phase in UNDECIDED_PHASES or _waits(turn, order):
-            held.append(order)
+    deferred: list[Order] = []
+    for order in turn.state.deferred_orders:
+        if turn.state.phase in UNDECIDED_PHASES or _must_wait(turn, order):
+            deferred.append(order)
         elif isinstance(order, PeerConfirmedDead):
             operator_commands.confirm_dead(turn, order)
         else:
-            held = _without_overtaken(turn, held, order)
-            operator_commands.command(turn, order)
-    if len(held) < len(turn.state.held):
-        turn.update(held=tuple(held))
+            deferred = _drop_superseded(turn, deferred, order)
+            operator_commands.run_command(turn, order)
+    if len(deferred) < len(turn.state.deferred_orders):
+        turn.update(deferred_orders=tuple(deferred))
 
 
-def _without_overtaken(turn: Turn, held: List[Order], newer: CommandGiven) -> List[Order]:
+def _drop_superseded(turn: Turn, deferred: list[Order], newer: CommandGiven) -> list[Order]:
     """Fail the queued orders that `newer` supersedes, and return the remaining ones."""
-    staying: List[Order] = []
-    for order in held:
+    remaining: list[Order] = []
+    for order in deferred:
         if not isinstance(order, CommandGiven) or order.service != newer.service or order.verb is newer.verb:
-            staying.append(order)
+            remaining.append(order)
             continue
         why = f"not begun: meanwhile {newer.verb.value} was asked for"
         turn.reply(order.command_id, ExitCode.FAILED, f"{order.service}: {order.verb.value} {why}")
-    return staying
+    return remaining
 
 
-def _waits(turn: Turn, order: Order) -> bool:
+def _must_wait(turn: Turn, order: Order) -> bool:
     if isinstance(order, PeerConfirmedDead):
         peer = turn.peers.get(order.node)
-        return peer is not None and not order.force and _may_speak_soon(turn, peer)
+        return peer is not None and not order.force and _may_be_unheard(turn, peer)
     instance = turn.instances.get(order.service)
     if instance is None:
         return False
-    gives_way = _gives_way(turn, instance, order.verb)
-    return gives_way or not (
+    is_cancelling = _cancel_restart(turn, instance, order.verb)
+    return is_cancelling or not (
         instance.verified and _lease_is_known(turn, instance) and _peers_are_known(turn, instance, order)
     )
 
 
 def _peers_are_known(turn: Turn, instance: Instance, order: CommandGiven) -> bool:
     """Tell whether the order need not wait for any peer's report on the service."""
-    if order.force or turn.going or instance.state not in _LOOKS_AT_PEERS.get(order.verb, ()):
+    if order.force or turn.is_stopping or instance.state not in _DEPENDS_ON_PEERS.get(order.verb, ()):
         return True
     name = instance.service
-    peers = rivals(turn.seen(), instance)
-    is_young = turn.now < order.at + NEWS_S
+    peers = rivals(turn.current(), instance)
+    is_recent = turn.now < order.at + FILE_SYNC_S
 
     def is_awaited(peer: Peer) -> bool:
-        if _may_speak_soon(turn, peer) or tells_soon(turn, peer, name):
+        if _may_be_unheard(turn, peer) or reports_soon(turn, peer, name):
             # `on` takes effect at once; `target_commands` postpones the reply
             return order.verb is not Verb.ON
-        return is_young and _lacks(peer, name)
+        return is_recent and _lacks_service(peer, name)
 
     return not any(map(is_awaited, peers))
 
 
-def _lacks(peer: Peer, service: str) -> bool:
+def _lacks_service(peer: Peer, service: str) -> bool:
     """Tell whether a live peer does not know a service; the file may not have been copied there yet."""
-    return peer.liveness is Liveness.ALIVE and not peer.is_legacy and service not in peer.table
+    return peer.liveness is Liveness.ALIVE and not peer.is_openha and service not in peer.table
 
 
-def _may_speak_soon(turn: Turn, peer: Peer) -> bool:
+def _may_be_unheard(turn: Turn, peer: Peer) -> bool:
     """Tell whether a peer may be alive but unheard because this daemon has just started or was stalled."""
-    listens_anew = not peer.heard or turn.state.stalled_at is not None
-    return listens_anew and peer.liveness is Liveness.UNPROVEN
+    just_listening = not peer.heard or turn.state.stalled_at is not None
+    return just_listening and peer.liveness is Liveness.UNPROVEN
 
 
-def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
+def _cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
     """Cancel a running resource restart that blocks the command; tell whether the command must wait."""
     # A repair (the start of failed resources) is cancelled too, except for `on`, which orders just that.
     action = instance.action
-    mends = action is not None and action.purpose is Purpose.MEND and action.verb is ActionVerb.START
-    if mends and verb in (Verb.ON, Verb.RETRY):
+    is_repair = action is not None and action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START
+    if is_repair and verb in (Verb.ON, Verb.RETRY):
         return False
-    if action is None or not (mends or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
+    if action is None or not (is_repair or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
         return False
     if not instance.pending_stop.restart_cancelled:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
@@ -133,5 +133,5 @@ def _gives_way(turn: Turn, instance: Instance, verb: Verb) -> bool:
 def _lease_is_known(turn: Turn, instance: Instance) -> bool:
     """Tell whether a command on this instance need not wait for a new daemon to learn its lease."""
     # The lease is known after one beat, so the command waits instead of being refused.
-    late = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
-    return late or instance.state is not State.FROZEN_START or lease.is_known(turn.state)
+    is_late = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
+    return is_late or instance.state is not State.FROZEN_START or lease.is_known(turn.state)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.core.events import ResourceReport
 from opensvc_hb.core.instance import Instance, InstanceHealth
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import UP, State
 
 
-def note_failed(instance: Instance, failed: Tuple[ResourceReport, ...], all_up: bool) -> Instance:
+def note_failed(instance: Instance, failed: tuple[ResourceReport, ...], all_up: bool) -> Instance:
     return replace(instance, health=replace(instance.health, failed_resources=failed, all_up=all_up))
 
 

@@ -7,14 +7,14 @@ The core gives the facts with each entry. Entries of earlier releases have none:
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Dict, Mapping, Optional, Tuple
+from typing import Any, Mapping, Optional
 
 VERSION = 1
 
 # Values of `Facts.after`: a daemon starts after a boot, or without one; a peer's new daemon is first heard.
 BOOTED, RESTARTED, HEARD = "booted", "restarted", "heard"
 SILENT = "unknown"  # a node that is silent on every link for the timeout
-_TEXTS = ("node", "part", "before", "after", "who")
+_TEXT_FACTS = ("node", "part", "before", "after", "who")
 
 
 @dataclass(frozen=True)
@@ -30,25 +30,25 @@ class Facts:
     sent_at_s: Optional[float] = None  # the clock of `node` when it sent the beat that reported this
     who: str = ""  # who gave the order
 
-    def as_json(self) -> Dict[str, Any]:
+    def as_json(self) -> dict[str, Any]:
         """Return the fields that differ from their defaults, as the journal stores them."""
         return {name: value for name, value in self.__dict__.items() if value != getattr(Facts, name)}
 
 
-NOTHING = Facts()
+NO_FACTS = Facts()
 
 
-def facts_from(fields: Mapping[str, Any]) -> Facts:
+def parse_facts(fields: Mapping[str, Any]) -> Facts:
     """Parse the result of `as_json`; raises ValueError or TypeError for an invalid object."""
     seconds, sent_at_s = (
         None if (n := fields.get(k)) is None else float(n) for k in ("seconds", "sent_at_s")
     )
-    texts = {name: str(fields.get(name, "")) for name in _TEXTS}
+    texts = {name: str(fields.get(name, "")) for name in _TEXT_FACTS}
     return Facts(**texts, seconds=seconds, sent_at_s=sent_at_s, life=int(fields.get("life", 0)))
 
 
 # The keys of an entry whose values are texts, in their order.
-WORDS = ("wall", "node", "service", "kind", "rule", "text", "reason")
+TEXT_KEYS = ("wall", "node", "service", "kind", "rule", "text", "reason")
 
 
 @dataclass(frozen=True)
@@ -63,11 +63,11 @@ class JournalRecord:
     rule: str
     text: str
     reason: str
-    inputs: Tuple[Tuple[str, str], ...] = ()
-    facts: Facts = NOTHING
+    inputs: tuple[tuple[str, str], ...] = ()
+    facts: Facts = NO_FACTS
 
-    def as_json(self) -> Dict[str, Any]:
+    def as_json(self) -> dict[str, Any]:
         """Return the JSON object of the journal line, which commands also print."""
-        words = {name: getattr(self, name) for name in WORDS}
+        texts = {name: getattr(self, name) for name in TEXT_KEYS}
         rest = {"inputs": dict(self.inputs), "facts": self.facts.as_json()}
-        return {"version": VERSION, "at": self.at_s, **words, **rest}
+        return {"version": VERSION, "at": self.at_s, **texts, **rest}

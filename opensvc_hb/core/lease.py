@@ -15,13 +15,13 @@ first beat that announces it, and a shorter T at once.
 
 from __future__ import annotations
 
-from typing import Iterator, Optional, Tuple
+from typing import Iterator, Optional
 
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.events import SlotWritten
 from opensvc_hb.core.guardian import END_SHARE
 from opensvc_hb.core.instance import Instance
-from opensvc_hb.core.node_state import Lease, NodeState, Phase, Written
+from opensvc_hb.core.node_state import Lease, NodeState, Phase, SlotWrite
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.situation import LeaseLoss
 from opensvc_hb.core.snapshot import sent_at
@@ -31,30 +31,30 @@ from opensvc_hb.core.turn import Turn
 # After a restart promise of D seconds, services may run for the first share of D, minus the second share of
 # T.
 PROMISE_SHARE = 0.9
-PROMISE_ENDING_SHARE = 0.3
+PROMISE_STOP_SHARE = 0.3
 
 
-def is_leased(state: NodeState) -> bool:
+def uses_lease(state: NodeState) -> bool:
     return bool(state.config.lease_links)
 
 
-def is_vouched(state: NodeState) -> bool:
+def are_peers_dead(state: NodeState) -> bool:
     """Tell whether every peer is confirmed dead, by an operator or by fencing."""
     # Services then need no disk, since no peer can acknowledge or claim. The guardian still watches this
     # daemon: without the daemon, nobody would notice that a dead node is back.
     return bool(state.peers) and all(peer.confirmed_dead for peer in state.peers.values())
 
 
-def lapse(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
+def loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
     """Return why this instance has lost its permission to run; `LeaseLoss.NONE` if it has not."""
     if not needs_lease(state, instance):
         return LeaseLoss.NONE
-    if state.lease.had_by:
-        return LeaseLoss.HAD
-    leased = is_leased(state) and not is_vouched(state)
+    if state.lease.taken_over_by:
+        return LeaseLoss.TAKEN_OVER
+    has_lease = uses_lease(state) and not are_peers_dead(state)
     until = deadline(state)
-    if state.lease.is_broken or (until is not None and now >= until):
-        return LeaseLoss.LEASE if leased else LeaseLoss.STOOD_STILL
+    if state.lease.is_expired or (until is not None and now >= until):
+        return LeaseLoss.LEASE if has_lease else LeaseLoss.STALLED
     return LeaseLoss.NONE
 
 
@@ -62,166 +62,166 @@ def deadline(state: NodeState) -> Optional[float]:
     """Return when instances that need the lease must be stopped; None for never."""
     # A new daemon may find a running service that, by all records, needed no lease. The daemon then has as
     # long to get a lease as after a renewal, however fast the agent answers.
-    if state.lease.until is not None or not is_leased(state):
+    if state.lease.until is not None or not uses_lease(state):
         return state.lease.until
-    if state.lease.is_broken:
+    if state.lease.is_expired:
         return state.started_at
     return state.started_at + END_SHARE * state.config.longest_timeout_s
 
 
-def holds(state: NodeState, now: float) -> bool:
+def is_valid(state: NodeState, now: float) -> bool:
     """Tell whether this node's lease is valid, or no lease is needed."""
     lease = state.lease
     if lease.until is None:
-        return not is_leased(state)
-    return not lease.is_broken and now < lease.until
+        return not uses_lease(state)
+    return not lease.is_expired and now < lease.until
 
 
 def is_known(state: NodeState) -> bool:
     """Tell whether our lease is known; a new daemon knows it after its first beat or slot."""
-    return not is_leased(state) or state.lease.until is not None or state.phase is not Phase.RUNNING
+    return not uses_lease(state) or state.lease.until is not None or state.phase is not Phase.RUNNING
 
 
 # -- renewal ------------------------------------------------------------------------------------
 
 
-def check(state: NodeState, now: float) -> Lease:
+def check_expiry(state: NodeState, now: float) -> Lease:
     """Return the lease at `now`, marked as broken if it has expired while instances need it."""
     # Renewals that were queued during a pause must not count: a lease stays expired until its services stop.
     lease = state.lease
-    if not guarded(state):
-        return replace(lease, is_broken=False, had_by="") if lease.is_broken else lease
+    if not guarded_services(state):
+        return replace(lease, is_expired=False, taken_over_by="") if lease.is_expired else lease
     until = deadline(state)
-    if until is not None and now >= until and not lease.is_broken:
-        return replace(lease, is_broken=True)
+    if until is not None and now >= until and not lease.is_expired:
+        return replace(lease, is_expired=True)
     return lease
 
 
-def guarded(state: NodeState) -> Tuple[Tuple[str, str], ...]:
+def guarded_services(state: NodeState) -> tuple[tuple[str, str], ...]:
     """Return the instances that need this node's lease."""
     # Until the agent has probed the services, those that an earlier daemon had guarded count as well,
     # whatever the store says.
-    known = summary_of(state).guarded
-    if not state.left_guarded:
-        return known
-    names = {name for name, _ in known}
-    return (*known, *(pair for pair in state.left_guarded if pair[0] not in names))
+    probed = summary_of(state).guarded
+    if not state.inherited:
+        return probed
+    names = {name for name, _ in probed}
+    return (*probed, *(pair for pair in state.inherited if pair[0] not in names))
 
 
-def _renew(state: NodeState, counts_from: float, by: str, timeout_s: float) -> Lease:
+def _renew(state: NodeState, counts_from: float, renewed_by: str, timeout_s: float) -> Lease:
     until = counts_from + END_SHARE * timeout_s
     lease = state.lease
-    if lease.is_broken or (lease.until is not None and until <= lease.until):
+    if lease.is_expired or (lease.until is not None and until <= lease.until):
         return lease
-    return Lease(until, counts_from, by, timeout_s=timeout_s)
+    return Lease(until, counts_from, renewed_by, timeout_s=timeout_s)
 
 
-def _told_timeout_s(state: NodeState, sequence: int) -> float:
+def _sent_timeout_s(state: NodeState, sequence: int) -> float:
     """Return the T that our beat with this sequence announced, or a lower bound of it."""
     timeout_s = state.config.longest_timeout_s
-    return min(timeout_s, state.shorter_timeout_s) if sequence < state.longer_from else timeout_s
+    return min(timeout_s, state.shorter_timeout_s) if sequence < state.longer_t_sequence else timeout_s
 
 
-def reconfigured(turn: Turn, before: Config) -> None:
+def on_reconfigure(turn: Turn, previous: Config) -> None:
     """Adjust the lease to a changed T: a shorter T applies at once, a longer one from the next beat."""
     # A contender learns of a shorter T from a beat that this turn makes, or a later one.
-    old_s, new_s = before.longest_timeout_s, turn.config.longest_timeout_s
+    old_s, new_s = previous.longest_timeout_s, turn.config.longest_timeout_s
     lease = turn.state.lease
     until = turn.now + END_SHARE * new_s
     if new_s > old_s:
         pending_s = turn.state.shorter_timeout_s
-        shorter_s = min(old_s, pending_s) if turn.state.longer_from else old_s
-        turn.update(longer_from=turn.next_sequence, shorter_timeout_s=shorter_s)
+        shorter_s = min(old_s, pending_s) if turn.state.longer_t_sequence else old_s
+        turn.update(longer_t_sequence=turn.next_sequence, shorter_timeout_s=shorter_s)
         turn.update(lease=replace(lease, timeout_s=lease.timeout_s or old_s))
-    elif new_s < old_s and lease.until is not None and not lease.is_broken:
+    elif new_s < old_s and lease.until is not None and not lease.is_expired:
         turn.update(lease=replace(lease, until=min(lease.until, until), timeout_s=new_s))
 
 
-def slot_written(turn: Turn, event: SlotWritten) -> bool:
+def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
     """Renew the lease after a verified write of our slot; return False if the write does not count."""
     state = turn.state
     link = state.config.lease_links.get(state.config.node)
     if link is None or link.id != event.link_id or event.incarnation != state.incarnation:
         return False
-    written = Written(event.sequence, event.began_at, turn.now)
-    turn.update(written=written)
-    _renew_by_slot(turn, written)
+    write = SlotWrite(event.sequence, event.began_at, turn.now)
+    turn.update(last_write=write)
+    _renew_by_slot(turn, write)
     return True
 
 
-def _renew_by_slot(turn: Turn, written: Written) -> None:
-    by, timeout_s = "its slot, written and read back", _told_timeout_s(turn.state, written.sequence)
-    turn.update(lease=_renew(turn.state, written.began_at, by, timeout_s))
+def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
+    renewed_by, timeout_s = "its slot, written and read back", _sent_timeout_s(turn.state, write.sequence)
+    turn.update(lease=_renew(turn.state, write.began_at, renewed_by, timeout_s))
 
 
-def healed(turn: Turn) -> None:
+def renew_after_stop(turn: Turn) -> None:
     """Renew an expired lease from our recent beats, now that its services have stopped."""
     # Otherwise the old deadline would at once stop a service that starts before the next renewal.
     state = replace(turn.state, peers=turn.peers)
-    if is_leased(state) and not is_vouched(state):
-        if state.written is not None:
-            _renew_by_slot(turn, state.written)
-        acknowledged(turn)
+    if uses_lease(state) and not are_peers_dead(state):
+        if state.last_write is not None:
+            _renew_by_slot(turn, state.last_write)
+        renew_on_ack(turn)
         return
     # Without a disk, or with all peers dead, our own beats renew the lease, and they never stopped.
-    said_at = sent_at(state, state.sequence)
-    if said_at is not None:
+    beat_at = sent_at(state, state.sequence)
+    if beat_at is not None:
         timeout_s = state.config.longest_timeout_s
-        turn.update(lease=_renew(state, said_at, "this daemon sends", timeout_s))
+        turn.update(lease=_renew(state, beat_at, "this daemon sends", timeout_s))
 
 
-def acknowledged(turn: Turn) -> None:
+def renew_on_ack(turn: Turn) -> None:
     """Renew the lease from the newest beat that every peer has acknowledged."""
     state = turn.state
-    if not is_leased(state):
+    if not uses_lease(state):
         return
     peers = [peer for peer in turn.peers.values() if not peer.confirmed_dead]
     times = [peer.ack.sent_at for peer in peers]
-    known = [at for at in times if at is not None]
-    if known and len(known) == len(times):
+    ack_times = [at for at in times if at is not None]
+    if ack_times and len(ack_times) == len(times):
         names = " and ".join(peer.node for peer in peers)
-        timeout_s = _told_timeout_s(state, min(peer.ack.sequence for peer in peers))
-        turn.update(lease=_renew(state, min(known), f"{names} acknowledged our beat", timeout_s))
+        timeout_s = _sent_timeout_s(state, min(peer.ack.sequence for peer in peers))
+        turn.update(lease=_renew(state, min(ack_times), f"{names} acknowledged our beat", timeout_s))
 
 
-def beat_made(state: NodeState, now: float) -> Lease:
+def renew_on_beat(state: NodeState, now: float) -> Lease:
     """Return the lease after a beat; the beat renews it if there is no disk or all peers are dead."""
     # The first beat of this daemon also ends a restart promise: from then on the normal timeout applies.
     until = now + END_SHARE * state.config.longest_timeout_s
     lease = state.lease
-    if not is_leased(state):
-        return lease if lease.is_broken else Lease(until, now, "this daemon sends")
-    if is_vouched(state):
-        return vouched(state, now)
+    if not uses_lease(state):
+        return lease if lease.is_expired else Lease(until, now, "this daemon sends")
+    if are_peers_dead(state):
+        return renew_if_peers_dead(state, now)
     if state.sequence <= 1 and lease.until is not None and lease.until > until:
         return replace(lease, until=until)
     return lease
 
 
-def vouched(state: NodeState, now: float) -> Lease:
+def renew_if_peers_dead(state: NodeState, now: float) -> Lease:
     """Return the lease, renewed if every peer is confirmed dead."""
-    if not is_vouched(state):
+    if not are_peers_dead(state):
         return state.lease
-    by = "every other node is known to be dead"
-    return _renew(state, now, by, state.config.longest_timeout_s)
+    renewed_by = "every other node is known to be dead"
+    return _renew(state, now, renewed_by, state.config.longest_timeout_s)
 
 
-def promised(turn: Turn) -> None:
+def extend_for_restart(turn: Turn) -> None:
     """If every peer has acknowledged our restart, extend the lease to most of the promised time."""
     state = turn.state
-    farewell_at = None if state.farewell is None else sent_at(state, state.farewell)
+    promised_at = None if state.last_seq is None else sent_at(state, state.last_seq)
     # A dead peer, confirmed or not, has not acknowledged the promise, and may come back during the restart.
-    heard = all(state.farewell is not None and p.ack.sequence >= state.farewell for p in turn.peers.values())
+    acked = all(state.last_seq is not None and p.ack.sequence >= state.last_seq for p in turn.peers.values())
     lease = state.lease
-    if farewell_at is None or not heard or lease.is_broken:
+    if promised_at is None or not acked or lease.is_expired:
         return
-    shares = PROMISE_SHARE * state.config.policies.restart_within_s
-    until = farewell_at + shares - PROMISE_ENDING_SHARE * state.config.longest_timeout_s
+    promised_s = PROMISE_SHARE * state.config.policies.restart_within_s
+    until = promised_at + promised_s - PROMISE_STOP_SHARE * state.config.longest_timeout_s
     if lease.until is not None and until > lease.until:
-        by = "the restart that every peer acknowledged"
-        turn.update(lease=Lease(until, farewell_at, by, timeout_s=state.config.longest_timeout_s))
+        renewed_by = "the restart that every peer acknowledged"
+        turn.update(lease=Lease(until, promised_at, renewed_by, timeout_s=state.config.longest_timeout_s))
 
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
-    if state.guarded is not None and state.guarded.services and not state.lease.is_broken:
+    if state.guard_order is not None and state.guard_order.services and not state.lease.is_expired:
         yield deadline(state)

@@ -6,17 +6,17 @@ The module `events` re-exports them.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.core.states import State
 
 # How often in a timeout a link sends `BeatRefused` while unreadable messages keep arriving.
-REFUSALS_TOLD_PER_TIMEOUT = 4
+REFUSAL_EVENTS_PER_TIMEOUT = 4
 
 
 class Event:
-    """Something that has happened to a node; `step.HEARD_BY` has the handlers of each kind."""
+    """Something that has happened to a node; `step.HANDLERS` has the handlers of each kind."""
 
 
 @dataclass(frozen=True)
@@ -30,13 +30,13 @@ class BeatReceived(Event):
 
 
 @dataclass(frozen=True)
-class LegacyBeat(Event):
+class OpenHaBeatReceived(Event):
     """A beat of a node that runs the C program, fresh on this link: no dialogue, states only."""
 
     link_id: str
     node: str  # the sender: the link's node, never this node
     # the sender's services and their states, in its order, including services unknown here
-    states: Tuple[Tuple[str, State], ...]
+    states: tuple[tuple[str, State], ...]
     elapsed: int  # the sender's wall clock, seconds; compared for equality only
     pid: int  # the sending process
     at: Optional[float] = field(default=None, compare=False)  # as in `BeatReceived`
@@ -64,7 +64,7 @@ class LinkWorks(Event):
 class BeatRefused(Event):
     """A message in a node's name arrived that we cannot read: it has another key, or is the C program's.
 
-    Anybody could send it. Told again as long as it goes on, `REFUSALS_TOLD_PER_TIMEOUT`.
+    Anybody could send it. Told again as long as it goes on, `REFUSAL_EVENTS_PER_TIMEOUT`.
     """
 
     link_id: str
@@ -90,7 +90,7 @@ class SlotView:
 
 @dataclass(frozen=True)
 class LinkDrained(Event):
-    """A listener answers `AskLinks`: all that had arrived was handed over before this event."""
+    """A listener answers `DrainLinks`: all that had arrived was handed over before this event."""
 
     link_id: str
     token: int
@@ -139,17 +139,17 @@ class PromiseFound(Event):
 
 
 @dataclass(frozen=True)
-class OwnLineHeard(Event):
+class OwnLinkListening(Event):
     """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 
     link_id: str
-    works: bool
+    is_listening: bool
     # a restart promise in our own slot: the time within which a daemon of our name will be back
     restarting_for_s: float = 0.0
 
 
 @dataclass(frozen=True)
-class NamesakeHeard(Event):
+class DuplicateNodeDetected(Event):
     """A second machine uses the name of the node that owns this link.
 
     On one of our own links that is any other sender with our key, or any other writer of our slot. On a

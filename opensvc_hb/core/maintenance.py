@@ -21,34 +21,34 @@ def progress(turn: Turn) -> None:
     # (`messages.repeat_beat`), so the peers must hold exactly this table. The C program acknowledges nothing:
     # it leaves a service alone for as long as the service is frozen on its node.
     summary = turn.summary()
-    if any(peer.is_legacy for peer in turn.peers.values()):
-        _no_longer_excused(turn)
-    if not summary.unexcused:
+    if any(peer.is_openha for peer in turn.peers.values()):
+        _revoke_exemptions(turn)
+    if not summary.awaiting_exemption:
         return
-    state = turn.seen()
-    for name in summary.unexcused:
+    state = turn.current()
+    for name in summary.awaiting_exemption:
         instance = turn.instances[name]
-        if instance.frozen_at is None:
+        if instance.freeze_seq is None:
             continue
         peers = rivals(state, instance)
-        if peers and all(_leaves_alone(peer, instance, summary.digest) for peer in peers):
-            turn.put(replace(instance, excused=True))
+        if peers and all(_will_not_start(peer, instance, summary.digest) for peer in peers):
+            turn.put(replace(instance, lease_exempt=True))
             turn.persist()
 
 
-def _leaves_alone(peer: Peer, instance: Instance, digest: bytes) -> bool:
+def _will_not_start(peer: Peer, instance: Instance, digest: bytes) -> bool:
     """Tell whether a peer is certain not to start a service that is FROZEN_START here."""
-    if peer.is_legacy:
+    if peer.is_openha:
         return openha_peer.never_starts(peer, instance.service)
-    frozen_at = instance.frozen_at
-    return frozen_at is not None and peer.ack.sequence >= frozen_at and peer.ack.table_digest == digest
+    freeze_seq = instance.freeze_seq
+    return freeze_seq is not None and peer.ack.sequence >= freeze_seq and peer.ack.table_digest == digest
 
 
-def _no_longer_excused(turn: Turn) -> None:
+def _revoke_exemptions(turn: Turn) -> None:
     """Make a service need the lease again if a peer that runs the C program has unfrozen it."""
-    for peer in [peer for peer in turn.peers.values() if peer.is_legacy]:
+    for peer in [peer for peer in turn.peers.values() if peer.is_openha]:
         for name in peer.table:
             instance = turn.instances.get(name)
-            if instance is not None and instance.excused and not openha_peer.never_starts(peer, name):
-                turn.put(replace(instance, excused=False))
+            if instance is not None and instance.lease_exempt and not openha_peer.never_starts(peer, name):
+                turn.put(replace(instance, lease_exempt=False))
                 turn.persist()

@@ -9,25 +9,26 @@ from __future__ import annotations
 import hashlib
 import zlib
 from dataclasses import dataclass, field
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, UP, State
 from opensvc_hb.core.target import TargetOrder
 
 DIGEST_BYTES = 8
-FILE_MARK_CHARS = 3  # base 64: two versions of a file have the same digest once in 262,144 times
+FILE_DIGEST_CHARS = 3  # base 64: two versions of a file have the same digest once in 262,144 times
 # Prefix of the digest of a service without a file (more than two nodes): the digest is of its `services`
 # line.
-LINE = "~"
+NO_FILE_PREFIX = "~"
 # Sent instead of a file's digest: the service cannot start on the sender; `TableEntry.problem` has why.
-CANNOT_START = "!" * FILE_MARK_CHARS
+CANNOT_START = "!" * FILE_DIGEST_CHARS
 # As `CANNOT_START`, because the sender's replica of the service's disks is known to be outdated.
 COPY_IS_OLD = "!<!"
-UNABLE = frozenset({CANNOT_START, COPY_IS_OLD})
+UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
 
-LOOKED_AT = "?"  # as `TableEntry.problem`: the running service is being probed, after an `on`
-STAYED = "- "  # in `Entry.asks`, before the reason why a move was given up; older releases ignore it
+PROBING = "?"  # as `TableEntry.problem`: the running service is being probed, after an `on`
+# in `Entry.switch_request`, before the reason why a move was given up; older releases ignore it
+STAYED = "- "
 
 
 @dataclass(frozen=True)
@@ -42,31 +43,31 @@ class Entry:
     resources_up: bool = True  # the agent's last report; in a split brain the side without it yields
     confirmed: bool = True  # false after this node was paused, until a peer acknowledged a later beat
     # the service's target, as the sender knows it; None if no operator has set one
-    wish: Optional[TargetOrder] = None
-    file: str = ""  # digest of the service's file there, or one of `UNABLE_DIGESTS`; "" if none
+    target: Optional[TargetOrder] = None
+    file_digest: str = ""  # digest of the service's file there, or one of `UNABLE_DIGESTS`; "" if none
     # why the service cannot start on the sender, one line; "" if it can. For a running service: its failed
     # resources, or `BEING_PROBED`.
-    unable: str = ""
-    file_at: int = 0  # as `Service.file_at`; not part of the table's digest
+    problem: str = ""
+    file_mtime: int = 0  # as `Service.file_at`; not part of the table's digest
     # the target node of a switchover, if more than two nodes may run the service; else "". Not part of the
     # digest, because `state_sequence` changes with it.
-    handed_to: str = ""
-    asks: str = ""  # `EPOCH NODE WHO`, or ""; `state_sequence` changes with it
+    switchover_to: str = ""
+    switch_request: str = ""  # `EPOCH NODE WHO`, or ""; `state_sequence` changes with it
     monitor_moves: int = 0  # the moves that the sender's monitor began lately; changes with `state_sequence`
     start_failed: bool = False  # whether the last start on the sender failed; changes with `state_sequence`
 
     @property
-    def ailing(self) -> str:
+    def failed_resources(self) -> str:
         """The failed resources of the service, if it runs on the sender; "" for none."""
-        is_known = self.state in UP and self.file not in UNABLE and self.unable != LOOKED_AT
-        return self.unable if is_known else ""
+        is_known = self.state in UP and self.file_digest not in UNABLE_MARKS and self.problem != PROBING
+        return self.problem if is_known else ""
 
 
-Table = Tuple[Entry, ...]  # entries sorted by service name
+Table = tuple[Entry, ...]  # entries sorted by service name
 
 
 @dataclass(frozen=True)
-class LinkHeard:
+class LinkAck:
     """A link of a peer that is UP at the sender, by tag, and the last sequence read on it."""
 
     tag: int
@@ -74,7 +75,7 @@ class LinkHeard:
 
 
 @dataclass(frozen=True)
-class Hearing:
+class Ack:
     """The sender's acknowledgement of one peer's beats, as its core has processed them."""
 
     node: str  # the peer that is acknowledged
@@ -82,11 +83,11 @@ class Hearing:
     sequence: int  # the highest sequence of that incarnation that was processed
     table_digest: bytes  # digest of that peer's table as the sender holds it; b"" for none
     # the peer's links that the sender hears; also silent ones while the peer may still run services
-    links: Tuple[LinkHeard, ...] = ()
+    links: tuple[LinkAck, ...] = ()
     # the poison pill: the sender has acquired the peer's lease, and the peer has not acknowledged this
-    taken: bool = False
+    lease_acquired: bool = False
     # the sender cannot read the peer's slot, so the peer's lease may still be valid
-    unseen: bool = False
+    slot_unreadable: bool = False
 
 
 @dataclass(frozen=True)
@@ -98,36 +99,36 @@ class Beat:
     sequence: int
     table_digest: bytes
     table: Optional[Table]  # None in a steady beat: the table is then the known one with `table_digest`
-    hearings: Tuple[Hearing, ...] = ()
+    acks: tuple[Ack, ...] = ()
     config_digest: bytes = b""  # digest of the shared configuration, as the sender read it
     longest_timeout_s: float = 0.0  # T, the longest timeout of the sender's monitor file
     restarting_for_s: float = 0.0  # restart promise: how long peers should wait for the daemon; 0: none
     left: bool = False  # final beat of this incarnation: the table has each instance's last state
     # the silent node whose lease the sender claims; "" for none. Written to the lease block of a slot only,
     # never sent over a network.
-    claims: str = ""
-    knows_wishes: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
+    claimed_node: str = ""
+    knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
     # whether this is only a name query: a machine that has just booted asks if another machine has its name
     # (see `duplicate_node`). A query is no sign of life.
-    calls: bool = False
-    warns: bool = False  # the sender hears two machines that use the name of one peer
-    ails: bool = False  # a start of any service may fail on the sender's node
+    is_name_query: bool = False
+    sees_duplicate: bool = False  # the sender hears two machines that use the name of one peer
+    node_degraded: bool = False  # a start of any service may fail on the sender's node
     # whether the sender may run services that the table omits: the agent has not probed them yet, or an
     # operator removed them from the configuration while they ran
-    looks: bool = False
+    partial: bool = False
     # the sender's clock when the beat was made, in seconds; 0 from an older release. Used only to merge the
     # journals of several nodes.
-    at: float = field(default=0.0, compare=False)
+    sent_at: float = field(default=0.0, compare=False)
     # fingerprints of the keys with which the sender can open beats, concatenated; b"" if unknown. The codec
     # adds them when it seals the beat.
-    opens: bytes = field(default=b"", compare=False)
+    key_fingerprints: bytes = field(default=b"", compare=False)
     # MAC addresses of the sender's node, 6 bytes each; b"" if unknown. If that node hangs, its peers
     # recognise its answers to ARP by these.
-    cards: bytes = b""
+    macs: bytes = b""
 
-    def hearing_of(self, node: str) -> Optional[Hearing]:
+    def ack_for(self, node: str) -> Optional[Ack]:
         """Return the sender's acknowledgement for `node`; None if the beat has none."""
-        return next((hearing for hearing in self.hearings if hearing.node == node), None)
+        return next((ack for ack in self.acks if ack.node == node), None)
 
 
 @dataclass(frozen=True)
@@ -137,14 +138,14 @@ class LeaseBlock:
     node: str
     incarnation: int
     sequence: int  # the sequence of the beat in the same write
-    writes: int  # grows with each write of this incarnation: no two writes are alike
+    write_count: int  # grows with each write of this incarnation: no two writes are alike
     longest_timeout_s: float  # T of the writer: a contender uses the larger of both
-    claims: str = ""  # the silent node whose lease the writer claims, "" for none
+    claimed_node: str = ""  # the silent node whose lease the writer claims, "" for none
     # whether the lease counts from before the beat was sent on any link, and not only from this write
-    is_of_beat: bool = False
+    counts_from_beat: bool = False
 
 
-def repeated(announced: Beat, newest: Beat) -> Optional[Beat]:
+def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
     """Return the beat to send while the states in `newest` are not stored yet; None to send nothing."""
     # A silent node would lose its services to the peers. So the previous beat is repeated with the newest
     # sequence, without new states or acks. Fields that need no store are new: a restart promise, T, a claim,
@@ -161,19 +162,19 @@ def repeated(announced: Beat, newest: Beat) -> Optional[Beat]:
         for entry in announced.table or ()
     )
     digest = table_digest(table)
-    taken = {hearing.node for hearing in newest.hearings if hearing.taken}
+    acquired = {ack.node for ack in newest.acks if ack.lease_acquired}
     return replace(
         announced,
-        hearings=tuple([replace(hearing, taken=hearing.node in taken) for hearing in announced.hearings]),
+        acks=tuple([replace(ack, lease_acquired=ack.node in acquired) for ack in announced.acks]),
         sequence=newest.sequence,
         table=table,
         table_digest=digest,
         longest_timeout_s=newest.longest_timeout_s,
         restarting_for_s=newest.restarting_for_s,
         left=newest.left and digest == newest.table_digest,
-        claims=newest.claims,
-        ails=newest.ails,
-        at=newest.at,
+        claimed_node=newest.claimed_node,
+        node_degraded=newest.node_degraded,
+        sent_at=newest.sent_at,
     )
 
 
@@ -187,9 +188,9 @@ def digest_line(entry: Entry) -> str:
         f"{entry.service} {int(entry.state)} {entry.state_sequence} {entry.epoch} {entry.highest_epoch} "
         f"{entry.resources_up:d}{entry.confirmed:d}"
     )
-    line = line if entry.wish is None else f"{line} {entry.wish}"
-    line = f"{line} {entry.file}" if entry.file else line
-    return f"{line} {entry.unable}" if entry.unable else line
+    line = line if entry.target is None else f"{line} {entry.target}"
+    line = f"{line} {entry.file_digest}" if entry.file_digest else line
+    return f"{line} {entry.problem}" if entry.problem else line
 
 
 def table_digest(table: Table) -> bytes:

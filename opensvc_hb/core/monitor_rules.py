@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import FrozenSet, Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.config import MonitorAction
 from opensvc_hb.core.states import ProbeStatus
@@ -36,7 +36,7 @@ class MonitorVerdict(enum.IntEnum):
     CRASH = 10
 
 
-class Tries(enum.Enum):
+class RestartBudget(enum.Enum):
     """May the resource be restarted?"""
 
     LEFT = "left"
@@ -49,7 +49,7 @@ class MonitorSituation:
     """The inputs of the table for one monitored resource."""
 
     answer: ProbeStatus
-    tries: Tries = Tries.SPENT
+    tries: RestartBudget = RestartBudget.SPENT
     confirmed: bool = False  # the resource was found down twice in a row
     taker: TakeoverReadiness = TakeoverReadiness.READY
     moved_often: bool = False  # the monitors have moved the service as often as they may for now
@@ -65,27 +65,27 @@ class MonitorRule:
     verdict: MonitorVerdict
     sentence: str
     answer: Optional[ProbeStatus] = None
-    tries: Optional[Tries] = None
+    tries: Optional[RestartBudget] = None
     confirmed: Optional[bool] = None
-    taker: Optional[FrozenSet[TakeoverReadiness]] = None
+    taker: Optional[frozenset[TakeoverReadiness]] = None
     moved_often: Optional[bool] = None
     action: Optional[MonitorAction] = None
     unprepared: Optional[bool] = None
     alarm: bool = False
 
-    def matches(self, s: MonitorSituation) -> bool:
+    def matches(self, situation: MonitorSituation) -> bool:
         return (
-            (self.answer is None or s.answer is self.answer)
-            and (self.tries is None or s.tries is self.tries)
-            and (self.confirmed is None or s.confirmed is self.confirmed)
-            and (self.taker is None or s.taker in self.taker)
-            and (self.moved_often is None or s.moved_often is self.moved_often)
-            and (self.action is None or s.action is self.action)
-            and (self.unprepared is None or s.unprepared is self.unprepared)
+            (self.answer is None or situation.answer is self.answer)
+            and (self.tries is None or situation.tries is self.tries)
+            and (self.confirmed is None or situation.confirmed is self.confirmed)
+            and (self.taker is None or situation.taker in self.taker)
+            and (self.moved_often is None or situation.moved_often is self.moved_often)
+            and (self.action is None or situation.action is self.action)
+            and (self.unprepared is None or situation.unprepared is self.unprepared)
         )
 
 
-MONITOR_RULES: Tuple[MonitorRule, ...] = (
+MONITOR_RULES: tuple[MonitorRule, ...] = (
     MonitorRule("M1", MonitorVerdict.REST, "the monitored resource is up", answer=ProbeStatus.UP),
     MonitorRule(
         "M2",
@@ -113,13 +113,13 @@ MONITOR_RULES: Tuple[MonitorRule, ...] = (
         "M3",
         MonitorVerdict.WAIT,
         "the monitored resource is down: it is restarted again one second after the last restart",
-        tries=Tries.PAUSED,
+        tries=RestartBudget.PAUSED,
     ),
     MonitorRule(
         "M4",
         MonitorVerdict.RESTART,
         "the monitored resource is down: it is restarted here",
-        tries=Tries.LEFT,
+        tries=RestartBudget.LEFT,
     ),
     # No restart is left: move the service, if that can help.
     MonitorRule(

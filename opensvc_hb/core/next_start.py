@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.instance import Failure, Instance, NextStart, Offer
+from opensvc_hb.core.instance import Instance, NextStart, Offer, StartFailure
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import UP, Avail, State
 
-_MAY_OFFER = frozenset({State.STOPPED, State.START_READY})
-_MAY_FAIL = _MAY_OFFER | {State.STARTING, State.START_FAILED}
+_KEEPS_CONSENT = frozenset({State.STOPPED, State.START_READY})
+_KEEPS_FAILURE = _KEEPS_CONSENT | {State.STARTING, State.START_FAILED}
 
 
 def with_offer(instance: Instance, offer: Offer) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, offer=offer))
 
 
-def with_failure(instance: Instance, failure: Optional[Failure]) -> Instance:
+def with_failure(instance: Instance, failure: Optional[StartFailure]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, failure=failure))
 
 
@@ -56,9 +56,9 @@ def in_state(instance: Instance, state: State) -> NextStart:
     return replace(
         start,
         offer=start.offer if state is State.START_READY else None,
-        takeover_requested=start.takeover_requested and state in _MAY_OFFER,
+        takeover_requested=start.takeover_requested and state in _KEEPS_CONSENT,
         waits_for=(),
         retry_requested=start.retry_requested and {instance.state, state} <= UP,
-        failure=start.failure if state in _MAY_FAIL else None,
+        failure=start.failure if state in _KEEPS_FAILURE else None,
         last_error=None if has_started else start.last_error,
     )

@@ -17,14 +17,14 @@ roles: what the C program would start, we start, some of it 5 s later.
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, Iterator, Mapping, Optional, Tuple
+from typing import Iterator, Mapping, Optional
 
-from opensvc_hb.core.arrival import arrived_at, link_heard
-from opensvc_hb.core.events import LegacyBeat
+from opensvc_hb.core.arrival import arrived_at, record_arrival
+from opensvc_hb.core.events import OpenHaBeatReceived
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.messages import Entry
-from opensvc_hb.core.node_state import Legacy, Liveness, NodeState, Peer, RestartPromise
+from opensvc_hb.core.node_state import Liveness, NodeState, OpenHaPeer, Peer, RestartPromise
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import PERMISSIVE, State
 from opensvc_hb.core.summarise import summary_of
@@ -38,49 +38,49 @@ FROZEN_AFTER_S = 10.0
 _TRUSTED_SHARE = 0.6
 
 
-def take_in(turn: Turn, peer: Peer, event: LegacyBeat) -> Peer:
+def apply_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived) -> Peer:
     """Process a beat of the C program and return the peer; the caller re-evaluates its liveness."""
-    legacy = peer.legacy if peer.legacy is not None else Legacy()
-    mark = (event.elapsed, event.pid, event.states)
-    if legacy.marks.get(event.link_id) == mark:
+    openha = peer.openha if peer.openha is not None else OpenHaPeer()
+    content = (event.elapsed, event.pid, event.states)
+    if openha.last_packets.get(event.link_id) == content:
         return peer
-    legacy = replace(legacy, marks={**legacy.marks, event.link_id: mark})
+    openha = replace(openha, last_packets={**openha.last_packets, event.link_id: content})
     at = arrived_at(peer, event, turn.now)
-    if not legacy.speaks and any(link.up for link in peer.links.values()):
-        return replace(peer, legacy=replace(legacy, kept=(event, at)))
-    return _believed(turn, replace(peer, legacy=legacy), event, at)
+    if not openha.is_active and any(link.up for link in peer.links.values()):
+        return replace(peer, openha=replace(openha, deferred=(event, at)))
+    return _accept_packet(turn, replace(peer, openha=openha), event, at)
 
 
-def instead_of_silence(turn: Turn, peer: Peer) -> Peer:
+def fall_back_to_openha(turn: Turn, peer: Peer) -> Peer:
     """If the peer's native beats have timed out, apply a recent beat of the C program from that peer."""
-    legacy = peer.legacy
-    if legacy is None or legacy.kept is None or any(link.up for link in peer.links.values()):
+    openha = peer.openha
+    if openha is None or openha.deferred is None or any(link.up for link in peer.links.values()):
         return peer
-    event, at = legacy.kept
+    event, at = openha.deferred
     link = peer.links.get(event.link_id)
     if link is None or turn.now >= at + link.timeout_s:
-        return replace(peer, legacy=replace(legacy, kept=None))
-    return _believed(turn, peer, event, at)
+        return replace(peer, openha=replace(openha, deferred=None))
+    return _accept_packet(turn, peer, event, at)
 
 
-def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
+def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, at: float) -> Peer:
     """Return the peer, updated from a beat of the C program that arrived at `at`."""
-    legacy = peer.legacy
-    assert legacy is not None, "the structure was noted before it is believed"
-    if not legacy.speaks:
+    openha = peer.openha
+    assert openha is not None, "the structure was noted before it is believed"
+    if not openha.is_active:
         turn.journal("", "peer", f"{peer.node} runs the C program", "its beats are OpenHA's structures")
-        peer = _forgotten(peer)
+        peer = _without_native_data(peer)
         turn.persist()
-        turn.all_dirty()
-        legacy = Legacy(speaks=True, marks=legacy.marks)
+        turn.mark_all_dirty()
+        openha = OpenHaPeer(is_active=True, last_packets=openha.last_packets)
     if turn.state.unconfirmed_from is not None and all(
-        known.is_legacy or known.node == peer.node for known in turn.peers.values()
+        other.is_openha or other.node == peer.node for other in turn.peers.values()
     ):
         turn.update(unconfirmed_from=None)  # no native peer is left to confirm our states
-    link = link_heard(turn, peer, event.link_id, at)
-    again = not any(known.up for known in peer.links.values())
+    link = record_arrival(turn, peer, event.link_id, at)
+    was_silent = not any(other.up for other in peer.links.values())
     links = {**peer.links, link.link_id: link}
-    table, changed_at = _table(turn, peer, legacy, event)
+    table, changed_at = _build_table(turn, peer, openha, event)
     maintenance = _maintenance(peer, table)
     if maintenance != peer.maintenance:
         turn.persist()
@@ -88,12 +88,12 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
         peer,
         links=links,
         maintenance=maintenance,
-        legacy=replace(legacy, changed_at=changed_at, kept=None),
+        openha=replace(openha, changed_at=changed_at, deferred=None),
         heard=True,
-        heard_from_at=at if again else peer.heard_from_at,
+        heard_since=at if was_silent else peer.heard_since,
         table=table,
         table_current=True,
-        has=frozenset(table),
+        services=frozenset(table),
         trusted_until=max(peer.trusted_until, at + _TRUSTED_SHARE * link.timeout_s),
         confirmed_dead=False,
         drain=None,
@@ -101,58 +101,58 @@ def _believed(turn: Turn, peer: Peer, event: LegacyBeat, at: float) -> Peer:
     )
 
 
-def _forgotten(peer: Peer) -> Peer:
+def _without_native_data(peer: Peer) -> Peer:
     """Return the peer with all data from native beats cleared, except its highest incarnation."""
     return replace(
         peer.without_dialogue(),
         promise=RestartPromise(),
-        unended=frozenset(),
+        failed_to_stop=frozenset(),
         config_digest=b"",
         longest_timeout_s=0.0,
         slot=None,
-        ails=False,
+        node_degraded=False,
     )
 
 
-def _table(
-    turn: Turn, peer: Peer, legacy: Legacy, event: LegacyBeat
-) -> Tuple[Mapping[str, Entry], Mapping[str, float]]:
+def _build_table(
+    turn: Turn, peer: Peer, openha: OpenHaPeer, event: OpenHaBeatReceived
+) -> tuple[Mapping[str, Entry], Mapping[str, float]]:
     """Return the peer's table for the services configured here, and when each state last changed."""
-    table: Dict[str, Entry] = {}
-    changed_at: Dict[str, float] = {}
-    for name, said in event.states:
+    table: dict[str, Entry] = {}
+    changed_at: dict[str, float] = {}
+    for name, reported in event.states:
         if name not in turn.config.services:
             continue
-        before = peer.table.get(name)
-        state = _meant(said, before, legacy.changed_at.get(name, turn.now), turn.now)
-        same = before is not None and before.state is state
-        table[name] = before if before is not None and same else Entry(name, state, 0, 0)
+        previous = peer.table.get(name)
+        state = _interpret_state(reported, previous, openha.changed_at.get(name, turn.now), turn.now)
+        is_same = previous is not None and previous.state is state
+        table[name] = previous if previous is not None and is_same else Entry(name, state, 0, 0)
         # An offer that turns out to be a freeze is no change of state on the peer.
-        unmoved = same or (before is not None and before.state is said)
-        changed_at[name] = legacy.changed_at.get(name, turn.now) if unmoved else turn.now
-        if not same:
-            was = before.state.name if before is not None else State.UNKNOWN.name
-            facts = Facts(peer.node, before=was, after=state.name)
-            turn.journal(name, "peer state", f"{peer.node}: {was} -> {state.name}", facts=facts)
+        is_unchanged = is_same or (previous is not None and previous.state is reported)
+        changed_at[name] = openha.changed_at.get(name, turn.now) if is_unchanged else turn.now
+        if not is_same:
+            old_state = previous.state.name if previous is not None else State.UNKNOWN.name
+            facts = Facts(peer.node, before=old_state, after=state.name)
+            turn.journal(name, "peer state", f"{peer.node}: {old_state} -> {state.name}", facts=facts)
             turn.dirty.add(name)
     turn.dirty.update(set(peer.table) - set(table))
     return table, changed_at
 
 
-def _maintenance(peer: Peer, table: Mapping[str, Entry]) -> FrozenSet[str]:
+def _maintenance(peer: Peer, table: Mapping[str, Entry]) -> frozenset[str]:
     """Return the peer's FROZEN_START services, and those in maintenance that its table omits."""
     frozen = frozenset(name for name, entry in table.items() if entry.state is State.FROZEN_START)
     return frozen | (peer.maintenance - frozenset(table))
 
 
-def _meant(said: State, before: Optional[Entry], since: float, now: float) -> State:
+def _interpret_state(reported: State, previous: Optional[Entry], since: float, now: float) -> State:
     """Distinguish START_READY from FROZEN_START, for which the C program has one number."""
-    if said is not State.START_READY or before is None:
-        return said
-    if before.state in (State.STARTED, State.FROZEN_START):
+    if reported is not State.START_READY or previous is None:
+        return reported
+    if previous.state in (State.STARTED, State.FROZEN_START):
         return State.FROZEN_START
-    stands = before.state is State.START_READY and now - since >= FROZEN_AFTER_S
-    return State.FROZEN_START if stands else said
+    is_lasting = previous.state is State.START_READY and now - since >= FROZEN_AFTER_S
+    return State.FROZEN_START if is_lasting else reported
 
 
 def never_starts(peer: Peer, service: str) -> bool:
@@ -161,18 +161,18 @@ def never_starts(peer: Peer, service: str) -> bool:
     return peer.state_of(service) is State.FROZEN_STOP
 
 
-def settles(peer: Peer, instance: Instance, now: float) -> bool:
+def is_offer_mature(peer: Peer, instance: Instance, now: float) -> bool:
     """Tell whether our offer has been open long enough for a start against an OpenHA peer."""
-    at = settles_at(peer, instance)
+    at = offer_matures_at(peer, instance)
     return at is not None and at <= now < peer.trusted_until
 
 
-def settles_at(peer: Peer, instance: Instance) -> Optional[float]:
+def offer_matures_at(peer: Peer, instance: Instance) -> Optional[float]:
     """Return when our offer permits a start if the peer's state stays; None if it cannot."""
-    legacy, offer, theirs = peer.legacy, instance.next_start.offer, peer.state_of(instance.service)
-    if legacy is None or not legacy.speaks or offer is None or theirs not in PERMISSIVE:
+    openha, offer, peer_state = peer.openha, instance.next_start.offer, peer.state_of(instance.service)
+    if openha is None or not openha.is_active or offer is None or peer_state not in PERMISSIVE:
         return None
-    return max(offer.made_at, legacy.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)
+    return max(offer.made_at, openha.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)
 
 
 def _offer_s(peer: Peer) -> float:
@@ -180,21 +180,21 @@ def _offer_s(peer: Peer) -> float:
     # The peer reads its disks only once in a timeout, and does not report which of our links it hears. If we
     # hear it only on disks, we assume the same of the peer.
     up = [link for link in peer.links.values() if link.up]
-    slow = [link.timeout_s for link in up] if up and all(_is_disk(link.link_id) for link in up) else []
-    return OFFER_S + max(slow, default=0.0)
+    disk_times = [link.timeout_s for link in up] if up and all(_is_disk(link.link_id) for link in up) else []
+    return OFFER_S + max(disk_times, default=0.0)
 
 
 def _is_disk(link_id: str) -> bool:
     return link_id.partition(":")[0] in ("dio", "disk")
 
 
-def look_again(turn: Turn) -> None:
+def reevaluate_offers(turn: Turn) -> None:
     """Re-evaluate open offers if a peer runs the C program: such offers succeed by waiting."""
-    if any(peer.is_legacy for peer in turn.peers.values()):
+    if any(peer.is_openha for peer in turn.peers.values()):
         turn.dirty.update(turn.summary().offering)
 
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     for peer in state.peers.values():
-        if peer.is_legacy and peer.liveness is Liveness.ALIVE:
-            yield from (settles_at(peer, state.instances[name]) for name in summary_of(state).offering)
+        if peer.is_openha and peer.liveness is Liveness.ALIVE:
+            yield from (offer_matures_at(peer, state.instances[name]) for name in summary_of(state).offering)

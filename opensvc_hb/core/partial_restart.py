@@ -3,7 +3,7 @@
 The application may have died since the last check. So it is checked before the answer, and what is down is
 started. A service that is frozen while started, was only declared to run, or may have to end is only checked.
 
-An operator on another node learns the result, and what is still down (`Entry.unable`). If nothing could be
+An operator on another node learns the result, and what is still down (`Entry.problem`). If nothing could be
 started, the start has failed like any other, and another node tries.
 
 The same happens if a service was started from half a file, once the file is again as the last owner had it.
@@ -14,12 +14,12 @@ from __future__ import annotations
 from opensvc_hb.core import instance_health, next_start, retrying
 from opensvc_hb.core.events import ActionFinished, ResourceReport
 from opensvc_hb.core.instance import Instance, Purpose, RunningAction, obstacle
-from opensvc_hb.core.monitoring import RUNS_HERE, begin_by
-from opensvc_hb.core.negotiation import holding_rule
+from opensvc_hb.core.monitoring import RUNNING_RULE_IDS, begin_by
+from opensvc_hb.core.negotiation import matching_rule
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.startup import VERIFY_LIMIT_S
-from opensvc_hb.core.states import STARTS, UP, ActionVerb, Avail, ProbeStatus, State, Verb
-from opensvc_hb.core.summarise import what_ails
+from opensvc_hb.core.states import START_VERBS, UP, ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.summarise import failed_resources_text
 from opensvc_hb.core.takeover_candidates import refusal
 from opensvc_hb.core.turn import Turn, change_state
 from opensvc_hb.errors import ExitCode
@@ -30,9 +30,9 @@ def progress(turn: Turn, name: str) -> None:
     instance, file = turn.instances[name], turn.config.services[name].file
     if file and file == instance.next_start.awaited_file and instance.state is State.STARTED:
         instance = turn.put(next_start.request_retry(next_start.await_file(instance, "")))
-    is_free = instance.action is None and instance.verified and not turn.going
-    if instance.next_start.retry_requested and instance.state in UP and is_free:
-        turn.run(instance, ActionVerb.VERIFY, Purpose.MEND, instance.state, VERIFY_LIMIT_S)
+    is_idle = instance.action is None and instance.verified and not turn.is_stopping
+    if instance.next_start.retry_requested and instance.state in UP and is_idle:
+        turn.run(instance, ActionVerb.VERIFY, Purpose.REPAIR, instance.state, VERIFY_LIMIT_S)
 
 
 def file_changed(turn: Turn, instance: Instance, old_digest: str) -> None:
@@ -42,35 +42,35 @@ def file_changed(turn: Turn, instance: Instance, old_digest: str) -> None:
         turn.put(next_start.await_file(instance, old_digest))
 
 
-def ended(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     """After the probe, start the resources that are down; otherwise answer the waiting operators."""
     is_down = event.avail in (Avail.DOWN, Avail.MIXED)
     if is_down and action.verb is ActionVerb.VERIFY and _may_start(turn, instance):
         service = turn.config.services[instance.service]
         turn.journal(instance.service, "operator", "what is down of it is started", event.detail)
-        by = begin_by(turn, instance)
-        turn.run(instance, ActionVerb.START, Purpose.MEND, instance.state, service.start_limit_s, by)
+        deadline = begin_by(turn, instance)
+        turn.run(instance, ActionVerb.START, Purpose.REPAIR, instance.state, service.start_limit_s, deadline)
         return
     if event.avail is Avail.DOWN and action.verb is ActionVerb.START and instance.state is State.STARTED:
-        instance = retrying.failed(turn.seen(), instance, turn.now, event.exit_status)
+        instance = retrying.note_failure(turn.current(), instance, turn.now, event.exit_status)
         why = f"nothing of it was up, and it could not be started: {event.detail}"
         change_state(turn, instance, State.START_FAILED, why, kind="alarm")
         return
-    ailing = instance.health.failed_resources
+    failed = instance.health.failed_resources
     if is_down or event.avail is Avail.UNKNOWN:
-        ailing = (ResourceReport("", ProbeStatus.DOWN if is_down else ProbeStatus.UNKNOWN, event.detail),)
+        failed = (ResourceReport("", ProbeStatus.DOWN if is_down else ProbeStatus.UNKNOWN, event.detail),)
     elif event.avail is Avail.UP:
-        ailing = ()
-    staying = tuple(waiter for waiter in instance.waiting if waiter.verb not in {*STARTS, Verb.SWITCH})
-    waiting = [waiter for waiter in instance.waiting if waiter not in staying]
-    instance = instance_health.note_failed(instance, ailing, instance.health.all_up)
-    instance = turn.put(replace(next_start.request_retry(instance, False), waiting=staying))
+        failed = ()
+    remaining = tuple(waiter for waiter in instance.pending if waiter.verb not in {*START_VERBS, Verb.SWITCH})
+    waiting = [waiter for waiter in instance.pending if waiter not in remaining]
+    instance = instance_health.note_failed(instance, failed, instance.health.all_up)
+    instance = turn.put(replace(next_start.request_retry(instance, False), pending=remaining))
     turn.send()
-    ails = what_ails(instance)
+    problems = failed_resources_text(instance)
     for waiter in waiting:
-        is_done = not ails or waiter.verb is Verb.FREEZE_START  # the freeze succeeds whatever is down
+        is_done = not problems or waiter.verb is Verb.FREEZE_START  # the freeze succeeds whatever is down
         code = ExitCode.DONE if is_done and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
-        text = f"{waiter.meanwhile}{f'; but {ails}' if ails else ''}"
+        text = f"{waiter.note}{f'; but {problems}' if problems else ''}"
         turn.reply(waiter.command_id, code, f"{instance.service}: {text}")
 
 
@@ -79,4 +79,4 @@ def _may_start(turn: Turn, instance: Instance) -> bool:
     is_refused = obstacle(service, instance) or refusal(turn.state, instance.service)
     if instance.state is not State.STARTED or instance.health.force_started or is_refused:
         return False
-    return holding_rule(turn.seen(), instance, turn.now).id in RUNS_HERE
+    return matching_rule(turn.current(), instance, turn.now).id in RUNNING_RULE_IDS

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.instance import Freeze, Instance, PendingStop, Purpose
 from opensvc_hb.core.records import replace
@@ -37,13 +37,13 @@ def then_become(instance: Instance, state: Optional[State], freeze: Optional[Fre
     return replace(instance, pending_stop=replace(instance.pending_stop, final_state=state, freeze=freeze))
 
 
-def prepare(instance: Instance, purpose: Purpose) -> Tuple[Instance, State]:
+def prepare(instance: Instance, purpose: Purpose) -> tuple[Instance, State]:
     """Prepare a stop that no operator ordered; also return the state that follows a successful stop."""
     # An instance that was frozen while started stays frozen, as does one that an operator was just freezing.
     stop = instance.pending_stop
     is_freezing = stop.requested_state is State.FROZEN_STOP
     then = State.FROZEN_STOP if is_freezing or instance.state is State.FROZEN_START else State.STOPPED
-    final = stop.final_state if purpose is Purpose.HEAL else then
+    final = stop.final_state if purpose is Purpose.SPLIT_BRAIN else then
     freeze = stop.freeze if is_freezing else instance.freeze
     return then_become(cancel_for(instance, None), final, freeze), then
 

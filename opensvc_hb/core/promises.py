@@ -17,7 +17,7 @@ from opensvc_hb.core.records import replace
 from opensvc_hb.core.turn import Turn
 
 # If our slot was not written for this share of T, the promise will not reach it either.
-WRITES_SHARE = 0.3
+WRITE_WAIT_SHARE = 0.3
 
 
 def counted_from(now: float, within_s: float) -> RestartPromise:
@@ -40,13 +40,13 @@ def note_promise(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     return peer
 
 
-def found(turn: Turn, event: PromiseFound) -> None:
+def on_promise_found(turn: Turn, event: PromiseFound) -> None:
     """Honour a restart promise found in a silent peer's slot, unless a newer beat was read."""
     within_s = event.restarting_for_s
     for peer in list(turn.peers.values()):
-        read = (peer.incarnation, peer.sequence if peer.heard else peer.kept_sequence)
-        is_news = (event.incarnation, event.sequence) > read and peer.promise.within_s < within_s
-        if event.link_id not in peer.links or not is_news or peer.confirmed_dead:
+        last_read = (peer.incarnation, peer.sequence if peer.heard else peer.stored_sequence)
+        is_newer = (event.incarnation, event.sequence) > last_read and peer.promise.within_s < within_s
+        if event.link_id not in peer.links or not is_newer or peer.confirmed_dead:
             continue
         text = f"{peer.node} had stopped its daemon, and promised to be back"
         why = f"found in its slot: {within_s:g} s from now on. If that node is off"
@@ -59,9 +59,9 @@ def is_written(state: NodeState, sequence: int, now: float) -> bool:
     """Tell whether a restart need not wait for our slot: the promise is written, or the disk is failing."""
     if state.config.node not in state.config.lease_links:
         return True
-    written = state.written
-    if written is not None and written.sequence >= sequence:
+    write = state.last_write
+    if write is not None and write.sequence >= sequence:
         return True
-    return now >= (state.started_at if written is None else written.known_at) + (
-        WRITES_SHARE * state.config.longest_timeout_s
+    return now >= (state.started_at if write is None else write.verified_at) + (
+        WRITE_WAIT_SHARE * state.config.longest_timeout_s
     )

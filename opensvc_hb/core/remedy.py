@@ -15,7 +15,7 @@ from opensvc_hb.core.node_state import Peer
 from opensvc_hb.core.states import State
 from opensvc_hb.core.target import TargetState
 
-_TODAY: Mapping[State, str] = {
+_CURRENT: Mapping[State, str] = {
     State.UNKNOWN: "hbmgr status {0}",
     State.FROZEN_STOP: "hbmgr unfreeze {0}",
     State.START_FAILED: "hbmgr retry {0}",
@@ -34,14 +34,14 @@ _OPENHA: Mapping[State, str] = {
 }
 
 
-def retry_word(instance: Instance) -> str:
+def retry_verb(instance: Instance) -> str:
     """Return the command that retries a failed action; a held service needs `on`."""
-    is_held = instance.wish is not None and instance.wish.word is TargetState.HELD
+    is_held = instance.target is not None and instance.target.state is TargetState.HELD
     return "on" if is_held else "retry"
 
 
-def typed_there(peer: Peer, service: str) -> str:
+def command_for_peer(peer: Peer, service: str) -> str:
     """Return the command to type on a peer to clear its instance's state; "" if there is none."""
     entry = peer.table.get(service)
-    commands = _OPENHA if peer.is_legacy else _TODAY if peer.follows_wishes else _RELEASE_0_1
+    commands = _OPENHA if peer.is_openha else _CURRENT if peer.follows_targets else _RELEASE_0_1
     return "" if entry is None else commands.get(entry.state, "").format(service)

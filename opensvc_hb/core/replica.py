@@ -1,11 +1,11 @@
 """Which replica of a disk is up to date? Each node has one, and only one may be written to.
 
 If the copies lose their connection, writes stop until it is proven that nobody can start from the other copy
-(`proof`): its node has marked it as old, or runs nothing and cannot, because it is off, has left, or its
+(`write_proof`): its node has marked it as old, or runs nothing and cannot, because it is off, has left, or its
 lease was acquired. The lease of a silent node is claimed as for a takeover; without a lease the node is
 fenced.
 
-So a node that runs nothing must give its copy up (`_may_be_old`) when it hears that the service runs
+So a node that runs nothing must give its copy up (`_may_be_outdated`) when it hears that the service runs
 elsewhere, or if it did not hold its lease all the time since the copies were connected. A new daemon that
 finds them apart knows nothing of that time.
 
@@ -16,20 +16,20 @@ things are since.
 from __future__ import annotations
 
 import enum
-from typing import Iterator, Mapping, Optional, Tuple
+from typing import Iterator, Mapping, Optional
 
 from opensvc_hb.core import claim, lease
-from opensvc_hb.core.events import ReplicaTold
+from opensvc_hb.core.events import ReplicaReported
 from opensvc_hb.core.instance import Instance, Replica
 from opensvc_hb.core.messages import COPY_IS_OLD
-from opensvc_hb.core.node_state import GIVEN_UP, Liveness, NodeState, Peer
-from opensvc_hb.core.owners import listed, rivals
+from opensvc_hb.core.node_state import OVERDUE, Liveness, NodeState, Peer
+from opensvc_hb.core.owners import listed_peers, rivals
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.situation import ProofState
 from opensvc_hb.core.states import PERMISSIVE, RUNNING, State
 from opensvc_hb.core.turn import Turn
 
-_NOT_WANTED = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
+_STOPPED_STATES = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
 
 
 class Proof(enum.Enum):
@@ -54,124 +54,124 @@ Source: drbd.conf(5), fence-peer; DRBD, drivers/block/drbd/drbd_nl.c, conn_try_o
 """
 
 
-def note_copies(turn: Turn, event: ReplicaTold) -> None:
+def on_replica_report(turn: Turn, event: ReplicaReported) -> None:
     instance = turn.instances.get(event.service)
     if instance is None or event.service not in turn.config.replicated:
         return
-    before = instance.replica
-    was_cut = before is not None and before.told.is_cut and before.told.connected_at == event.connected_at
-    if before is not None and was_cut and event.is_cut:
-        replica = replace(before, told=event, is_given_up=False)
+    old = instance.replica
+    was_apart = old is not None and old.report.is_cut and old.report.connected_at == event.connected_at
+    if old is not None and was_apart and event.is_cut:
+        replica = replace(old, report=event, must_outdate=False)
     else:
         replica = Replica(event, turn.now, turn.next_sequence)
-    lacked = "" if before is None else before.told.lacks
-    if event.lacks and before is not None:
-        replica = replace(replica, since=before.since if lacked else event.wall)
-    if event.lacks != lacked:
+    old_problem = "" if old is None else old.report.lacks
+    if event.lacks and old is not None:
+        replica = replace(replica, problem_since=old.problem_since if old_problem else event.wall)
+    if event.lacks != old_problem:
         text = "its copy of the data here is whole again" if not event.lacks else "its copy here is not fit"
         turn.journal(event.service, "replica", text, event.lacks)
-    if event.is_cut and not was_cut:
+    if event.is_cut and not was_apart:
         turn.journal(event.service, "replica", "the copies of its data are not connected")
     turn.put(replace(instance, replica=replica))
     turn.send()
 
 
-def holders(state: NodeState, instance: Instance) -> Tuple[Peer, ...]:
+def copy_peers(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
     """Return the peers that may write to the other replica: the listed ones, else all possible owners."""
     # The file may name only this node because the other one is retired: its disk still has two copies.
-    return listed(state, instance.service) or rivals(state, instance)
+    return listed_peers(state, instance.service) or rivals(state, instance)
 
 
-def looks_back(turn: Turn) -> None:
+def note_lease_gap(turn: Turn) -> None:
     """Note a gap in the lease; called before queued events can renew it."""
-    if turn.state.held_from is not None and not lease.holds(turn.state, turn.now):
-        turn.update(held_from=None)
+    if turn.state.lease_since is not None and not lease.is_valid(turn.state, turn.now):
+        turn.update(lease_since=None)
 
 
 def progress(turn: Turn) -> None:
     """Give up replicas that may be outdated; seek a proof for services that run on a disconnected one."""
     if not turn.config.replicated:
         return
-    if turn.state.held_from is None and lease.holds(turn.seen(), turn.now):
-        turn.update(held_from=turn.now)
+    if turn.state.lease_since is None and lease.is_valid(turn.current(), turn.now):
+        turn.update(lease_since=turn.now)
     for name in turn.config.replicated:
         instance = turn.instances.get(name)
         replica = None if instance is None else instance.replica
-        if instance is None or replica is None or not (replica.told.is_cut or replica.told.is_behind):
+        if instance is None or replica is None or not (replica.report.is_cut or replica.report.is_behind):
             continue
         if instance.state in RUNNING:
-            if replica.told.is_cut:
-                _ask_for_proof(turn, instance, replica)
-        elif not replica.is_given_up and _may_be_old(turn.seen(), instance, replica):
-            turn.put(replace(instance, replica=replace(replica, is_given_up=True)))
+            if replica.report.is_cut:
+                _request_proof(turn, instance, replica)
+        elif not replica.must_outdate and _may_be_outdated(turn.current(), instance, replica):
+            turn.put(replace(instance, replica=replace(replica, must_outdate=True)))
             turn.send()
 
 
-def _may_be_old(state: NodeState, instance: Instance, replica: Replica) -> bool:
+def _may_be_outdated(state: NodeState, instance: Instance, replica: Replica) -> bool:
     """Tell whether the other node writes, or may soon write, while this replica is disconnected."""
-    if any(_runs_there(peer, instance, replica) for peer in holders(state, instance)):
+    if any(_runs_on_peer(peer, instance, replica) for peer in copy_peers(state, instance)):
         return True
-    if not replica.told.is_cut:
+    if not replica.report.is_cut:
         return False  # DRBD has recorded that the other replica is older, and nothing contradicts it
-    connected_at = replica.told.connected_at
+    connected_at = replica.report.connected_at
     if connected_at is None:
         return True
-    return lease.is_leased(state) and (state.held_from is None or connected_at < state.held_from)
+    return lease.uses_lease(state) and (state.lease_since is None or connected_at < state.lease_since)
 
 
-def _has_said(peer: Peer, replica: Replica) -> bool:
+def _has_fresh_table(peer: Peer, replica: Replica) -> bool:
     """Tell whether a live peer has sent its table since the replicas were disconnected."""
-    return peer.liveness is Liveness.ALIVE and peer.table_current and peer.ack.sequence >= replica.cut_from
+    return peer.liveness is Liveness.ALIVE and peer.table_current and peer.ack.sequence >= replica.cut_seq
 
 
-def _runs_there(peer: Peer, instance: Instance, replica: Replica) -> bool:
-    return _has_said(peer, replica) and peer.state_of(instance.service) in RUNNING
+def _runs_on_peer(peer: Peer, instance: Instance, replica: Replica) -> bool:
+    return _has_fresh_table(peer, replica) and peer.state_of(instance.service) in RUNNING
 
 
-def _ask_for_proof(turn: Turn, instance: Instance, replica: Replica) -> None:
+def _request_proof(turn: Turn, instance: Instance, replica: Replica) -> None:
     """Claim the lease of each silent replica holder, because writes here wait for that proof."""
-    if not lease.is_leased(turn.state):
+    if not lease.uses_lease(turn.state):
         return
-    for peer in holders(turn.seen(), instance):
-        if peer.liveness not in GIVEN_UP or peer.confirmed_dead:
+    for peer in copy_peers(turn.current(), instance):
+        if peer.liveness not in OVERDUE or peer.confirmed_dead:
             continue
-        answer = claim.guard_answer(turn.state, peer, turn.now)
-        if answer is ProofState.WANTED or (answer is ProofState.PASSED and not _is_had(peer, replica)):
-            claim.begin(turn, peer.node, replica.cut_at)
+        verdict = claim.proof_state(turn.state, peer, turn.now)
+        if verdict is ProofState.WANTED or (verdict is ProofState.PASSED and not _is_fresh(peer, replica)):
+            claim.begin(turn, peer.node, replica.disconnected_at)
 
 
-def _is_had(peer: Peer, replica: Replica) -> bool:
+def _is_fresh(peer: Peer, replica: Replica) -> bool:
     """Tell whether the peer's slot was last read after the replicas were disconnected."""
-    return peer.slot is not None and peer.slot.read_at > replica.cut_at
+    return peer.slot is not None and peer.slot.read_at > replica.disconnected_at
 
 
-def proof(state: NodeState, name: str, now: float) -> Proof:
+def write_proof(state: NodeState, name: str, now: float) -> Proof:
     """Return whether, and why, a service here may write while the other replica is disconnected."""
     instance = state.instances[name]
-    replica, peers = instance.replica, holders(state, instance)
-    if instance.state in _NOT_WANTED:
+    replica, peers = instance.replica, copy_peers(state, instance)
+    if instance.state in _STOPPED_STATES:
         runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
         return Proof.RUNS_THERE if runs else Proof.NOT_WANTED
-    if replica is None or not replica.told.is_cut or instance.state not in RUNNING:
+    if replica is None or not replica.report.is_cut or instance.state not in RUNNING:
         return Proof.NONE
-    if instance.state is State.STARTING and _may_be_old(state, instance, replica):
+    if instance.state is State.STARTING and _may_be_outdated(state, instance, replica):
         return Proof.NOT_WANTED  # the disconnection was noticed too late for this start
-    found = {_proof_of(state, peer, instance, replica, now) for peer in peers} or {Proof.GONE}
-    return Proof.NONE if Proof.NONE in found else max(found, key=lambda each: each is Proof.GONE)
+    proofs = {_proof_of(state, peer, instance, replica, now) for peer in peers} or {Proof.GONE}
+    return Proof.NONE if Proof.NONE in proofs else max(proofs, key=lambda p: p is Proof.GONE)
 
 
 def _proof_of(state: NodeState, peer: Peer, instance: Instance, replica: Replica, now: float) -> Proof:
     if peer.confirmed_dead or peer.liveness is Liveness.LEFT:
         return Proof.GONE
     entry = peer.table.get(instance.service)
-    if _has_said(peer, replica) and entry is not None and entry.file == COPY_IS_OLD:
+    if _has_fresh_table(peer, replica) and entry is not None and entry.file_digest == COPY_IS_OLD:
         return Proof.OLD_THERE
-    if peer.liveness in GIVEN_UP and claim.guard_answer(state, peer, now) is ProofState.PASSED:
-        return Proof.GONE if _is_had(peer, replica) else Proof.NONE
+    if peer.liveness in OVERDUE and claim.proof_state(state, peer, now) is ProofState.PASSED:
+        return Proof.GONE if _is_fresh(peer, replica) else Proof.NONE
     return Proof.NONE
 
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     replicas = (state.instances[name].replica for name in state.config.replicated if name in state.instances)
-    if lease.is_leased(state) and any(each is not None and each.told.is_cut for each in replicas):
+    if lease.uses_lease(state) and any(item is not None and item.report.is_cut for item in replicas):
         yield state.lease.until

@@ -20,7 +20,7 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core import disk_loss, lease
-from opensvc_hb.core.events import DisksGivenBack, DisksTaken
+from opensvc_hb.core.events import DisksReleased, DisksTaken
 from opensvc_hb.core.instance import Freeze, Instance
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.owners import rivals
@@ -29,127 +29,127 @@ from opensvc_hb.core.situation import LeaseLoss, ReservationState
 from opensvc_hb.core.states import HAS_DISKS, RUNNING, State
 from opensvc_hb.core.turn import Turn
 
-WATCH = "watch of its disks"  # `Freeze.who` of a service that stopped because its disks were taken
+BY_WATCH = "watch of its disks"  # `Freeze.who` of a service that stopped because its disks were taken
 # `Freeze.who` of a service whose disks a foreign host keeps taking; an operator unfreezes it.
-STRANGER = "a stranger takes its disks"
-STRANGER_MAX = 3  # after so many recent preemptions by a foreign host, the disks are not taken back
+BY_FOREIGN = "a stranger takes its disks"
+PREEMPT_MAX = 3  # after so many recent preemptions by a foreign host, the disks are not taken back
 MAY_BE_TAKEN = "another node may have taken its disks before it had ended here"
 
 
-def note_taken(turn: Turn, event: DisksTaken) -> None:
+def on_disks_taken(turn: Turn, event: DisksTaken) -> None:
     """Record that a service's disks were preempted; ignore the event if the service was started since."""
     instance = turn.instances.get(event.service)
     if instance is None or not instance.verified or instance.epoch != event.epoch:
         return
     if instance.state in HAS_DISKS and instance.disk_loss.freeze is None:
-        turn.journal(event.service, "alarm", event.what, f"told by the {WATCH}")
-        is_foreign = _is_stranger(replace(turn.state, peers=turn.peers), instance, turn.now)
-        turn.put(disk_loss.note_taken(instance, Freeze(WATCH, event.what, ""), is_foreign, turn.now))
+        turn.journal(event.service, "alarm", event.detail, f"told by the {BY_WATCH}")
+        is_foreign = _is_foreign_host(replace(turn.state, peers=turn.peers), instance, turn.now)
+        turn.put(disk_loss.note_taken(instance, Freeze(BY_WATCH, event.detail, ""), is_foreign, turn.now))
 
 
-def _is_stranger(state: NodeState, instance: Instance, now: float) -> bool:
+def _is_foreign_host(state: NodeState, instance: Instance, now: float) -> bool:
     """Tell whether a host outside the cluster has taken the disks."""
-    others = rivals(state, instance)
-    is_leased = lease.is_leased(state) and lease.holds(state, now)
-    is_idle = not any(peer.state_of(instance.service) in RUNNING for peer in others)
-    return is_idle and (is_leased or all(_took_nothing(peer, now) for peer in others))
+    owners = rivals(state, instance)
+    is_leased = lease.uses_lease(state) and lease.is_valid(state, now)
+    is_idle = not any(peer.state_of(instance.service) in RUNNING for peer in owners)
+    return is_idle and (is_leased or all(_took_nothing(peer, now) for peer in owners))
 
 
-def given_back(turn: Turn, event: DisksGivenBack) -> None:
+def on_disks_released(turn: Turn, event: DisksReleased) -> None:
     instance = turn.instances.get(event.service)
     if instance is None or not instance.verified or instance.epoch != event.epoch:
         return
-    if is_lost(instance) and not instance.disk_loss.released:
+    if lost_disks(instance) and not instance.disk_loss.released:
         turn.put(disk_loss.note_released(instance))
 
 
-def owner_is_dead(turn: Turn, node: str) -> None:
+def on_owner_dead(turn: Turn, node: str) -> None:
     """Record that a node is confirmed dead, so that the disks it took count as released."""
     # If other nodes are silent as well, one of them may have taken the disks.
     for instance in list(turn.instances.values()):
         freeze = instance.freeze
-        if freeze is None or not (is_lost(instance) or freeze.taken):
+        if freeze is None or not (lost_disks(instance) or freeze.disks_lost):
             continue
-        known = disk_loss.note_dead(instance, node)
-        if freeze.taken and all(is_dead(known, peer) for peer in rivals(turn.seen(), known)):
-            known = replace(known, freeze=replace(freeze, taken=""))
+        updated = disk_loss.note_dead(instance, node)
+        if freeze.disks_lost and all(has_died(updated, peer) for peer in rivals(turn.current(), updated)):
+            updated = replace(updated, freeze=replace(freeze, disks_lost=""))
             turn.persist()
-        turn.put(known)
+        turn.put(updated)
 
 
-def freeze_over(freeze: Freeze, away: Optional[Freeze]) -> Freeze:
-    """Return `freeze`, carrying over from `away` why the service must not use its disks."""
-    if away is None:
+def merge_freezes(freeze: Freeze, loss: Optional[Freeze]) -> Freeze:
+    """Return `freeze`, carrying over from `loss` why the service must not use its disks."""
+    if loss is None:
         return freeze
-    return replace(freeze, taken=away.reason if away.who == WATCH else away.taken)
+    return replace(freeze, disks_lost=loss.reason if loss.who == BY_WATCH else loss.disks_lost)
 
 
-def stays_away(turn: Turn, instance: Instance) -> bool:
+def keep_frozen(turn: Turn, instance: Instance) -> bool:
     """If another node may have a frozen service's disks, keep it frozen for that reason and return True."""
     freeze = instance.freeze
-    if freeze is None or not freeze.taken or instance.state is not State.FROZEN_STOP:
+    if freeze is None or not freeze.disks_lost or instance.state is not State.FROZEN_STOP:
         return False
-    turn.put(replace(instance, freeze=Freeze(WATCH, freeze.taken, "")))
+    turn.put(replace(instance, freeze=Freeze(BY_WATCH, freeze.disks_lost, "")))
     turn.persist()
     return True
 
 
-def is_lost(instance: Instance) -> bool:
+def lost_disks(instance: Instance) -> bool:
     """Tell whether a service is frozen here because another node may have its disks."""
     freeze = instance.freeze
-    return instance.state is State.FROZEN_STOP and freeze is not None and freeze.who == WATCH
+    return instance.state is State.FROZEN_STOP and freeze is not None and freeze.who == BY_WATCH
 
 
 def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> ReservationState:
     """Return whether this peer may still have the disks that a service lost on this node."""
     # The peer has the disks if it was silent when we lost them and is heard now. A peer that was heard all
     # the time has taken them back since: if it loses them too, both sides would restart the service for ever.
-    if not is_lost(instance):
+    if not lost_disks(instance):
         return ReservationState.NO
-    others = (other for other in rivals(state, instance) if other.node != peer.node)
-    has_another = any(
+    owners = (other for other in rivals(state, instance) if other.node != peer.node)
+    other_has_disks = any(
         other.liveness is Liveness.ALIVE
-        and other.heard_from_at > instance.since
+        and other.heard_since > instance.since
         and other.state_of(instance.service) in HAS_DISKS
-        for other in others
+        for other in owners
     )
-    is_free = instance.disk_loss.released or is_dead(instance, peer) or has_another
-    return ReservationState.GIVEN_BACK if is_free else ReservationState.TAKEN
+    is_free = instance.disk_loss.released or has_died(instance, peer) or other_has_disks
+    return ReservationState.RELEASED if is_free else ReservationState.TAKEN
 
 
-def is_dead(instance: Instance, peer: Peer) -> bool:
+def has_died(instance: Instance, peer: Peer) -> bool:
     """Tell whether a node was confirmed dead after it took the disks."""
     return peer.confirmed_dead and peer.node in instance.disk_loss.dead_nodes
 
 
-def may_be_elsewhere(state: NodeState, instance: Instance) -> bool:
+def peer_may_hold(state: NodeState, instance: Instance) -> bool:
     """Tell whether a service lost its disks here, and a peer may still have them."""
     taken = ReservationState.TAKEN
     return any(reservation_state(state, instance, peer) is taken for peer in rivals(state, instance))
 
 
-def keeps_away(state: NodeState, instance: Instance, now: float, had_leave: bool = True) -> Optional[Freeze]:
+def loss_freeze(state: NodeState, instance: Instance, now: float, permitted: bool = True) -> Optional[Freeze]:
     """Return the freeze for a just stopped service whose disks another host may have; else None."""
     # If the service had lost its permit to run, a peer that is heard may have taken it over.
-    if instance.disk_loss.freeze is not None and len(instance.disk_loss.foreign_preemptions) >= STRANGER_MAX:
-        return Freeze(STRANGER, f"taken {STRANGER_MAX} times: {instance.disk_loss.freeze.reason}", "")
-    others = rivals(state, instance)
-    is_asked = lease.is_leased(state) and not any(peer.confirmed_dead for peer in others)
-    if is_asked or not others:
+    if instance.disk_loss.freeze is not None and len(instance.disk_loss.foreign_preemptions) >= PREEMPT_MAX:
+        return Freeze(BY_FOREIGN, f"taken {PREEMPT_MAX} times: {instance.disk_loss.freeze.reason}", "")
+    owners = rivals(state, instance)
+    is_protected = lease.uses_lease(state) and not any(peer.confirmed_dead for peer in owners)
+    if is_protected or not owners:
         return None
     reserves = state.config.services[instance.service].reserves
-    may_be_taken = reserves and not (had_leave and all(_took_nothing(peer, now) for peer in others))
-    return instance.disk_loss.freeze or (Freeze(WATCH, MAY_BE_TAKEN, "") if may_be_taken else None)
+    may_be_taken = reserves and not (permitted and all(_took_nothing(peer, now) for peer in owners))
+    return instance.disk_loss.freeze or (Freeze(BY_WATCH, MAY_BE_TAKEN, "") if may_be_taken else None)
 
 
 def _took_nothing(peer: Peer, now: float) -> bool:
     """Tell whether a peer certainly has not taken over services from this node."""
-    if peer.is_legacy:
+    if peer.is_openha:
         return peer.liveness is Liveness.ALIVE
     return peer.confirmed_dead or now < peer.trusted_until
 
 
-def lapse(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
+def lease_loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
     """Return why an instance has lost its permission to run: by the lease, or by losing its disks."""
-    found = lease.lapse(state, instance, now)
-    return LeaseLoss.DISKS_TAKEN if found is LeaseLoss.NONE and instance.disk_loss.freeze else found
+    loss = lease.loss(state, instance, now)
+    return LeaseLoss.DISKS_TAKEN if loss is LeaseLoss.NONE and instance.disk_loss.freeze else loss

@@ -11,36 +11,36 @@ from __future__ import annotations
 
 from dataclasses import fields
 from functools import cache
-from typing import Sequence, Tuple
+from typing import Sequence
 
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.rows import heard, obstacles, running, silent, wishes
 from opensvc_hb.core.rows.words import HEARD
-from opensvc_hb.core.situation import Rule, Situation, When
+from opensvc_hb.core.situation import Condition, Rule, Situation
 from opensvc_hb.core.states import State
 
 CLAIM_REFUSED, NOT_FENCED = silent.CLAIM_REFUSED, silent.NOT_FENCED
 
-_Conditions = Tuple[Tuple[str, Tuple[object, ...]], ...]
+_Conditions = tuple[tuple[str, tuple[object, ...]], ...]
 
-RULES: Tuple[Rule, ...] = (
+RULES: tuple[Rule, ...] = (
     # The service runs here, and must stop.
-    *running.NO_LEAVE,
-    *wishes.TO_BE_OFF,
-    *running.TWICE,
+    *running.PERMISSION_LOST,
+    *wishes.TARGET_OFF,
+    *running.SPLIT_BRAIN,
     # The service follows its target, or keeps a state that only an action or an operator ends.
-    *wishes.TO_BE,
-    *running.AWAY,
-    *running.AS_IT_IS,
+    *wishes.OTHER_TARGETS,
+    *running.DISKS_LOST,
+    *running.SETTLED_STATES,
     # The service is stopped here, and no start is allowed.
-    *obstacles.GOING,
-    *obstacles.NOT_ALONE,
-    *obstacles.NOT_ENDED,
-    *obstacles.NO_FILE,
+    *obstacles.DAEMON_STOPPING,
+    *obstacles.DUPLICATE_NAME,
+    *obstacles.LEASE_EXPIRED,
+    *obstacles.CANNOT_START_HERE,
     # May the service start here?
     *heard.PEER_HEARD,
     *silent.PEER_SILENT,
-    *heard.OFFERED,
+    *heard.OFFER_PENDING,
 )
 
 
@@ -48,7 +48,7 @@ def decide(situation: Situation) -> Rule:
     """Return the first row that matches; every situation has one."""
     # Source: OpenHA's decision table (start from STOPPED or UNKNOWN against STOPPED, FROZEN_STOP and
     # UNKNOWN, the same for both roles), refined as the sentences say.
-    for conditions, rule in _rows_about(situation.own, situation.liveness):
+    for conditions, rule in _rows_for(situation.own, situation.liveness):
         for name, wanted in conditions:
             if getattr(situation, name) not in wanted:
                 break
@@ -58,7 +58,7 @@ def decide(situation: Situation) -> Rule:
 
 
 @cache
-def _rows_about(own: State, liveness: Liveness) -> Tuple[Tuple[_Conditions, Rule], ...]:
+def _rows_for(own: State, liveness: Liveness) -> tuple[tuple[_Conditions, Rule], ...]:
     """Return the rows that match this state and liveness, in order, each with its other conditions."""
     # Few rows with few conditions are left: a node that takes over asks the table about all services at
     # once.
@@ -72,10 +72,10 @@ def _rows_about(own: State, liveness: Liveness) -> Tuple[Tuple[_Conditions, Rule
 
 def _conditions(rule: Rule) -> _Conditions:
     """Return a row's conditions other than `own` and `liveness`, as field names with matching values."""
-    asked = ((field.name, getattr(rule.when, field.name)) for field in fields(When))
+    values = ((field.name, getattr(rule.when, field.name)) for field in fields(Condition))
     return tuple(
         (name, tuple(wanted) if isinstance(wanted, frozenset) else (wanted,))
-        for name, wanted in asked
+        for name, wanted in values
         if wanted is not None and name not in ("own", "liveness")
     )
 

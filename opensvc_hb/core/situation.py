@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import FrozenSet, Optional
+from typing import Optional
 
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import Role, State
@@ -45,8 +45,8 @@ class LeaseLoss(enum.Enum):
 
     NONE = "-"
     LEASE = "lease"  # no beat was acknowledged, and no slot written, in time
-    HAD = "had"  # a peer has acquired our lease, and runs our services
-    STOOD_STILL = "was stalled"  # there is no lease, but this daemon sent nothing for too long
+    TAKEN_OVER = "had"  # a peer has acquired our lease, and runs our services
+    STALLED = "was stalled"  # there is no lease, but this daemon sent nothing for too long
     DISKS_TAKEN = "disks taken"  # the lease is valid, but another node has reserved the disks
 
 
@@ -55,15 +55,15 @@ class ReservationState(enum.Enum):
 
     NO = "-"
     TAKEN = "taken"  # the other node has the disks, as far as is known
-    GIVEN_BACK = "given back"  # no node has the disks
+    RELEASED = "given back"  # no node has the disks
 
 
-class Ails(enum.Enum):
+class ResourceHealth(enum.Enum):
     """The condition of a running service's unmonitored resources."""
 
-    NOTHING = "-"
+    FINE = "-"
     DOWN = "down"
-    UNTOLD = "cannot tell"  # the status of a resource is unknown
+    UNKNOWN = "cannot tell"  # the status of a resource is unknown
     MOVED = "moved"  # something is down here, and all is up on the peer, which reports the service stopped
 
 
@@ -75,14 +75,14 @@ class Retry(enum.Enum):
     DUE = "due"  # now: the table would start the service if it were stopped
     # The retry is due, but the service runs on a peer, where a resource is down: this node may have to take
     # it.
-    AILS_THERE = "ails there"
+    DEGRADED_ON_PEER = "ails there"
 
 
 class DuplicateNode(enum.Enum):
     """Does another machine use this node's name?"""
 
     NONE = "-"
-    LOOKED_FOR = "looked for"  # this node has booted, and has not listened for long enough
+    CHECKING = "looked for"  # this node has booted, and has not listened for long enough
     FOUND = "found"
 
 
@@ -92,7 +92,7 @@ class ProofState(enum.Enum):
     NONE = "none"  # no proof is needed, or the peer is confirmed dead
     EARLY = "early"  # the peer may still hold its lease
     WANTED = "wanted"  # the lease is to be claimed now
-    ASKED = "asked"
+    PENDING = "asked"
     PASSED = "passed"
     REFUSED = "refused"  # the lease cannot be acquired now; the claim is retried
     FENCE = "fence"  # the lease is settled: have the peer powered off now
@@ -109,72 +109,72 @@ class Situation:
     liveness: Liveness
     peer: State  # the state that the peer announced last; UNKNOWN when it announced none
     settled: bool = False  # the peer acknowledged our offer recently, in a beat whose table we hold
-    order: Precedence = Precedence.NONE  # this node's rank in a split brain
+    precedence: Precedence = Precedence.NONE  # this node's rank in a split brain
     # the peer last reported the service as frozen while started, or left without stopping it
     maintenance: bool = False
-    ask: bool = False  # `takeover = ask`, and no operator has consented yet
-    handing: bool = False  # the service was switched to the peer, which has not started it yet
-    going: bool = False  # this daemon is stopping or its node is leaving: it starts nothing
+    manual: bool = False  # `takeover = ask`, and no operator has consented yet
+    switching_over: bool = False  # the service was switched to the peer, which has not started it yet
+    stopping: bool = False  # this daemon is stopping or its node is leaving: it starts nothing
     # why the instance has lost its permit to run; NONE if it has not, or needs none
-    lapse: LeaseLoss = LeaseLoss.NONE
-    broken: bool = False  # our lease has expired, and its services have not all stopped
-    guard: ProofState = ProofState.NONE  # what must succeed before a start against this peer if it is silent
+    lease_loss: LeaseLoss = LeaseLoss.NONE
+    lease_expired: bool = False  # our lease has expired, and its services have not all stopped
+    proof: ProofState = ProofState.NONE  # what must succeed before a start against this peer if it is silent
     # the peer runs the C program, and kept the service stopped for the whole time of our offer
-    aged: bool = False
-    ails: Ails = Ails.NOTHING  # of the unmonitored resources here
-    whole: bool = False  # the last probe found all resources up here
-    wish: Optional[TargetState] = None  # the service's target; None if no operator has set one
-    bound: bool = False  # frozen by its target or as a new service, not by an operator
+    offer_matured: bool = False
+    app_health: ResourceHealth = ResourceHealth.FINE  # of the unmonitored resources here
+    all_up: bool = False  # the last probe found all resources up here
+    target: Optional[TargetState] = None  # the service's target; None if no operator has set one
+    by_target: bool = False  # frozen by its target or as a new service, not by an operator
     leased: bool = True  # the lease would let a FROZEN_START instance run as an ordinary one
-    again: bool = False  # a target was given after the start or stop had failed
+    retry_requested: bool = False  # a target was given after the start or stop had failed
     # the node has booted since the service ran here, and no action has touched the service since
     booted: bool = False
     released: bool = False  # no resource is active on the peer, even after a failure there
-    lost: ReservationState = ReservationState.NO  # who has the disks that were lost here
+    disks: ReservationState = ReservationState.NO  # who has the disks that were lost here
     # the service cannot start here: its file is gone or invalid, or conflicts with another service's
     obstructed: bool = False
     # the state of the check for another machine with this node's name
-    namesake: DuplicateNode = DuplicateNode.NONE
+    duplicate: DuplicateNode = DuplicateNode.NONE
     refused: bool = False  # the service is frozen or disabled in this node's agent
     retry: Retry = Retry.NEVER  # when a start that failed here is tried again by itself
-    later: bool = False  # this node could start, but the peer has precedence
+    peer_first: bool = False  # this node could start, but the peer has precedence
     # the peer had another configuration, and may not know that this node may run the service too
-    estranged: bool = False
+    config_mismatch: bool = False
 
 
 @dataclass(frozen=True)
-class When:
+class Condition:
     """The situations that a row is about. A field that is None matches anything."""
 
-    own: Optional[FrozenSet[State]] = None
-    liveness: Optional[FrozenSet[Liveness]] = None
-    peer: Optional[FrozenSet[State]] = None
+    own: Optional[frozenset[State]] = None
+    liveness: Optional[frozenset[Liveness]] = None
+    peer: Optional[frozenset[State]] = None
     role: Optional[Role] = None
     settled: Optional[bool] = None
-    aged: Optional[bool] = None
-    order: Optional[Precedence] = None
+    offer_matured: Optional[bool] = None
+    precedence: Optional[Precedence] = None
     maintenance: Optional[bool] = None
-    ask: Optional[bool] = None
-    handing: Optional[bool] = None
-    going: Optional[bool] = None
+    manual: Optional[bool] = None
+    switching_over: Optional[bool] = None
+    stopping: Optional[bool] = None
     obstructed: Optional[bool] = None
-    lapse: Optional[LeaseLoss] = None
-    broken: Optional[bool] = None
-    guard: Optional[ProofState] = None
-    ails: Optional[Ails] = None
-    whole: Optional[bool] = None
-    wish: Optional[FrozenSet[TargetState]] = None
-    bound: Optional[bool] = None
+    lease_loss: Optional[LeaseLoss] = None
+    lease_expired: Optional[bool] = None
+    proof: Optional[ProofState] = None
+    app_health: Optional[ResourceHealth] = None
+    all_up: Optional[bool] = None
+    target: Optional[frozenset[TargetState]] = None
+    by_target: Optional[bool] = None
     leased: Optional[bool] = None
-    again: Optional[bool] = None
+    retry_requested: Optional[bool] = None
     booted: Optional[bool] = None
     released: Optional[bool] = None
-    lost: Optional[ReservationState] = None
-    namesake: Optional[DuplicateNode] = None
+    disks: Optional[ReservationState] = None
+    duplicate: Optional[DuplicateNode] = None
     refused: Optional[bool] = None
     retry: Optional[Retry] = None
-    later: Optional[bool] = None
-    estranged: Optional[bool] = None
+    peer_first: Optional[bool] = None
+    config_mismatch: Optional[bool] = None
 
 
 @dataclass(frozen=True)
@@ -184,5 +184,5 @@ class Rule:
     id: str  # stable name, shown in the journal and in `hbmgr status`
     verdict: Verdict
     sentence: str  # the reason, as shown to operators
-    when: When
+    when: Condition
     alarm: bool = False  # whether the row raises an alarm

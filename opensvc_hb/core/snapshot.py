@@ -5,11 +5,11 @@ Called by `turn` as a turn closes: at most one beat, and one record that is stor
 
 from __future__ import annotations
 
-from typing import Optional, Tuple
+from typing import Optional
 
-from opensvc_hb.core.messages import Beat, Hearing, LinkHeard, link_tag
+from opensvc_hb.core.messages import Ack, Beat, LinkAck, link_tag
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, Sent
-from opensvc_hb.core.silence_times import claimable_at, is_lease_unseen
+from opensvc_hb.core.silence_times import claimable_at, may_hold_lease
 from opensvc_hb.core.stored_state import Stored, StoredPeer
 from opensvc_hb.core.summarise import summary_of
 
@@ -20,16 +20,16 @@ def make_beat(state: NodeState) -> Beat:
     """Return our newest beat: one snapshot of states and acknowledgements."""
     summary = summary_of(state)
     table = summary.table
-    hearings = tuple(
-        Hearing(
+    acks = tuple(
+        Ack(
             node=peer.node,
             incarnation=peer.incarnation,
             # A peer that lost its store must learn that its numbers are old, or its beats stay ignored.
-            sequence=peer.kept_sequence if peer.repeats else peer.settled_sequence,
+            sequence=peer.stored_sequence if peer.is_replaying else peer.settled_sequence,
             table_digest=peer.table_digest,
-            links=_heard_on(state, peer),
-            taken=peer.taken is not None and peer.taken.is_said,
-            unseen=peer.liveness is Liveness.UNKNOWN and is_lease_unseen(state, peer),
+            links=_link_acks(state, peer),
+            lease_acquired=peer.acquired is not None and peer.acquired.announced,
+            slot_unreadable=peer.liveness is Liveness.UNKNOWN and may_hold_lease(state, peer),
         )
         for peer in state.peers.values()
     )
@@ -40,47 +40,48 @@ def make_beat(state: NodeState) -> Beat:
         sequence=state.sequence,
         table_digest=summary.digest,
         table=table,
-        hearings=hearings,
+        acks=acks,
         config_digest=state.config.digest,
         longest_timeout_s=state.config.longest_timeout_s,
         restarting_for_s=restarting,
         left=state.phase is Phase.LEFT,
-        claims=claimed_node(state),
-        warns=_knows_of_twins(state),
-        ails=bool(state.ails),
-        looks=len(table) < len(state.instances) or bool(state.kept or state.left_guarded or state.abandoned),
-        cards=state.cards,
-        at=state.last_at,
+        claimed_node=claimed_node(state),
+        sees_duplicate=_sees_duplicate(state),
+        node_degraded=bool(state.degraded_reason),
+        partial=len(table) < len(state.instances)
+        or bool(state.orphans or state.inherited or state.abandoned),
+        macs=state.mac_addresses,
+        sent_at=state.step_at,
     )
 
 
-def _heard_on(state: NodeState, peer: Peer) -> Tuple[LinkHeard, ...]:
+def _link_acks(state: NodeState, peer: Peer) -> tuple[LinkAck, ...]:
     """Return the links on which a peer is heard; while its services may still run, silent links count."""
     # A clone of the peer must learn that the peer's daemon is waited for, or that its lease has not expired.
     links = [link for link in peer.links.values() if link.up]
-    if not links and (peer.liveness is Liveness.RESTARTING or state.last_at < claimable_at(state, peer)):
+    if not links and (peer.liveness is Liveness.RESTARTING or state.step_at < claimable_at(state, peer)):
         links = [link for link in peer.links.values() if link.heard_at is not None]
-    return tuple([LinkHeard(link_tag(link.link_id), link.sequence) for link in links])
+    return tuple([LinkAck(link_tag(link.link_id), link.sequence) for link in links])
 
 
-def _knows_of_twins(state: NodeState) -> bool:
+def _sees_duplicate(state: NodeState) -> bool:
     """Tell whether two machines have used a peer's name recently."""
-    lately = state.last_at - state.config.longest_timeout_s
-    return any(peer.twin_at is not None and peer.twin_at > lately for peer in state.peers.values())
+    since = state.step_at - state.config.longest_timeout_s
+    return any(peer.duplicate_at is not None and peer.duplicate_at > since for peer in state.peers.values())
 
 
 def claimed_node(state: NodeState) -> str:
     """Return the silent peer whose lease we claim now, "" for none."""
     for peer in state.peers.values():
-        if peer.claim is not None and peer.claim.sequence is not None and not peer.claim.refused:
+        if peer.claim is not None and peer.claim.sequence is not None and not peer.claim.refusal:
             return peer.node
     return ""
 
 
-def stored(state: NodeState) -> Stored:
+def make_record(state: NodeState) -> Stored:
     """Return the record for the store: own instances, epochs, promises and incarnations."""
-    known = {name: part.record for name, part in summary_of(state).parts.items()}
-    instances = {**state.kept, **known}
+    records = {name: part.record for name, part in summary_of(state).parts.items()}
+    instances = {**state.orphans, **records}
     peers = {
         p.node: StoredPeer(
             p.incarnation,
@@ -88,34 +89,34 @@ def stored(state: NodeState) -> Stored:
             tuple(sorted(p.maintenance)),
             p.confirmed_dead,
             p.longest_timeout_s,
-            p.sequence if p.heard else p.kept_sequence,
-            p.taken.life if p.taken is not None and p.taken.is_told else None,
-            state.had is not None and state.had.resets and state.had.node == p.node,
-            tuple(sorted(p.unended)),
+            p.sequence if p.heard else p.stored_sequence,
+            p.acquired.incarnation if p.acquired is not None and p.acquired.announce else None,
+            state.takeover is not None and state.takeover.will_reset and state.takeover.node == p.node,
+            tuple(sorted(p.failed_to_stop)),
         )
         for p in state.peers.values()
     }
     return Stored(state.incarnation, instances, peers)
 
 
-def remember_sent(sent: Tuple[Sent, ...], sequence: int, at: float, longest_s: float) -> Tuple[Sent, ...]:
+def record_sent(sent: tuple[Sent, ...], sequence: int, at: float, longest_s: float) -> tuple[Sent, ...]:
     """Record a beat's send time coarsely: `sent_at` may return an earlier time, never a later one."""
     if sent and at - sent[-1].at < longest_s / SENT_STEPS:
         return sent
-    kept = sent
+    recent = sent
     if len(sent) > SENT_STEPS:
-        kept = tuple(s for s in sent if at - s.at <= longest_s)
-    return (*kept, Sent(sequence, at))
+        recent = tuple(s for s in sent if at - s.at <= longest_s)
+    return (*recent, Sent(sequence, at))
 
 
 def sent_at(state: NodeState, sequence: int) -> Optional[float]:
     """Return when our beat of this sequence was made, or a little earlier; None if forgotten."""
     # A peer may still name a beat of an earlier incarnation: that is None as well.
-    found = None
+    at = None
     if sequence > state.sequence:
         return None
-    for sent in state.sent:
+    for sent in state.sent_beats:
         if sent.sequence > sequence:
             break
-        found = sent.at
-    return found
+        at = sent.at
+    return at

@@ -11,19 +11,19 @@ from typing import Optional
 
 from opensvc_hb.core import pending_stop
 from opensvc_hb.core.config import HealPolicy, Service
-from opensvc_hb.core.ending import stop_to_end
+from opensvc_hb.core.ending import stop_for_lease
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.messages import Entry
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.rows.words import LIVES
+from opensvc_hb.core.rows.words import HEARD_AT_ALL
 from opensvc_hb.core.situation import Precedence
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.summarise import resources_up
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
 
 # `Freeze.who` of the side that yielded; an operator unfreezes it after checking the data.
-HEALED = "healing of a double start"
+BY_HEALING = "healing of a double start"
 
 # States that make a double start when both sides are in one of them.
 CONTENDING = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
@@ -38,7 +38,7 @@ def goes_first(service: Service, node: str, peer: str, agreed: bool) -> bool:
     return service.nodes.index(node) < service.nodes.index(peer)
 
 
-def order(
+def precedence(
     service: Service,
     node: str,
     own: Instance,
@@ -52,11 +52,11 @@ def order(
         return Precedence.NONE
     if is_legacy:
         return Precedence.FOREIGN
-    ours = (resources_up(own), own.epoch)
-    theirs = (entry.resources_up, entry.epoch)
-    if ours == theirs:
+    own_rank = (resources_up(own), own.epoch)
+    peer_rank = (entry.resources_up, entry.epoch)
+    if own_rank == peer_rank:
         return Precedence.HIGHER if goes_first(service, node, peer, agreed) else Precedence.LOWER
-    return Precedence.HIGHER if ours > theirs else Precedence.LOWER
+    return Precedence.HIGHER if own_rank > peer_rank else Precedence.LOWER
 
 
 def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
@@ -64,42 +64,42 @@ def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None
     # Reserved disks took the writes of one node only. Then nobody has to compare data, and the service ends
     # as if the disks had been lost first (`reservations_lost`).
     if turn.config.services[instance.service].reserves:
-        stop_to_end(turn, instance, reason, rule)
+        stop_for_lease(turn, instance, reason, rule)
         return
-    instance, then = pending_stop.prepare(instance, Purpose.HEAL)
-    begin_stop(turn, instance, Purpose.HEAL, then, reason, rule, "alarm")
+    instance, end_state = pending_stop.prepare(instance, Purpose.SPLIT_BRAIN)
+    begin_stop(turn, instance, Purpose.SPLIT_BRAIN, end_state, reason, rule, "alarm")
 
 
 def after_yielding(turn: Turn, instance: Instance) -> Instance:
     """Set the state of a split brain's stopped loser; `heal = freeze` applies if the winner is heard."""
     # If the winner is known only from a record, such as a dead node's slot, the service stops but is never
     # frozen.
-    node = _higher_heard(turn, instance)
+    node = _heard_winner(turn, instance)
     if node is None or turn.config.policies.heal is HealPolicy.STOP:
         if instance.pending_stop.freeze is not None:
             frozen = replace(instance, freeze=instance.pending_stop.freeze)
             return change_state(turn, frozen, State.FROZEN_STOP, "the double start is healed", kind="heal")
         return change_state(turn, instance, State.STOPPED, "the double start is healed", kind="heal")
     reason = f"both nodes ran it; {node} has the higher claim and keeps it"
-    before = instance.pending_stop.freeze
-    is_new = before is not None and before.until_on and instance.epoch == 0
-    freeze = Freeze(HEALED, reason, "", until_on=is_new)  # packages start services on each node
+    pending = instance.pending_stop.freeze
+    is_new = pending is not None and pending.until_on and instance.epoch == 0
+    freeze = Freeze(BY_HEALING, reason, "", until_on=is_new)  # packages start services on each node
     return change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, reason, kind="heal")
 
 
-def _higher_heard(turn: Turn, instance: Instance) -> Optional[str]:
-    for peer in rivals(turn.seen(), instance):
-        if peer.liveness in LIVES and peer.state_of(instance.service) in CONTENDING:
+def _heard_winner(turn: Turn, instance: Instance) -> Optional[str]:
+    for peer in rivals(turn.current(), instance):
+        if peer.liveness in HEARD_AT_ALL and peer.state_of(instance.service) in CONTENDING:
             return peer.node
     return None
 
 
-def settle_contest(turn: Turn, instance: Instance) -> None:
+def announce_if_settled(turn: Turn, instance: Instance) -> None:
     """Announce the winner's addresses again once no other node runs the service."""
     # Source: after a split the winner must announce them; switches and hosts remember the loser.
     if not instance.contested or instance.state is not State.STARTED or instance.action is not None:
         return
-    for peer in rivals(turn.seen(), instance):
+    for peer in rivals(turn.current(), instance):
         if not peer.table_current or peer.state_of(instance.service) in CONTENDING | {State.STOPPING}:
             return
     instance = turn.put(replace(instance, contested=False))
@@ -111,8 +111,8 @@ def note_resources(turn: Turn, instance: Instance, avail: Avail) -> Instance:
     """Record the resource status that the agent reports; "unknown" keeps the previous status."""
     if avail is Avail.UNKNOWN or avail is instance.resources:
         return instance
-    before = resources_up(instance)
+    was_up = resources_up(instance)
     instance = turn.put(replace(instance, resources=avail))
-    if resources_up(instance) is not before:
+    if resources_up(instance) is not was_up:
         turn.send()
     return instance

@@ -7,45 +7,45 @@ grounds fall, no waiting start may begin: a peer that is back may have the servi
 
 from __future__ import annotations
 
-from typing import FrozenSet, NamedTuple, Optional
+from typing import NamedTuple, Optional
 
 from opensvc_hb.core import lease
 from opensvc_hb.core.membership import PERMISSION_SHARE
-from opensvc_hb.core.node_state import GIVEN_UP, Liveness, NodeState
+from opensvc_hb.core.node_state import OVERDUE, Liveness, NodeState
 
-ANY_MOMENT = float("inf")
-NO_MORE = 0.0
+NO_DEADLINE = float("inf")
+EXPIRED = 0.0
 
 
 class StartPermit(NamedTuple):
     """The permission on which queued starts depend."""
 
-    until: float = NO_MORE  # when the permit expires unless it is renewed, by this node's clock
-    void_up_to: int = 0  # actions up to this id have lost their permission, and must never begin
-    silent: FrozenSet[str] = frozenset()  # the peers that are silent
-    left: FrozenSet[str] = frozenset()  # the peers that left cleanly
+    until: float = EXPIRED  # when the permit expires unless it is renewed, by this node's clock
+    revoked_up_to: int = 0  # actions up to this id have lost their permission, and must never begin
+    silent: frozenset[str] = frozenset()  # the peers that are silent
+    left: frozenset[str] = frozenset()  # the peers that left cleanly
 
 
-def renewed(before: StartPermit, state: NodeState, first_id: int) -> StartPermit:
+def renew_permit(previous: StartPermit, state: NodeState, first_id: int) -> StartPermit:
     """Return the permit after a turn, from the previous one and the new state."""
     # Every start that this turn has decided has an id of `first_id` or above.
     peers = state.peers.values()
-    moments = [NO_MORE if state.lease.is_broken else lease.deadline(state)]
+    deadlines = [EXPIRED if state.lease.is_expired else lease.deadline(state)]
     for peer in peers:
         if peer.liveness is Liveness.LEFT:
-            moments.append(peer.left_until)
-        elif peer.liveness not in GIVEN_UP:
-            moments.append(peer.trusted_until)
-        elif not lease.is_leased(state) and not peer.confirmed_dead:
+            deadlines.append(peer.left_until)
+        elif peer.liveness not in OVERDUE:
+            deadlines.append(peer.trusted_until)
+        elif not lease.uses_lease(state) and not peer.confirmed_dead:
             # a daemon that hangs does not hear that the peer is back
-            moments.append(state.last_at + PERMISSION_SHARE * state.config.longest_timeout_s)
-    silent = frozenset(peer.node for peer in peers if peer.liveness in GIVEN_UP)
+            deadlines.append(state.step_at + PERMISSION_SHARE * state.config.longest_timeout_s)
+    silent = frozenset(peer.node for peer in peers if peer.liveness in OVERDUE)
     left = frozenset(peer.node for peer in peers if peer.liveness is Liveness.LEFT)
-    stands = silent == before.silent and left >= before.left and not state.lease.is_broken
-    until = min((at for at in moments if at is not None), default=ANY_MOMENT)
-    return StartPermit(until, before.void_up_to if stands else first_id - 1, silent, left)
+    still_valid = silent == previous.silent and left >= previous.left and not state.lease.is_expired
+    until = min((at for at in deadlines if at is not None), default=NO_DEADLINE)
+    return StartPermit(until, previous.revoked_up_to if still_valid else first_id - 1, silent, left)
 
 
-def may_begin(leave: StartPermit, action_id: int, begin_by: Optional[float], now: float) -> bool:
+def may_begin(permit: StartPermit, action_id: int, begin_by: Optional[float], now: float) -> bool:
     """Tell whether a start may begin: it is not revoked, and `begin_by` or the permit is still valid."""
-    return begin_by is None or (action_id > leave.void_up_to and now < max(begin_by, leave.until))
+    return begin_by is None or (action_id > permit.revoked_up_to and now < max(begin_by, permit.until))

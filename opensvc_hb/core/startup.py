@@ -13,45 +13,45 @@ from typing import Mapping, Optional
 from opensvc_hb.core import duplicate_node, instance_health, pending_stop, pill, promises, retrying
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.events import DaemonStarted, DaemonStopping
-from opensvc_hb.core.forgetting import GONE
+from opensvc_hb.core.forgetting import FILE_GONE
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.membership import new_peer
 from opensvc_hb.core.next_start import with_last_error
 from opensvc_hb.core.node_state import Lease, NodeState, Peer, Phase
-from opensvc_hb.core.owners import unaware
+from opensvc_hb.core.owners import uninformed_peers
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.shutdown import stopping
+from opensvc_hb.core.shutdown import on_stop
 from opensvc_hb.core.states import FROZEN, RUNNING, UP, ActionVerb, Avail, State
 from opensvc_hb.core.stored_state import StoredInstance
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.core.turn import Turn, stop_verb
-from opensvc_hb.core.watching import Watching
+from opensvc_hb.core.watching import MonitoredResources
 
 VERIFY_LIMIT_S = 60.0  # time limit of the agent's probe; after it the status is unknown
 
 # `Freeze.reason` of a new service; release 0.1.0 stored the same text.
-NEW_SERVICE = "a new service is frozen"
+NEW_SERVICE_REASON = "a new service is frozen"
 
 
-def adopted_state(before: State, avail: Avail) -> State:
-    """Return the state of an instance from its record `before` and the agent's answer."""
-    running = before in (State.STARTED, State.STARTING, State.STOPPING)
-    if avail in (Avail.UP, Avail.MIXED) and before in FROZEN:
+def adopted_state(stored_state: State, avail: Avail) -> State:
+    """Return the state of an instance from its record `stored_state` and the agent's answer."""
+    running = stored_state in (State.STARTED, State.STARTING, State.STOPPING)
+    if avail in (Avail.UP, Avail.MIXED) and stored_state in FROZEN:
         return State.FROZEN_START
     if avail is Avail.UP:
-        return before if before in (State.START_FAILED, State.STOP_FAILED) else State.STARTED
+        return stored_state if stored_state in (State.START_FAILED, State.STOP_FAILED) else State.STARTED
     if avail is Avail.MIXED:
         if running:
             return State.STARTED
-        return before if before is State.START_FAILED else State.STOP_FAILED
+        return stored_state if stored_state is State.START_FAILED else State.STOP_FAILED
     if avail is Avail.DOWN:
-        return before if before in _STAYS_DOWN else State.STOPPED
+        return stored_state if stored_state in _STAYS_DOWN else State.STOPPED
     if running:
         return State.STARTED
-    if avail is Avail.UNKNOWN and before in (State.STOPPED, State.START_READY, State.UNKNOWN):
+    if avail is Avail.UNKNOWN and stored_state in (State.STOPPED, State.START_READY, State.UNKNOWN):
         return State.UNKNOWN
-    return State.STOPPED if before in (State.START_READY, State.UNKNOWN) else before
+    return State.STOPPED if stored_state in (State.START_READY, State.UNKNOWN) else stored_state
 
 
 # States that an operator must clear even though the resources are down.
@@ -60,23 +60,23 @@ _STAYS_DOWN = frozenset(
 )
 
 
-def begin(turn: Turn, event: DaemonStarted) -> None:
+def on_start(turn: Turn, event: DaemonStarted) -> None:
     """Initialise a new daemon: take a new incarnation, and probe all instances."""
     # If a verify hangs, or waits for a start that an earlier daemon began, this node decides nothing, but
     # still sends beats. The first beat fulfils the restart promise.
-    look = duplicate_node.first_look(event, turn.now)
+    check = duplicate_node.initial_check(event, turn.now)
     state = NodeState(
         config=event.config,
         started_at=turn.now,
-        last_at=turn.now,
+        step_at=turn.now,
         phase=Phase.VERIFYING,
         incarnation=event.stored.incarnation + 1,
         lease=_inherited_lease(event, turn.now),
-        left_guarded=event.lease_services,
+        inherited=event.lease_services,
         # Running services need the lease renewed soon, so the first beat does not wait.
         next_beat_at=turn.now
-        + (event.config.beat_interval_s if event.lease_until is None and not look else 0.0),
-        look=look,
+        + (event.config.beat_interval_s if event.lease_until is None and not check else 0.0),
+        dup_check=check,
         duplicates=duplicate_node.initial_signs(event),
     )
     turn.state = state
@@ -91,15 +91,15 @@ def begin(turn: Turn, event: DaemonStarted) -> None:
         "the node was booted" if event.booted else "the daemon was restarted, the node was not",
         facts=Facts(after=BOOTED if event.booted else RESTARTED, life=state.incarnation),
     )
-    pill.was_reset(turn, event.stored, event.booted)
+    pill.report_reset(turn, event.stored, event.booted)
     records = {n: _after_boot(r, turn.now) if event.booted else r for n, r in event.stored.instances.items()}
-    keep_records(turn, records, event.is_whole)
+    keep_orphans(turn, records, event.is_complete)
     for name in event.config.services:
         add_service(turn, name, event.stored.instances.get(name), event.booted)
-    forget_guarded(turn)
-    pill.begins(turn)
+    prune_inherited(turn)
+    pill.on_daemon_start(turn)
     turn.persist()
-    verified(turn)
+    end_verify(turn)
 
 
 def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
@@ -109,9 +109,9 @@ def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
     until = event.lease_until
     leased = bool(event.config.lease_links)
     is_unknown = leased if until is None else now >= until
-    by = "the guardian kept it" if until is not None else ""
+    renewed_by = "the guardian kept it" if until is not None else ""
     # The timeout is T as the guardian counts it (0: the present one).
-    return Lease(until, None, by, is_broken=is_unknown, timeout_s=event.lease_timeout_s)
+    return Lease(until, None, renewed_by, is_expired=is_unknown, timeout_s=event.lease_timeout_s)
 
 
 def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
@@ -124,13 +124,13 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
     return replace(
         peer,
         incarnation=record.incarnation,
-        kept_sequence=record.sequence,
+        stored_sequence=record.sequence,
         promise=promises.counted_from(now, record.restarting_for_s),
         maintenance=frozenset(record.maintenance),
-        unended=frozenset(record.unended),
+        failed_to_stop=frozenset(record.failed_to_stop),
         confirmed_dead=record.confirmed_dead and not event.booted,
         longest_timeout_s=record.longest_timeout_s,
-        taken=pill.remembered(record, event.booted),
+        acquired=pill.from_store(record, event.booted),
     )
 
 
@@ -149,99 +149,99 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
     """Begin to manage a service; it is announced only after the agent has probed it."""
     is_new = record is None
     if record is None:
-        record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", NEW_SERVICE, "")
+        record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", NEW_SERVICE_REASON, "")
     if booted:
         record = _after_boot(record, turn.now)
-    before = record.state
+    stored_state = record.state
     # A peer may have announced the service before this node knew it.
     entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
     highest_epoch = max([record.highest_epoch, *(max(e.epoch, e.highest_epoch) for e in entries)])
     freeze, will_freeze = None, record.ends_as is State.FROZEN_STOP
-    if before in FROZEN or will_freeze:
-        until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE)
-        words = (record.frozen_by, record.frozen_reason, record.frozen_wall)
-        freeze = Freeze(*words, until_on, record.frozen_taken)
+    if stored_state in FROZEN or will_freeze:
+        until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE_REASON)
+        freeze_texts = (record.frozen_by, record.frozen_reason, record.frozen_wall)
+        freeze = Freeze(*freeze_texts, until_on, record.frozen_taken)
     instance = Instance(
         service=name,
-        state=before,
+        state=stored_state,
         state_sequence=record.state_sequence,
         epoch=record.epoch,
         highest_epoch=highest_epoch,
         since=turn.now,
         verified=False,
         freeze=None if will_freeze else freeze,
-        excused=record.excused and before is State.FROZEN_START,
-        wish=record.wish,
-        watching=Watching(moves=tuple(min(at, turn.now) for at in record.moves)),
-        unaware=frozenset(record.unaware) | unaware(turn.seen(), name, is_new),
+        lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
+        target=record.target,
+        monitored=MonitoredResources(moves=tuple(min(at, turn.now) for at in record.moves)),
+        uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new),
     )
     instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)
     instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
-    turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, before, VERIFY_LIMIT_S)
+    turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, stored_state, VERIFY_LIMIT_S)
 
 
 def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     """Set an instance's state from the agent's probe, and announce it from now on."""
-    before = instance.state
-    ends_as, ended = instance.pending_stop.final_state, _as_it_ended(instance, avail)
-    target = adopted_state(before, avail) if ended is None else ended
+    stored_state = instance.state
+    ends_as, end_state = instance.pending_stop.final_state, _state_after_old_stop(instance, avail)
+    new_state = adopted_state(stored_state, avail) if end_state is None else end_state
     if instance.health.after_boot and avail is Avail.MIXED:
         # The boot activated a reserved disk, a volume group or a mount. No node may start the service before
         # that is stopped, which row O12 does.
-        ends_as = State.FROZEN_STOP if before in FROZEN else State.STOPPED
-        target = State.STOP_FAILED
+        ends_as = State.FROZEN_STOP if stored_state in FROZEN else State.STOPPED
+        new_state = State.STOP_FAILED
     is_half_done = _is_half_stopped(instance, avail)
-    target = State.STOPPING if is_half_done else target
-    failed, has_failed = target is State.STOP_FAILED, target is State.START_FAILED
+    new_state = State.STOPPING if is_half_done else new_state
+    failed, start_failed = new_state is State.STOP_FAILED, new_state is State.START_FAILED
     freeze = instance.freeze or instance.pending_stop.freeze
     instance = pending_stop.then_become(instance, ends_as if failed else None, freeze if failed else None)
-    if has_failed:
-        instance = retrying.failed(turn.seen(), instance, turn.now)
-    elif avail is Avail.UP and target in UP:
+    if start_failed:
+        instance = retrying.note_failure(turn.current(), instance, turn.now)
+    elif avail is Avail.UP and new_state in UP:
         instance = with_last_error(instance, None)
     after_boot = instance.health.after_boot and avail in (Avail.MIXED, Avail.UNKNOWN)
-    is_unknown = avail is Avail.UNKNOWN and target is State.FROZEN_STOP
+    is_unknown = avail is Avail.UNKNOWN and new_state is State.FROZEN_STOP
     # An adopted running instance keeps the epoch it was started with: it was not started now.
     instance = replace(
         instance_health.note_adoption(instance, after_boot, is_unknown),
         verified=True,
-        state=target,
-        state_sequence=instance.state_sequence + (target is not before),
+        state=new_state,
+        state_sequence=instance.state_sequence + (new_state is not stored_state),
         resources=avail,
-        freeze=freeze if target in FROZEN else None,
-        frozen_at=turn.next_sequence if target is State.FROZEN_START else None,
-        excused=instance.excused and target is State.FROZEN_START,
+        freeze=freeze if new_state in FROZEN else None,
+        freeze_seq=turn.next_sequence if new_state is State.FROZEN_START else None,
+        lease_exempt=instance.lease_exempt and new_state is State.FROZEN_START,
         since=turn.now,
     )
     turn.put(instance)
     turn.journal(
         instance.service,
         "adopt",
-        f"{before.name} -> {target.name}" if before is not target else f"{target.name}",
-        f"stored {before.name}, the agent reports resources as {avail.value}"
+        f"{stored_state.name} -> {new_state.name}" if stored_state is not new_state else f"{new_state.name}",
+        f"stored {stored_state.name}, the agent reports resources as {avail.value}"
         + (f": {instance.health.detail}" if instance.health.detail else ""),
-        facts=Facts(before=before.name, after=target.name),
+        facts=Facts(before=stored_state.name, after=new_state.name),
     )
     if is_half_done:
         limit_s = turn.config.services[instance.service].stop_limit_s
-        verb = stop_verb(turn, instance, Purpose.HAND_OVER)
-        turn.run(instance, verb, Purpose.HAND_OVER, State.STOPPED, limit_s)
-    forget_guarded(turn)
+        verb = stop_verb(turn, instance, Purpose.SWITCHOVER)
+        turn.run(instance, verb, Purpose.SWITCHOVER, State.STOPPED, limit_s)
+    prune_inherited(turn)
     turn.persist()
     turn.send()
-    verified(turn)
+    end_verify(turn)
 
 
 def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
     """Tell whether an operator's stop was interrupted by the daemon's exit and must be finished."""
     # The stop action died with the daemon. Half of the service may be down, or may still go down, as a
     # systemd unit does.
-    is_wanted = instance.wish is None or instance.wish.word is TargetState.ON  # else the table stops it
-    is_asked = instance.state is State.STOPPING and instance.pending_stop.final_state is None
-    return is_asked and not instance.health.after_boot and is_wanted and avail in (Avail.UP, Avail.MIXED)
+    is_wanted = instance.target is None or instance.target.state is TargetState.ON  # else the table stops it
+    by_operator = instance.state is State.STOPPING and instance.pending_stop.final_state is None
+    return by_operator and not instance.health.after_boot and is_wanted and avail in (Avail.UP, Avail.MIXED)
 
 
-def _as_it_ended(instance: Instance, avail: Avail) -> Optional[State]:
+def _state_after_old_stop(instance: Instance, avail: Avail) -> Optional[State]:
     """Return the state of an instance that an earlier daemon was stopping; None if no special case."""
     if instance.pending_stop.final_state is not None and avail is Avail.DOWN:
         return instance.pending_stop.final_state
@@ -249,50 +249,50 @@ def _as_it_ended(instance: Instance, avail: Avail) -> Optional[State]:
     return State.FROZEN_START if is_frozen else None
 
 
-def keep_records(
-    turn: Turn, records: Mapping[str, StoredInstance], is_whole: bool, is_final: bool = False
+def keep_orphans(
+    turn: Turn, records: Mapping[str, StoredInstance], is_complete: bool, is_final: bool = False
 ) -> None:
     """Keep the records of unconfigured services while their files may merely be unreadable."""
     # A file with a typing error, or an agent that does not answer, must not cost a service its freeze, its
     # epoch or the guardian's care. Nor must a missing directory: if no service at all is found, that is not
     # believed. `is_whole`: every service's file was read. `is_final`: an operator wants the records
     # forgotten, whatever runs.
-    is_whole = is_whole and bool(turn.config.services)
-    strange = {n: r for n, r in records.items() if n not in turn.config.services}
-    turn.update(kept={} if is_whole else strange, is_whole=is_whole)
-    for name, record in strange.items() if is_whole and not is_final else ():
+    is_complete = is_complete and bool(turn.config.services)
+    orphans = {n: r for n, r in records.items() if n not in turn.config.services}
+    turn.update(orphans={} if is_complete else orphans, config_is_complete=is_complete)
+    for name, record in orphans.items() if is_complete and not is_final else ():
         if record.state in RUNNING:
-            _care_without_a_file(turn, name, record)
+            _manage_without_file(turn, name, record)
 
 
-def _care_without_a_file(turn: Turn, name: str, record: StoredInstance) -> None:
+def _manage_without_file(turn: Turn, name: str, record: StoredInstance) -> None:
     """Keep managing a service that an earlier daemon ran here, although its file is gone or invalid."""
     # Otherwise nobody would tell the other nodes that it may run here, and one of them would start it.
-    svcname = dict(turn.state.left_guarded).get(name, name)
-    service = Service(name, svcname, (turn.config.node,), obstacle=GONE)
+    svcname = dict(turn.state.inherited).get(name, name)
+    service = Service(name, svcname, (turn.config.node,), obstacle=FILE_GONE)
     services = {**turn.config.services, name: service}
     turn.update(config=dataclasses.replace(turn.config, services=services))
-    turn.journal(name, "alarm", f"it was {record.state.name} here, and stays protected", GONE)
+    turn.journal(name, "alarm", f"it was {record.state.name} here, and stays protected", FILE_GONE)
     add_service(turn, name, record, False)
 
 
-def forget_guarded(turn: Turn) -> None:
+def prune_inherited(turn: Turn) -> None:
     """Drop the inherited guardian entries of services that are now probed or no longer configured."""
-    instances, is_whole = turn.instances, turn.state.is_whole
+    instances, is_complete = turn.instances, turn.state.config_is_complete
 
-    def stays(name: str) -> bool:
-        return not instances[name].verified if name in instances else not is_whole
+    def is_pending(name: str) -> bool:
+        return not instances[name].verified if name in instances else not is_complete
 
-    if turn.state.left_guarded:
-        turn.update(left_guarded=tuple(pair for pair in turn.state.left_guarded if stays(pair[0])))
+    if turn.state.inherited:
+        turn.update(inherited=tuple(pair for pair in turn.state.inherited if is_pending(pair[0])))
 
 
-def verified(turn: Turn) -> None:
+def end_verify(turn: Turn) -> None:
     """Enter the RUNNING phase once all services have been probed."""
     if turn.state.phase is Phase.VERIFYING and all(i.verified for i in turn.instances.values()):
         turn.update(phase=Phase.RUNNING)
         turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")
         turn.send()
-        turn.all_dirty()
+        turn.mark_all_dirty()
         if turn.state.shutdown.deferred is not None:
-            stopping(turn, DaemonStopping(turn.state.shutdown.deferred, turn.state.shutdown.command_id))
+            on_stop(turn, DaemonStopping(turn.state.shutdown.deferred, turn.state.shutdown.command_id))

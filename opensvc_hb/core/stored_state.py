@@ -7,7 +7,7 @@ it is missing in what an older release has written.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 from opensvc_hb.core.states import State
 from opensvc_hb.core.target import TargetOrder
@@ -25,14 +25,14 @@ class StoredInstance:
     frozen_reason: str = ""
     frozen_wall: str = ""
     frozen_taken: str = ""
-    excused: bool = False  # FROZEN_START, and acknowledged by every peer: no lease is needed
+    lease_exempt: bool = False  # FROZEN_START, and acknowledged by every peer: no lease is needed
     # until_on, frozen_taken: as `Freeze.lifted_by_on` and `Freeze.disks_lost`
     until_on: bool = False
-    wish: Optional[TargetOrder] = None  # the newest known target
+    target: Optional[TargetOrder] = None  # the newest known target
     # `PendingStop.final_state`. If it is FROZEN_STOP, the stored freeze is the one that follows the stop.
     ends_as: Optional[State] = None
-    unaware: Tuple[str, ...] = ()  # as in `Instance`
-    moves: Tuple[float, ...] = ()  # `Watching.moves`, by the clock of the boot that stored them
+    uninformed_peers: tuple[str, ...] = ()  # as in `Instance`
+    moves: tuple[float, ...] = ()  # `MonitoredResources.moves`, by the clock of the boot that stored them
     start_error: Optional[str] = None  # `NextStart.last_error`
 
 
@@ -43,14 +43,14 @@ class StoredPeer:
     incarnation: int = 0  # the highest accepted
     restarting_for_s: float = 0.0  # a restart promise not yet used up, seconds; 0 for none
     # maintenance, failed_to_stop: as in `Peer`
-    maintenance: Tuple[str, ...] = ()
+    maintenance: tuple[str, ...] = ()
     confirmed_dead: bool = False  # the peer was confirmed dead, and has not been heard since
     longest_timeout_s: float = 0.0  # the T that the peer announced last; 0 if it never did
     sequence: int = 0  # the highest sequence read of that incarnation: beats up to it are replays
     # the peer's incarnation when we acquired its lease, until the peer acknowledges that; else None
-    taken_life: Optional[int] = None
+    acquired_incarnation: Optional[int] = None
     has_reset_us: bool = False  # the peer acquired our lease unnoticed, and this node is reset for that
-    unended: Tuple[str, ...] = ()
+    failed_to_stop: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -13,27 +13,27 @@ from opensvc_hb.core import next_start
 from opensvc_hb.core.config import Service
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.owners import listed
+from opensvc_hb.core.owners import listed_peers
 from opensvc_hb.core.states import State
 from opensvc_hb.core.takeover_candidates import could_take
 from opensvc_hb.core.turn import Turn
 
 
-def first_before(state: NodeState, instance: Instance, now: float) -> Optional[Peer]:
+def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional[Peer]:
     """Return the node that should start a service before this one does; None if it is this one's turn."""
     service = state.config.services[instance.service]
     if len(service.nodes) <= 2:
         return None
-    peers = listed(state, instance.service)
+    peers = listed_peers(state, instance.service)
     heard = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
-    told = {peer.table[service.name].handed_to for peer in heard if service.name in peer.table}
-    if state.config.node in told:
+    switch_targets = {peer.table[service.name].switchover_to for peer in heard if service.name in peer.table}
+    if state.config.node in switch_targets:
         return None
-    own = service.nodes.index(state.config.node)
-    passed = {node for node, until in instance.next_start.waits_for if until <= now}
-    first = [peer for peer in peers if peer.node in told]
-    for peer in (*first, *(peer for peer in peers if service.nodes.index(peer.node) < own)):
-        if peer.node not in passed and _will_start(peer, service):
+    own_index = service.nodes.index(state.config.node)
+    timed_out = {node for node, until in instance.next_start.waits_for if until <= now}
+    first = [peer for peer in peers if peer.node in switch_targets]
+    for peer in (*first, *(peer for peer in peers if service.nodes.index(peer.node) < own_index)):
+        if peer.node not in timed_out and _will_start(peer, service):
             return peer
     return None
 
@@ -41,14 +41,14 @@ def first_before(state: NodeState, instance: Instance, now: float) -> Optional[P
 def _will_start(peer: Peer, service: Service) -> bool:
     """Tell whether a peer is about to start a service, or could; False if it has switched it away."""
     entry = peer.table.get(service.name)
-    if entry is None or peer.liveness is not Liveness.ALIVE or entry.handed_to:
+    if entry is None or peer.liveness is not Liveness.ALIVE or entry.switchover_to:
         return False
     return entry.state is State.START_READY or could_take(peer, service)
 
 
-def wait(turn: Turn, instance: Instance) -> Instance:
+def wait_turn(turn: Turn, instance: Instance) -> Instance:
     """Wait up to one timeout for the node with precedence to start the service."""
-    first = first_before(turn.seen(), instance, turn.now)
+    first = preceding_peer(turn.current(), instance, turn.now)
     if first is None or first.node in dict(instance.next_start.waits_for):
         return instance
-    return turn.note(next_start.wait_for(instance, first.node, turn.now + turn.config.longest_timeout_s))
+    return turn.put_quiet(next_start.wait_for(instance, first.node, turn.now + turn.config.longest_timeout_s))

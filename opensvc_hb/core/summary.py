@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, FrozenSet, Mapping, Optional, Tuple
+from typing import Any, Mapping, Optional
 
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.instance import Instance
@@ -12,7 +12,7 @@ from opensvc_hb.core.stored_state import StoredInstance
 
 
 @dataclass(frozen=True)
-class Part:
+class InstanceSummary:
     """What one instance adds to the summary."""
 
     instance: Instance
@@ -32,27 +32,27 @@ class Summary:
     instances: Mapping[str, Instance]
     config: Config
     confirmed: bool
-    is_broken: bool
-    disputed: FrozenSet[str]
-    guards_wishes: bool  # see the function of this name
-    parts: Mapping[str, Part]  # by name, in order
+    lease_expired: bool
+    disputed: frozenset[str]
+    peer_may_ignore_targets: bool  # see the function of this name
+    parts: Mapping[str, InstanceSummary]  # by name, in order
     table: Table
     digest: bytes  # the table's digest
     # the instances that need this node's lease, by name: hb name and svcname
-    guarded: Tuple[Tuple[str, str], ...] = ()
-    ending: Tuple[str, ...] = ()  # instances that need the lease and are stopping
-    asked: Tuple[str, ...] = ()  # instances with a running action of `PROBING_ACTIONS`
-    offering: Tuple[str, ...] = ()  # instances with an open offer
-    handing: Tuple[str, ...] = ()  # instances that are being switched to another node
-    moved: Tuple[str, ...] = ()  # those that the monitor of this node has moved lately
-    asking: Tuple[str, ...] = ()  # instances with an open request to a peer for a switch
-    paused: Tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken
-    pausing: Tuple[str, ...] = ()  # instances that wait before the next restart of a resource
+    guarded: tuple[tuple[str, str], ...] = ()
+    ending: tuple[str, ...] = ()  # instances that need the lease and are stopping
+    being_probed: tuple[str, ...] = ()  # instances with a running action of `PROBING_ACTIONS`
+    offering: tuple[str, ...] = ()  # instances with an open offer
+    handing: tuple[str, ...] = ()  # instances that are being switched to another node
+    moved: tuple[str, ...] = ()  # those that the monitor of this node has moved lately
+    asking: tuple[str, ...] = ()  # instances with an open request to a peer for a switch
+    paused: tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken
+    pausing: tuple[str, ...] = ()  # instances that wait before the next restart of a resource
     # started instances with monitored resources: hb name and svcname
-    watched: Tuple[Tuple[str, str], ...] = ()
-    idle: Tuple[str, ...] = ()  # instances that a decision may start
-    unexcused: Tuple[str, ...] = ()  # FROZEN_START instances not acknowledged by all peers
+    watched: tuple[tuple[str, str], ...] = ()
+    idle: tuple[str, ...] = ()  # instances that a decision may start
+    awaiting_exemption: tuple[str, ...] = ()  # FROZEN_START instances not acknowledged by all peers
     # FROZEN_START instances whose target is on: they wait for this node's lease
-    lifting: Tuple[str, ...] = ()
-    resting: Tuple[str, ...] = ()  # instances whose failed start will be retried
-    untold: Tuple[str, ...] = ()  # a peer may run these, unaware that we have them too
+    awaiting_unfreeze: tuple[str, ...] = ()
+    awaiting_retry: tuple[str, ...] = ()  # instances whose failed start will be retried
+    with_uninformed_peers: tuple[str, ...] = ()  # a peer may run these, unaware that we have them too

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 # Limit for `who`, `reason` and `wall`. A longer text is cut where the order is given, so all nodes agree.
 TEXT_BYTES_MAX = 200
@@ -22,14 +22,14 @@ class TargetState(enum.Enum):
     HELD = "held"  # maintenance mode: the service stays as it is on each node
 
 
-_CARE: Mapping[TargetState, int] = {TargetState.ON: 0, TargetState.HELD: 1, TargetState.OFF: 2}
+_CAUTION_RANK: Mapping[TargetState, int] = {TargetState.ON: 0, TargetState.HELD: 1, TargetState.OFF: 2}
 
 
 @dataclass(frozen=True)
 class TargetOrder:
     """An operator's order that sets the target of one service."""
 
-    word: TargetState
+    state: TargetState
     count: int  # logical clock: above the count of every order for this service that `node` knew then
     node: str
     # who, reason, wall: for people, one line each
@@ -38,35 +38,35 @@ class TargetOrder:
     wall: str = ""
 
     @property
-    def stamp(self) -> Tuple[int, int, str]:
+    def sort_key(self) -> tuple[int, int, str]:
         """The sort key of targets: a newer target has a greater stamp."""
-        return self.count, _CARE[self.word], self.node
+        return self.count, _CAUTION_RANK[self.state], self.node
 
     @property
-    def words(self) -> str:
+    def text(self) -> str:
         """The target as text: `off by root on n1: maintenance`."""
         who = f" by {self.who}" if self.who else ""
-        return f"{self.word.value}{who} on {self.node}{f': {self.reason}' if self.reason else ''}"
+        return f"{self.state.value}{who} on {self.node}{f': {self.reason}' if self.reason else ''}"
 
 
-def newest(one: Optional[TargetOrder], other: Optional[TargetOrder]) -> Optional[TargetOrder]:
+def newest(first: Optional[TargetOrder], second: Optional[TargetOrder]) -> Optional[TargetOrder]:
     """Return the newer of two targets; the order of the arguments does not matter."""
-    if one is None or other is None:
-        return other if one is None else one
-    return max(one, other, key=lambda wish: (wish.stamp, wish.who, wish.reason, wish.wall))
+    if first is None or second is None:
+        return second if first is None else first
+    return max(first, second, key=lambda order: (order.sort_key, order.who, order.reason, order.wall))
 
 
-def next_wish(
-    before: Optional[TargetOrder],
-    word: TargetState,
+def next_target(
+    previous: Optional[TargetOrder],
+    state: TargetState,
     node: str,
     who: str = "",
     reason: str = "",
     wall: str = "",
 ) -> TargetOrder:
-    """Return a new target, given on `node`, that supersedes `before`."""
-    count = 1 if before is None else before.count + 1
-    return TargetOrder(word, count, node, one_line(who), one_line(reason), one_line(wall))
+    """Return a new target, given on `node`, that supersedes `previous`."""
+    count = 1 if previous is None else previous.count + 1
+    return TargetOrder(state, count, node, one_line(who), one_line(reason), one_line(wall))
 
 
 def one_line(text: str) -> str:

@@ -11,80 +11,80 @@ from opensvc_hb.core import next_start, pending_stop
 from opensvc_hb.core.instance import Freeze, Instance, Purpose
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.reservations_lost import stays_away
+from opensvc_hb.core.reservations_lost import keep_frozen
 from opensvc_hb.core.situation import Rule
 from opensvc_hb.core.states import FAILED, FROZEN, UP, State
 from opensvc_hb.core.target import TargetOrder, TargetState, newest
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
 
 
-def learn(turn: Turn, name: str) -> None:
+def learn_target(turn: Turn, name: str) -> None:
     """Take the newest target in the peers' tables, if it is newer than ours."""
     instance = turn.instances[name]
-    known = instance.wish
+    newest_order = instance.target
     for peer in turn.peers.values():
         entry = peer.table.get(name)
-        if entry is not None and entry.wish != known:
-            known = newest(known, entry.wish)
-    if known is not None and known != instance.wish:
-        take(turn, instance, known)
+        if entry is not None and entry.target != newest_order:
+            newest_order = newest(newest_order, entry.target)
+    if newest_order is not None and newest_order != instance.target:
+        apply_target(turn, instance, newest_order)
 
 
-def take(turn: Turn, instance: Instance, wish: TargetOrder) -> Instance:
-    """Make `wish` the service's target; it is stored before it is announced."""
-    before = instance.wish
-    is_news = before is None or before.stamp != wish.stamp
-    is_retry = is_news and instance.state in FAILED and wish.word is not TargetState.HELD
-    again = instance.next_start.retry_requested or is_retry
+def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance:
+    """Make `order` the service's target; it is stored before it is announced."""
+    previous = instance.target
+    is_new = previous is None or previous.sort_key != order.sort_key
+    is_retry = is_new and instance.state in FAILED and order.state is not TargetState.HELD
+    retry = instance.next_start.retry_requested or is_retry
     if instance.state in UP:
-        again = wish.word is TargetState.ON and (is_news or again)
+        retry = order.state is TargetState.ON and (is_new or retry)
     # a new target tells us that the cause of the failure was fixed
-    if is_news and instance.state is State.STOPPED:
+    if is_new and instance.state is State.STOPPED:
         instance = next_start.with_failure(instance, None)
-    instance = turn.put(replace(next_start.request_retry(instance, again), wish=wish))
+    instance = turn.put(replace(next_start.request_retry(instance, retry), target=order))
     turn.persist()
     turn.send()
-    if is_news:
-        was = ""
-        if before is not None:
-            was = ", again" if before.word is wish.word else f", was {before.word.value}"
-        facts = Facts(part=wish.word.value, who=wish.who)
-        turn.journal(instance.service, "wish", f"target {wish.word.value}{was}", wish.words, facts=facts)
+    if is_new:
+        suffix = ""
+        if previous is not None:
+            suffix = ", again" if previous.state is order.state else f", was {previous.state.value}"
+        facts = Facts(part=order.state.value, who=order.who)
+        turn.journal(instance.service, "wish", f"target {order.state.value}{suffix}", order.text, facts=facts)
     return instance
 
 
-def freeze_of(wish: TargetOrder) -> Freeze:
+def freeze_of(order: TargetOrder) -> Freeze:
     """Return the freeze that enforces the target off or held."""
-    return Freeze(wish.who, wish.reason or f"target {wish.word.value}", wish.wall, until_on=True)
+    return Freeze(order.who, order.reason or f"target {order.state.value}", order.wall, until_on=True)
 
 
-def keep(turn: Turn, instance: Instance, rule: Rule) -> None:
+def freeze_for_target(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Freeze the instance in its state until the target is `on`."""
-    assert instance.wish is not None, "a wish chose the row"
-    target = State.FROZEN_START if instance.state is State.STARTED else State.FROZEN_STOP
-    change_state(turn, replace(instance, freeze=freeze_of(instance.wish)), target, rule.sentence, rule.id)
+    assert instance.target is not None, "a wish chose the row"
+    state = State.FROZEN_START if instance.state is State.STARTED else State.FROZEN_STOP
+    change_state(turn, replace(instance, freeze=freeze_of(instance.target)), state, rule.sentence, rule.id)
 
 
-def lift(turn: Turn, instance: Instance, rule: Rule) -> None:
+def lift_freeze(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Clear an instance's freeze or failed start, so that the decision table manages it again."""
-    if stays_away(turn, instance):
+    if keep_frozen(turn, instance):
         return
-    target = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
+    new_state = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
     if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
-        target = State.UNKNOWN
-    change_state(turn, instance, target, rule.sentence, rule.id)
+        new_state = State.UNKNOWN
+    change_state(turn, instance, new_state, rule.sentence, rule.id)
 
 
-def stop(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
+def stop_for_target(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Stop an instance; it ends frozen if the target is off or a freeze is pending."""
-    wish, pending = instance.wish, instance.pending_stop
-    freeze = freeze_of(wish) if wish is not None and wish.word is TargetState.OFF else pending.freeze
-    then = State.STOPPED if freeze is None else State.FROZEN_STOP
-    final = None if pending.final_state is None else then
+    order, pending = instance.target, instance.pending_stop
+    freeze = freeze_of(order) if order is not None and order.state is TargetState.OFF else pending.freeze
+    end_state = State.STOPPED if freeze is None else State.FROZEN_STOP
+    final = None if pending.final_state is None else end_state
     instance = pending_stop.then_become(pending_stop.cancel_for(instance, None), final, freeze)
-    begin_stop(turn, instance, Purpose.WISH, then, reason, rule)
+    begin_stop(turn, instance, Purpose.TARGET, end_state, reason, rule)
 
 
-def is_bound(instance: Instance) -> bool:
+def frozen_by_target(instance: Instance) -> bool:
     """Tell whether an instance is frozen by the service's target, or because it is new."""
     return instance.state in FROZEN and instance.freeze is not None and instance.freeze.until_on

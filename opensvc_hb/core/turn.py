@@ -7,24 +7,24 @@ A turn handles one event or a batch of them at one `now`, then closes: at most o
 
 from __future__ import annotations
 
-from typing import Any, Dict, FrozenSet, List, Mapping, Optional, Set, Tuple
+from typing import Any, Mapping, Optional
 
 from opensvc_hb.core import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Config, interval_within
-from opensvc_hb.core.duplicate_check import call
+from opensvc_hb.core.config import Config, beat_interval_for
+from opensvc_hb.core.duplicate_check import name_query
 from opensvc_hb.core.evidence import age_text, claim_evidence, lease_evidence
-from opensvc_hb.core.guardian import CUT_SHARE, GuardOrder
-from opensvc_hb.core.instance import HURRIED, Instance, Purpose, RunningAction, Waiting, has_let_go, obstacle
-from opensvc_hb.core.journal_entry import NOTHING, Facts
-from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_going
+from opensvc_hb.core.guardian import ABORT_SHARE, GuardOrder
+from opensvc_hb.core.instance import URGENT, Instance, Purpose, RunningAction, Waiter, has_released, obstacle
+from opensvc_hb.core.journal_entry import NO_FACTS, Facts
+from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.owners import rivals
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.snapshot import make_beat, remember_sent, stored
-from opensvc_hb.core.states import FROZEN, RUNS, UNDER_WAY, WISHES, ActionVerb, State, Verb
-from opensvc_hb.core.summarise import still_holds, summary_of
+from opensvc_hb.core.snapshot import make_beat, make_record, record_sent
+from opensvc_hb.core.states import FROZEN, RUNS_OR_CHANGES, TARGET_VERBS, UNDER_WAY, ActionVerb, State, Verb
+from opensvc_hb.core.summarise import is_current, summary_of
 from opensvc_hb.core.summary import Summary
-from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, goes_down, why_nobody
+from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, outage_reason, why_no_candidate
 from opensvc_hb.errors import ExitCode
 
 # A follower (a node that needs no lease) waits this many intervals for its next beat, so that it normally
@@ -32,16 +32,16 @@ from opensvc_hb.errors import ExitCode
 # time.
 FOLLOWER_SHARE = 19 / 17
 
-ANSWER_SHARE = 0.5  # a follower sends no prompt ack within this share of the interval after a beat
+ACK_PAUSE_SHARE = 0.5  # a follower sends no prompt ack within this share of the interval after a beat
 
-_OWN_QUESTIONS = frozenset({Purpose.ANNOUNCE, Purpose.LOOK, Purpose.MEND})
+_AUTOMATIC_PROBES = frozenset({Purpose.ANNOUNCE, Purpose.PROBE, Purpose.REPAIR})
 # Purposes of actions that only probe or announce a service whose state is known.
-QUESTIONS = _OWN_QUESTIONS | {Purpose.FORCE_STOP}
+PROBE_PURPOSES = _AUTOMATIC_PROBES | {Purpose.FORCE_STOP}
 
 ENDED_BY_GUARDIAN = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 
 # Phases in which nothing is decided, except stops that cannot wait.
-UNDECIDED_PHASES = (Phase.BORN, Phase.VERIFYING, Phase.GONE)
+UNDECIDED_PHASES = (Phase.NEW, Phase.VERIFYING, Phase.EXITED)
 
 
 class Turn:
@@ -51,16 +51,16 @@ class Turn:
         self.state = state
         self.now = now
         # Digest of our table as it was before this turn.
-        self.told_digest = b"" if state.summary is None else state.summary.digest
+        self.previous_digest = b"" if state.summary is None else state.summary.digest
         self.instances: Mapping[str, Instance] = state.instances
-        self.peers: Dict[str, Peer] = dict(state.peers)
-        self.effects: List[fx.Effect] = []
-        self.dirty: Set[str] = set()
+        self.peers: dict[str, Peer] = dict(state.peers)
+        self.effects: list[fx.Effect] = []
+        self.dirty: set[str] = set()
         self.must_persist = False
         self.must_send = False
-        self._changed: Optional[Dict[str, Instance]] = None
+        self._writable: Optional[dict[str, Instance]] = None
         self._next_id = state.next_id
-        self._seen = self._seen_from = state
+        self._view = self._view_base = state
 
     # -- reading -----------------------------------------------------------------------
 
@@ -69,33 +69,33 @@ class Turn:
         return self.state.config
 
     @property
-    def going(self) -> bool:
+    def is_stopping(self) -> bool:
         """Whether this daemon is stopping, and therefore starts nothing."""
-        return is_going(self.state.phase)
+        return is_stopping(self.state.phase)
 
     @property
     def next_sequence(self) -> int:
         """The sequence of the next beat, which announces the changes of this turn."""
         return self.state.sequence + 1
 
-    def seen(self) -> NodeState:
+    def current(self) -> NodeState:
         """Return the node's state, including the changes made so far in this turn."""
         # Called often, so the view is cached; a changed instance changes the same mapping.
-        seen = self._seen
-        is_of_now = self._seen_from is self.state and seen.instances is self.instances
-        if not is_of_now or seen.peers is not self.peers:
-            self._seen_from = self.state
-            self._seen = replace(self.state, instances=self.instances, peers=self.peers)
-        return self._seen
+        view = self._view
+        is_current = self._view_base is self.state and view.instances is self.instances
+        if not is_current or view.peers is not self.peers:
+            self._view_base = self.state
+            self._view = replace(self.state, instances=self.instances, peers=self.peers)
+        return self._view
 
     def summary(self) -> Summary:
         """Return the summary of the instances, including the changes made so far."""
         # The summary is tied to this mapping of instances, so later changes must go to a copy.
         summary = self.state.summary
-        if summary is None or not still_holds(summary, self.state, self.instances):
-            summary = summary_of(self.seen())
+        if summary is None or not is_current(summary, self.state, self.instances):
+            summary = summary_of(self.current())
             self.update(summary=summary)
-        self._changed = None
+        self._writable = None
         return summary
 
     # -- writing -----------------------------------------------------------------------
@@ -103,11 +103,11 @@ class Turn:
     def put(self, instance: Instance) -> Instance:
         """Replace an instance, and re-evaluate it before the turn ends."""
         self.dirty.add(instance.service)
-        return self.note(instance)
+        return self.put_quiet(instance)
 
-    def note(self, instance: Instance) -> Instance:
+    def put_quiet(self, instance: Instance) -> Instance:
         """Replace an instance without re-evaluating it."""
-        self._own_instances()[instance.service] = instance
+        self._writable_instances()[instance.service] = instance
         return instance
 
     def announce(self, instance: Instance) -> Instance:
@@ -116,13 +116,13 @@ class Turn:
         return self.put(replace(instance, state_sequence=instance.state_sequence + 1))
 
     def drop(self, name: str) -> Instance:
-        return self._own_instances().pop(name)
+        return self._writable_instances().pop(name)
 
-    def _own_instances(self) -> Dict[str, Instance]:
+    def _writable_instances(self) -> dict[str, Instance]:
         """Return a writable mapping of the instances, copied from the state on first use."""
-        if self._changed is None or self.instances is not self._changed:
-            self.instances = self._changed = dict(self.instances)
-        return self._changed
+        if self._writable is None or self.instances is not self._writable:
+            self.instances = self._writable = dict(self.instances)
+        return self._writable
 
     def put_peer(self, peer: Peer) -> Peer:
         self.peers[peer.node] = peer
@@ -133,7 +133,7 @@ class Turn:
         if any(getattr(self.state, name) is not value for name, value in changes.items()):
             self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # names are checked there
 
-    def all_dirty(self) -> None:
+    def mark_all_dirty(self) -> None:
         """Re-evaluate every instance before the turn ends."""
         self.dirty.update(self.instances)
 
@@ -144,8 +144,8 @@ class Turn:
         text: str,
         reason: str = "",
         rule: str = "",
-        inputs: Tuple[Tuple[str, str], ...] = (),
-        facts: Facts = NOTHING,
+        inputs: tuple[tuple[str, str], ...] = (),
+        facts: Facts = NO_FACTS,
     ) -> None:
         self.effects.append(fx.Journal(service, kind, rule, text, reason, inputs, facts))
 
@@ -173,22 +173,22 @@ class Turn:
         assert instance.action is None, f"{instance.service} already has an action"
         name, action_id = instance.service, self.new_id()
         svcname = self.config.services[name].svcname
-        details["at_once"] = verb is ActionVerb.STOP and purpose in HURRIED
+        details["at_once"] = verb is ActionVerb.STOP and purpose in URGENT
         # if the service is already failing, a notice would only delay the move
-        details["gives_notice"] = purpose is Purpose.HAND_OVER and not instance.health.failed_resources
+        details["gives_notice"] = purpose is Purpose.SWITCHOVER and not instance.health.failed_resources
         self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, begin_by, **details))
         return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, then, self.now)))
 
-    def drop_question(self, instance: Instance, stops: bool = False) -> Instance:
+    def cancel_probe(self, instance: Instance, stops: bool = False) -> Instance:
         """Cancel a running probe or announcement, because another action follows."""
         # If that action is certainly a stop (`stops`), it also replaces the probe of an operator's
         # `force-stop`.
         action = instance.action
-        if action is None or action.purpose not in (QUESTIONS if stops else _OWN_QUESTIONS):
+        if action is None or action.purpose not in (PROBE_PURPOSES if stops else _AUTOMATIC_PROBES):
             return instance
         self.effects.append(fx.CancelAction(instance.service, action.action_id))
         if action.purpose is Purpose.FORCE_STOP:
-            instance = pending_stop.request(instance, action.then)
+            instance = pending_stop.request(instance, action.success_state)
         return self.put(replace(instance, action=None))
 
     def persist(self) -> None:
@@ -199,7 +199,7 @@ class Turn:
         """Announce the state at the end of this turn."""
         self.must_send = True
 
-    def answer(self) -> None:
+    def ack_promptly(self) -> None:
         """Acknowledge a peer's beat at once if this node is a follower and has not just sent a beat."""
         # A lease counts from the beat that was acknowledged. If the acknowledgement waited for the
         # follower's next beat, the lease would be older by up to an interval, a tenth of the timeout. The
@@ -207,110 +207,112 @@ class Turn:
         pause_s = self._pause_s()
         if pause_s > self._interval_s():
             last_at = self.state.next_beat_at - pause_s
-            if self.now >= last_at + ANSWER_SHARE * self._interval_s():
+            if self.now >= last_at + ACK_PAUSE_SHARE * self._interval_s():
                 self.send()
 
     # -- closing -----------------------------------------------------------------------
 
-    def close(self) -> Tuple[NodeState, List[fx.Effect]]:
+    def close(self) -> tuple[NodeState, list[fx.Effect]]:
         """Return the new state and the effects of the turn, in the order to perform them."""
-        self.update(instances=self.instances, peers=self.peers, next_id=self._next_id, last_at=self.now)
+        self.update(instances=self.instances, peers=self.peers, next_id=self._next_id, step_at=self.now)
         self.update(summary=summary_of(self.state))
-        out: List[fx.Effect] = []
+        effects: list[fx.Effect] = []
         if self.must_persist:
-            out.append(fx.Persist(stored(self.state)))
-        out.extend(self.effects)
+            effects.append(fx.Persist(make_record(self.state)))
+        effects.extend(self.effects)
         due = self.now >= self.state.next_beat_at
         # Silence would let a peer start a service that the agent is still probing here. So one beat goes out
         # each interval, without the unverified services, which permits nothing.
-        speaks = self.state.phase not in UNDECIDED_PHASES or (due and self.state.phase is Phase.VERIFYING)
-        if self.state.look is not None:
+        may_send = self.state.phase not in UNDECIDED_PHASES or (due and self.state.phase is Phase.VERIFYING)
+        if self.state.dup_check is not None:
             if due:
-                out.append(fx.CallName(call(self.config)))
+                effects.append(fx.SendNameQuery(name_query(self.config)))
                 self.update(next_beat_at=self.now + self._interval_s())
-        elif self.must_send and speaks:
-            out.append(self._send())
+        elif self.must_send and may_send:
+            effects.append(self._send())
         elif due:
             self.update(next_beat_at=self.now + self._pause_s())
-        return self.state, out
+        return self.state, effects
 
     def _pause_s(self) -> float:
         """Return the seconds until the next beat, if no event causes one earlier."""
         # A node that runs nothing which needs a lease, and hears a peer, follows that peer. The C program
         # leads nobody, since it acknowledges nothing and keeps no lease.
-        leads = self.state.left_guarded or self.summary().guarded
-        hears = any(p.liveness is Liveness.ALIVE and not p.is_legacy for p in self.peers.values())
-        return self._interval_s() * (FOLLOWER_SHARE if hears and not leads else 1.0)
+        is_leader = self.state.inherited or self.summary().guarded
+        hears_peer = any(p.liveness is Liveness.ALIVE and not p.is_openha for p in self.peers.values())
+        return self._interval_s() * (FOLLOWER_SHARE if hears_peer and not is_leader else 1.0)
 
     def _interval_s(self) -> float:
         """Return the beat interval, shortened if a peer's timeout requires it."""
         # If a peer's monitor file still has shorter timeouts than ours, the peer would take us for dead.
-        told = (p.longest_timeout_s for p in self.peers.values() if not p.confirmed_dead)
-        return min([self.config.beat_interval_s, *(interval_within((t,)) for t in told if t > 0)])
+        timeouts = (p.longest_timeout_s for p in self.peers.values() if not p.confirmed_dead)
+        return min([self.config.beat_interval_s, *(beat_interval_for((t,)) for t in timeouts if t > 0)])
 
     def _send(self) -> fx.SendNow:
         sequence = self.next_sequence
         self.update(
             sequence=sequence,
-            sent=remember_sent(self.state.sent, sequence, self.now, self.config.longest_timeout_s),
+            sent_beats=record_sent(self.state.sent_beats, sequence, self.now, self.config.longest_timeout_s),
             next_beat_at=self.now + self._pause_s(),
         )
         beat = make_beat(self.state)
-        known = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
+        synced = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
         unheard = any(not peer.heard for peer in self.peers.values())
-        return fx.SendNow(beat, with_table=unheard or not known)
+        return fx.SendNow(beat, with_table=unheard or not synced)
 
 
 def change_state(
-    turn: Turn, instance: Instance, target: State, reason: str, rule: str = "", kind: str = "state"
+    turn: Turn, instance: Instance, new_state: State, reason: str, rule: str = "", kind: str = "state"
 ) -> Instance:
     """Change an instance's state; store, journal and announce it, and answer waiting operators."""
-    own = instance.state
+    old_state = instance.state
     changed = turn.put(
         replace(
             instance,
-            state=target,
+            state=new_state,
             state_sequence=instance.state_sequence + 1,
             since=turn.now,
-            freeze=instance.freeze if target in FROZEN else None,
-            frozen_at=turn.next_sequence if target is State.FROZEN_START else None,
-            excused=False,
-            held_by="",
-            pending_stop=pending_stop.in_state(instance, target),
-            next_start=next_start.in_state(instance, target),
-            disk_loss=disk_loss.in_state(instance, target),
-            health=instance_health.in_state(instance, target),
+            freeze=instance.freeze if new_state in FROZEN else None,
+            freeze_seq=turn.next_sequence if new_state is State.FROZEN_START else None,
+            lease_exempt=False,
+            holding_rule_id="",
+            pending_stop=pending_stop.in_state(instance, new_state),
+            next_start=next_start.in_state(instance, new_state),
+            disk_loss=disk_loss.in_state(instance, new_state),
+            health=instance_health.in_state(instance, new_state),
         )
     )
     turn.journal(
         instance.service,
         kind,
-        f"{own.name} -> {target.name}",
+        f"{old_state.name} -> {new_state.name}",
         reason,
         rule,
         decision_inputs(turn, changed),
-        _facts(turn, own, changed),
+        _facts(turn, old_state, changed),
     )
     turn.persist()
     turn.send()
-    return _answer_waiting(turn, changed, reason)
+    return _reply_to_waiters(turn, changed, reason)
 
 
 def begin_stop(
     turn: Turn,
     instance: Instance,
     purpose: Purpose,
-    then: State,
+    end_state: State,
     reason: str,
     rule: str = "",
     kind: str = "state",
     checks_first: bool = False,
 ) -> None:
-    """Begin to stop an instance, which then gets the state `then`."""
+    """Begin to stop an instance, which then gets the state `end_state`."""
     verb = stop_verb(turn, instance, purpose)
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
     limit_s = turn.config.services[instance.service].stop_limit_s
-    turn.run(instance, verb, purpose, then, limit_s, checks_first=checks_first and verb is ActionVerb.STOP)
+    turn.run(
+        instance, verb, purpose, end_state, limit_s, checks_first=checks_first and verb is ActionVerb.STOP
+    )
 
 
 def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
@@ -319,22 +321,22 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     # service, and might remove what belongs to the peer, such as an entry in a load balancer. The remains
     # of a failure may still be stopped on request.
     state, orders = turn.state, []
-    is_ended = purpose is Purpose.LEASE or instance.state in {*ENDED_BY_GUARDIAN, State.STOPPING}
-    if is_ended and state.guarded is not None and instance.service in dict(state.guarded.services):
-        orders.append(state.guarded)
+    is_guarded = purpose is Purpose.LEASE or instance.state in {*ENDED_BY_GUARDIAN, State.STOPPING}
+    if is_guarded and state.guard_order is not None and instance.service in dict(state.guard_order.services):
+        orders.append(state.guard_order)
     if purpose is Purpose.LEASE and state.lease.until is not None:  # may precede the last order
-        orders.append(GuardOrder(state.lease.until, counted_s(state)))
-    return ActionVerb.VERIFY if any(turn.now >= each.at(CUT_SHARE) for each in orders) else ActionVerb.STOP
+        orders.append(GuardOrder(state.lease.until, guardian_timeout_s(state)))
+    return ActionVerb.VERIFY if any(turn.now >= item.at(ABORT_SHARE) for item in orders) else ActionVerb.STOP
 
 
-def counted_s(state: NodeState) -> float:
+def guardian_timeout_s(state: NodeState) -> float:
     """Return the timeout T by which the guardian counts."""
     timeout_s = state.config.longest_timeout_s
     return min(timeout_s, state.lease.timeout_s or timeout_s)
 
 
 # The states in which a verb is done; the command exits 0 if one holds already. Not for `TARGET_VERBS`.
-GOALS: Mapping[Verb, FrozenSet[State]] = {
+GOAL_STATES: Mapping[Verb, frozenset[State]] = {
     Verb.START: frozenset({State.STARTED}),
     Verb.STOP: frozenset({State.STOPPED, State.FROZEN_STOP}),
     Verb.FREEZE_STOP: frozenset({State.FROZEN_STOP}),
@@ -346,42 +348,42 @@ GOALS: Mapping[Verb, FrozenSet[State]] = {
 }
 
 
-def _answer_waiting(turn: Turn, instance: Instance, reason: str) -> Instance:
+def _reply_to_waiters(turn: Turn, instance: Instance, reason: str) -> Instance:
     """Answer the waiting operators, unless the instance is still starting or stopping."""
-    if instance.state in UNDER_WAY or not instance.waiting:
+    if instance.state in UNDER_WAY or not instance.pending:
         return instance
-    staying: List[Waiting] = []
-    for waiter in instance.waiting:
-        is_handed = has_let_go(instance) and instance.switchover.until is not None
+    remaining: list[Waiter] = []
+    for waiter in instance.pending:
+        is_handed = has_released(instance) and instance.switchover.until is not None
         if waiter.verb is Verb.SWITCH and (is_handed or instance.switchover.request is not None):
-            staying.append(waiter)  # a switch is done when the peer runs the service
+            remaining.append(waiter)  # a switch is done when the peer runs the service
             continue
-        if waiter.verb in WISHES:
-            staying.append(waiter)  # answered when all nodes have reached the target
+        if waiter.verb in TARGET_VERBS:
+            remaining.append(waiter)  # answered when all nodes have reached the target
             continue
         # A force-stopped service may stay frozen because another node has its disks.
-        is_away = waiter.verb is Verb.FORCE_STOP and instance.state is State.FROZEN_STOP
-        done = instance.state in GOALS[waiter.verb] or is_away
+        lost_disks = waiter.verb is Verb.FORCE_STOP and instance.state is State.FROZEN_STOP
+        done = instance.state in GOAL_STATES[waiter.verb] or lost_disks
         code = ExitCode.DONE if done else ExitCode.FAILED
-        meanwhile = f"{waiter.meanwhile}; " if waiter.meanwhile else ""
-        text = f"{instance.service}: {instance.state.name}: {meanwhile}{reason}"
+        note = f"{waiter.note}; " if waiter.note else ""
+        text = f"{instance.service}: {instance.state.name}: {note}{reason}"
         if waiter.verb is Verb.STOP and instance.state is State.STOPPED:
-            text += f"; {_comes_back(turn, instance)}"
+            text += f"; {_restart_note(turn, instance)}"
         elif waiter.verb is Verb.FREEZE_STOP and instance.state is State.FROZEN_STOP:
-            nobody = goes_down(turn.seen(), instance.service)
-            text += f"; nobody takes it now: {nobody}" if nobody else ""
+            why_down = outage_reason(turn.current(), instance.service)
+            text += f"; nobody takes it now: {why_down}" if why_down else ""
         turn.reply(waiter.command_id, code, text)
-    return turn.put(replace(instance, waiting=tuple(staying)))
+    return turn.put(replace(instance, pending=tuple(remaining)))
 
 
-def _comes_back(turn: Turn, instance: Instance) -> str:
+def _restart_note(turn: Turn, instance: Instance) -> str:
     """Return a note on where a stopped service will start again, and how to prevent that."""
     name = instance.service
-    lacks = obstacle(turn.config.services[name], instance) or instance.health.missing_prerequisite
-    found = candidates(turn.seen(), name)
-    others = " or ".join(each.node for each in found if each.taker is TakeoverReadiness.READY)
-    if not others and lacks:
-        return f"it starts nowhere now: here {lacks}; {why_nobody(turn.seen(), name)}"
+    problem = obstacle(turn.config.services[name], instance) or instance.health.missing_prerequisite
+    peers = candidates(turn.current(), name)
+    others = " or ".join(item.node for item in peers if item.readiness is TakeoverReadiness.READY)
+    if not others and problem:
+        return f"it starts nowhere now: here {problem}; {why_no_candidate(turn.current(), name)}"
     if not others:
         return f"it may start here again at once; to keep it off: hbmgr off {name}"
     return (
@@ -392,13 +394,13 @@ def _comes_back(turn: Turn, instance: Instance) -> str:
 
 def _facts(turn: Turn, before: State, instance: Instance) -> Facts:
     """Return the journal facts of a state change; for a takeover they name the silent node."""
-    target = instance.state
-    for node in turn.config.services[instance.service].nodes if target is State.STARTING else ():
+    new_state = instance.state
+    for node in turn.config.services[instance.service].nodes if new_state is State.STARTING else ():
         peer = turn.peers.get(node)
-        had_it = peer is not None and peer.state_of(instance.service) in RUNS
-        if peer is not None and had_it and peer.liveness is not Liveness.ALIVE:
-            return Facts(node, "", before.name, target.name, silent_s(peer, turn.now))
-    return Facts(before=before.name, after=target.name)
+        ran_there = peer is not None and peer.state_of(instance.service) in RUNS_OR_CHANGES
+        if peer is not None and ran_there and peer.liveness is not Liveness.ALIVE:
+            return Facts(node, "", before.name, new_state.name, silent_s(peer, turn.now))
+    return Facts(before=before.name, after=new_state.name)
 
 
 def silent_s(peer: Peer, now: float) -> Optional[float]:
@@ -407,10 +409,10 @@ def silent_s(peer: Peer, now: float) -> Optional[float]:
     return round(max(0.0, now - max(heard)), 3) if heard else None
 
 
-def decision_inputs(turn: Turn, instance: Instance) -> Tuple[Tuple[str, str], ...]:
+def decision_inputs(turn: Turn, instance: Instance) -> tuple[tuple[str, str], ...]:
     """Return the inputs of a decision: epochs, peers' states, age of the last beat per link."""
     inputs = [("epoch", str(instance.epoch))]
-    for peer in rivals(turn.seen(), instance):
+    for peer in rivals(turn.current(), instance):
         node, entry = peer.node, peer.table.get(instance.service)
         inputs.append((node, peer.liveness.value))
         inputs.append((f"{node} state", entry.state.name if entry else State.UNKNOWN.name))

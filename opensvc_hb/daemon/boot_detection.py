@@ -23,10 +23,10 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.limited import finished
-from opensvc_hb.linux.locks import lock_now, take_alone
+from opensvc_hb.linux.limited import run_bounded
+from opensvc_hb.linux.locks import lock_singleton, try_lock
 
-PROBE_PATIENCE_S = 2.0
+PROBE_WAIT_S = 2.0
 PROBE_RETRY_S = 0.02
 # Long, because a halting machine is busy, and a reboot taken for a restart costs the peer `restart_within`.
 SYSTEMCTL_LIMIT_S = 10.0
@@ -37,9 +37,9 @@ class AlreadyRunning(HbError):
 
     # `pid`: the daemon's pid in its own namespace, 0 if unreadable. `root`: the root directory, as the user
     # knows it.
-    def __init__(self, pid: int, place: Path) -> None:
+    def __init__(self, pid: int, root: Path) -> None:
         self.pid = pid
-        super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {place}")
+        super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {root}")
 
 
 class LockError(HbError):
@@ -49,8 +49,8 @@ class LockError(HbError):
 class BootUnknownError(HbError):
     """The kernel does not say which boot this is (no /proc, or a foreign one)."""
 
-    def __init__(self, path: Path, what: str) -> None:
-        super().__init__(f"{path}: cannot tell which boot of the node this is: {what}; is /proc mounted?")
+    def __init__(self, path: Path, reason: str) -> None:
+        super().__init__(f"{path}: cannot tell which boot of the node this is: {reason}; is /proc mounted?")
 
 
 class DaemonLock:
@@ -60,8 +60,8 @@ class DaemonLock:
         self._descriptors = descriptors
         # A child shares the lock, and would hold it after the daemon's death: a runner in a long start must
         # not keep the next daemon out. Closing the child's copy unlocks nothing.
-        myself = weakref.ref(self)
-        os.register_at_fork(after_in_child=lambda: _close_in_child(myself()))
+        self_ref = weakref.ref(self)
+        os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
 
     def release(self) -> None:
         """Release the lock, so that another daemon can start; process exit also releases it."""
@@ -75,35 +75,35 @@ def _close_in_child(lock: Optional[DaemonLock]) -> None:
         lock.release()
 
 
-def _lock_or_tell(descriptor: int) -> bool:
+def _try_lock(descriptor: int) -> bool:
     """Lock the file; return False if a daemon holds the lock, but wait if a command is probing it."""
-    deadline = time.monotonic() + PROBE_PATIENCE_S
-    while not lock_now(descriptor, fcntl.LOCK_EX):
+    deadline = time.monotonic() + PROBE_WAIT_S
+    while not try_lock(descriptor, fcntl.LOCK_EX):
         # A command that probes for a starting daemon holds a shared lock for a moment. If we get a shared
         # lock too, the holder is such a command; if not, it is a daemon.
-        if not lock_now(descriptor, fcntl.LOCK_SH) or time.monotonic() >= deadline:
+        if not try_lock(descriptor, fcntl.LOCK_SH) or time.monotonic() >= deadline:
             return False
         fcntl.flock(descriptor, fcntl.LOCK_UN)
         time.sleep(PROBE_RETRY_S)
     return True
 
 
-def take_lock(path: Path, place: Optional[Path] = None) -> DaemonLock:
+def take_lock(path: Path, root: Optional[Path] = None) -> DaemonLock:
     """Take the daemon lock of a root directory; it is held until `release` or process exit."""
     # `root`: the directory to name in the refusal, default `path`. Raises AlreadyRunning if another process
     # holds the lock, LockError if the file cannot be made or locked.
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        taken = take_alone(path, _lock_or_tell)
-        if taken is None:
-            raise AlreadyRunning(_pid_in(path), place or path)
+        descriptors = lock_singleton(path, _try_lock)
+        if descriptors is None:
+            raise AlreadyRunning(_pid_in(path), root or path)
     except OSError as error:
         raise LockError(f"{path}: cannot be locked: {error.strerror or error}") from error
     # The pid is for people: a full disk must not keep the daemon from starting.
     with contextlib.suppress(OSError):
-        os.ftruncate(taken[0], 0)
-        os.pwrite(taken[0], f"{os.getpid()}\n".encode(), 0)
-    return DaemonLock(*taken)
+        os.ftruncate(descriptors[0], 0)
+        os.pwrite(descriptors[0], f"{os.getpid()}\n".encode(), 0)
+    return DaemonLock(*descriptors)
 
 
 def _pid_in(path: Path) -> int:
@@ -120,12 +120,12 @@ def boot_identity(proc: Path = Path("/proc")) -> str:
     try:
         boot_id = boot_id_path.read_text().strip()
         # The second field is the program's name in parentheses, and may hold any character.
-        behind_name = stat_path.read_bytes().rpartition(b")")[2].split()
+        fields = stat_path.read_bytes().rpartition(b")")[2].split()
     except OSError as error:
         raise BootUnknownError(proc, str(error)) from error
-    if not boot_id or len(behind_name) < 20:
+    if not boot_id or len(fields) < 20:
         raise BootUnknownError(proc, f"{boot_id_path} or {stat_path} is not as proc(5) says")
-    return f"{boot_id} {int(behind_name[19])}"
+    return f"{boot_id} {int(fields[19])}"
 
 
 def remember_boot(path: Path, identity: str) -> None:
@@ -147,6 +147,6 @@ def shutdown_in_progress(run: Optional[Callable[[Sequence[str], float], str]] = 
 
 def _output_of(argv: Sequence[str], limit_s: float) -> str:
     try:
-        return finished(argv, limit_s).stdout
+        return run_bounded(argv, limit_s).stdout
     except (OSError, subprocess.TimeoutExpired):
         return ""

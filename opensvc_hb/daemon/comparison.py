@@ -12,15 +12,15 @@ import json
 import logging
 import os
 import threading
-from typing import Any, Callable, Dict, List, Mapping, Tuple
+from typing import Any, Callable, Mapping
 
 from opensvc_hb.core.node_state import Liveness, NodeState
 from opensvc_hb.core.states import UP
-from opensvc_hb.daemon.snapshots import Board
+from opensvc_hb.daemon.snapshots import PublishedState
 from opensvc_hb.links.documents import Documents
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.wakeup import Bell, TimedQueue
+from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 
 INTERVAL_MIN_S, CPU_SHARE = 55.0, 0.0008  # the interval grows until the rounds take this share of a processor
 SETTLE_S = 3.0  # a round waits this long after a service has changed its state, unless it is requested
@@ -30,16 +30,16 @@ Reply = Callable[[Any], None]
 class Comparisons:
     """The comparison thread; `run_round` calls back with the worker's document."""
 
-    def __init__(self, board: Board, tasks_path: str, run_round: Callable[[Reply], None]) -> None:
-        self._board, self._tasks_path, self._run_round, self._bell = board, tasks_path, run_round, Bell()
-        self.documents = Documents(self._bell.ring)
-        self._local: List[Any] = []  # the services' warnings about data that will not move
-        self._own: Dict[str, Any] = {}
-        self._peers: Mapping[str, Tuple[int, Any]] = {}
+    def __init__(self, board: PublishedState, tasks_path: str, run_round: Callable[[Reply], None]) -> None:
+        self._board, self._tasks_path, self._run_round, self._bell = board, tasks_path, run_round, Wakeup()
+        self.documents = Documents(self._bell.notify)
+        self._local: list[Any] = []  # the services' warnings about data that will not move
+        self._own: dict[str, Any] = {}
+        self._peers: Mapping[str, tuple[int, Any]] = {}
         self._request, self._due_at, self._settled_at = os.urandom(8).hex(), 0.0, 0.0
-        self._waiting: List[Reply] = []
+        self._waiting: list[Reply] = []
         self._followed: object = None
-        self._inputs: Tuple[object, object] = (None, None)  # of the last description, and of the last results
+        self._inputs: tuple[object, object] = (None, None)  # of the last description, and of the last results
         self.documents.publish({"request": self._request})
         self.start = threading.Thread(target=self._run, name="comparison", daemon=True).start
 
@@ -47,17 +47,17 @@ class Comparisons:
         """Put the next round off until the services have settled. Runs in: the event loop."""
         if state.instances is not self._followed:
             self._followed, self._settled_at = state.instances, boottime() + SETTLE_S
-            self._bell.ring()
+            self._bell.notify()
 
     def refresh(self, reply: Reply) -> None:
         """Have all nodes compare now, and then reply with the findings. Runs in: any thread."""
         self._request = os.urandom(8).hex()
         self._waiting.append(reply)
-        self._bell.ring()
+        self._bell.notify()
 
-    def findings(self, state: NodeState) -> Dict[str, List[Tuple[str, str, str]]]:
+    def findings(self, state: NodeState) -> dict[str, list[tuple[str, str, str]]]:
         """Return lists of a service's name, a standby node and a text. Runs in: any thread."""
-        found: Dict[str, List[Any]] = {"warnings": [(name, "", text) for name, text in self._local]}
+        found: dict[str, list[Any]] = {"warnings": [(name, "", text) for name, text in self._local]}
         live = self._live_documents(state)
         for name, service in (it for it in state.config.services.items() if it[0] in state.instances):
             states = {node: state.peers[node].state_of(name) for node in live if node in state.peers}
@@ -70,7 +70,7 @@ class Comparisons:
                     found.setdefault(kind, []).append((service.svcname, node, text))
         return found
 
-    def _live_documents(self, state: NodeState) -> Dict[str, Any]:
+    def _live_documents(self, state: NodeState) -> dict[str, Any]:
         """Return the documents of this node and of the live peers; {} for a peer that has sent none."""
         live = {node: it.incarnation for node, it in state.peers.items() if it.liveness is Liveness.ALIVE}
         current = {node: it for node, (number, it) in self._peers.items() if live.get(node) == number}
@@ -90,7 +90,7 @@ class Comparisons:
 
     def _turn(self, state: NodeState) -> None:
         waiting, request, self._peers = self._waiting[:], self._request, self.documents.received()
-        loaded, key = self._board.loaded, self._board.loaded.files.keyring.sealing
+        loaded, key = self._board.loaded, self._board.loaded.files.keyring.sealing_key
         served = {node: it["request"] for node, (_, it) in self._peers.items()}
         services = state.config.services.values()
         shared = {it.svcname: state.instances.get(it.name) for it in services if len(it.nodes) > 1}
@@ -107,7 +107,9 @@ class Comparisons:
             tasks = {"running": running if is_due else [], "described": described}
             answers: TimedQueue[Any] = TimedQueue()
             if has_tasks := any(tasks.values()):  # they are too large for an order, so a file has them
-                held = {name: [(it.kind.value, it.name) for it in each] for name, each in loaded.held.items()}
+                held = {
+                    name: [(it.kind.value, it.name) for it in each] for name, each in loaded.holdings.items()
+                }
                 secret = hmac.digest(key.secret, b"file digests", "sha256").hex()
                 run_file.put(self._tasks_path, json.dumps([tasks, held, secret]).encode(), 0o600)
                 self._run_round(answers.put)

@@ -6,7 +6,7 @@ leaves the link `etc/opensvc/hb`. `etc/opensvc-hb`, which `paths.Root` looks for
 killed move can be completed. Nothing is moved back.
 
 A package that is installed again makes an empty `etc/opensvc/hb`. The link replaces it; if it already has
-files, `unread` names them.
+files, `unread_notes` names them.
 
 Runs in: main thread, under the daemon's lock, before the configuration is read.
 """
@@ -19,14 +19,13 @@ import logging
 import os
 import shutil
 from pathlib import Path
-from typing import Tuple
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import sync_directory
 from opensvc_hb.installed_agent import find_agent
-from opensvc_hb.linux.locks import close_to_others
+from opensvc_hb.linux.locks import restrict_folder
 from opensvc_hb.outputs import own_folder
-from opensvc_hb.paths import OWN, SHARED, Root
+from opensvc_hb.paths import OWN_NAME, SHARED, Root
 
 log = logging.getLogger("configuration")
 
@@ -35,32 +34,32 @@ STATE_FILES = ("hb.*", "openha_tree.json")
 LOG_FILES = ("hb.*", "guardian.log*")
 
 
-def settle(root: Root) -> Root:
+def separate_from_agent(root: Root) -> Root:
     """Move the daemon's files out of an installed agent's directories, and return the root.
 
     Otherwise the files would be deleted when the agent is removed.
     """
     # Raises HbError if a file cannot be moved; the next attempt finds the files that were moved already.
-    own, documented = root.top / "etc" / OWN, root.top / "etc" / SHARED / "hb"
+    own, documented = root.top / "etc" / OWN_NAME, root.top / "etc" / SHARED / "hb"
     if own.is_dir():
-        _lead_to(own, documented)
+        _link_to(own, documented)
     if own.is_dir() or find_agent(root.top) is None:
-        return root.decided()
+        return root.pinned()
     try:
-        for place, patterns in (("var/lib", STATE_FILES), ("var/log", LOG_FILES)):
-            _move_files(root.top / place / SHARED, root.top / place / OWN, patterns)
+        for parent, patterns in (("var/lib", STATE_FILES), ("var/log", LOG_FILES)):
+            _move_files(root.top / parent / SHARED, root.top / parent / OWN_NAME, patterns)
         if documented.is_dir():
             _move(documented, own)
-            _lead_to(own, documented)
+            _link_to(own, documented)
     except OSError as error:
-        what = f"{error.filename}: {error.strerror}"
-        text = f"an OpenSVC agent is installed, and our files cannot be moved out of its directories: {what}"
+        why = f"{error.filename}: {error.strerror}"
+        text = f"an OpenSVC agent is installed, and our files cannot be moved out of its directories: {why}"
         raise HbError(text) from error
     log.info("an OpenSVC agent is installed: what is ours is in %s and its likes now", own)
-    return root.decided()
+    return root.pinned()
 
 
-def _lead_to(own: Path, documented: Path) -> None:
+def _link_to(own: Path, documented: Path) -> None:
     with contextlib.suppress(OSError):
         if documented.is_dir() and not documented.is_symlink():
             documented.rmdir()
@@ -68,18 +67,18 @@ def _lead_to(own: Path, documented: Path) -> None:
             documented.symlink_to(os.path.relpath(own, documented.parent.resolve()))
 
 
-def unread(root: Root) -> Tuple[str, ...]:
+def unread_notes(root: Root) -> tuple[str, ...]:
     """Return a warning if etc/opensvc/hb is not in use and has files that differ from those in use."""
     documented = root.etc / "hb"
     if documented.resolve() == root.hb.resolve() or not documented.is_dir():
         return ()
     files = [path for path in sorted(documented.rglob("*")) if path.is_file()]
-    other = [path for path in files if not _is_same(path, root.hb / path.relative_to(documented))]
-    if not other:
+    differing = [path for path in files if not _is_same(path, root.hb / path.relative_to(documented))]
+    if not differing:
         return ()
-    names = ", ".join(str(path.relative_to(documented)) for path in other)
-    what = f"not read, since {root.hb} is in force, and otherwise there: {names}"
-    return (f"{documented}: {what}; move there what is meant, then: rm -r {documented}; hbmgr reload",)
+    names = ", ".join(str(path.relative_to(documented)) for path in differing)
+    problem = f"not read, since {root.hb} is in force, and otherwise there: {names}"
+    return (f"{documented}: {problem}; move there what is meant, then: rm -r {documented}; hbmgr reload",)
 
 
 def _is_same(path: Path, other: Path) -> bool:
@@ -99,10 +98,10 @@ def make_folders(root: Root) -> None:
                 log.warning("%s", moved)
         except OSError as error:
             log.error("%s: cannot be made: %s", folder, error.strerror)
-    close_to_others(root.earlier_locks)
+    restrict_folder(root.legacy_locks)
 
 
-def _move_files(old: Path, new: Path, patterns: Tuple[str, ...]) -> None:
+def _move_files(old: Path, new: Path, patterns: tuple[str, ...]) -> None:
     new.mkdir(mode=0o755, parents=True, exist_ok=True)
     for pattern in patterns:
         for path in sorted(old.glob(pattern)):
@@ -117,13 +116,13 @@ def _move(old: Path, new: Path) -> None:
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-        half = new.with_name(f"{new.name}.moving")
-        shutil.rmtree(half, ignore_errors=True)
+        partial = new.with_name(f"{new.name}.moving")
+        shutil.rmtree(partial, ignore_errors=True)
         if old.is_dir():
-            shutil.copytree(old, half, symlinks=True, copy_function=_copy)
+            shutil.copytree(old, partial, symlinks=True, copy_function=_copy)
         else:
-            _copy(str(old), str(half))
-        half.replace(new)
+            _copy(str(old), str(partial))
+        partial.replace(new)
         sync_directory(new.parent)
         shutil.rmtree(old) if old.is_dir() else old.unlink()
     sync_directory(new.parent)

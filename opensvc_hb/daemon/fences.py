@@ -19,76 +19,76 @@ import sys
 import threading
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Callable, Dict, Iterable, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
+from typing import Callable, Iterable, Mapping, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Service
-from opensvc_hb.core.events import PowerTold
+from opensvc_hb.core.events import FenceResult
 from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.daemon.alarms.alarm_input import FenceLook
+from opensvc_hb.daemon.alarms.alarm_input import FenceStatus
 from opensvc_hb.fencing.device import Device, device_of_service
-from opensvc_hb.fencing.power import PowerState, fitted
-from opensvc_hb.fencing.run_agent import CALLED_OFF, Leash, end, run
-from opensvc_hb.fencing.tried import Tried, is_heard_still
-from opensvc_hb.fencing.worker import answer, request
+from opensvc_hb.fencing.power import PowerState, with_limits
+from opensvc_hb.fencing.run_agent import CANCELLED, CancelToken, run, terminate
+from opensvc_hb.fencing.tried import FenceLog, is_still_heard
+from opensvc_hb.fencing.worker import encode_request, parse_reply
 from opensvc_hb.linux.child import HOME
 from opensvc_hb.linux.processes import boottime
 
 log = logging.getLogger("fence")
 
-LOOK_PERIOD_S = 600.0
-LATE_S = 1.0  # a beat written to disk just before the power-off may be read this much later
-OF_SERVICES = 1000  # the first level of the devices that services declare
+POLL_S = 600.0
+LATE_BEAT_S = 1.0  # a beat written to disk just before the power-off may be read this much later
+SERVICE_LEVEL = 1000  # the first level of the devices that services declare
 # A worker's extra time beyond that of its devices: for the start of an interpreter on a busy node.
 SLACK_S = 15.0
 ARGV = (sys.executable, "-m", "opensvc_hb.fencing.worker")
 
 
 def perform(
-    do: str, devices: Sequence[Device], leash: Optional[Leash] = None, argv: Sequence[str] = ARGV
+    verb: str, devices: Sequence[Device], cancel: Optional[CancelToken] = None, argv: Sequence[str] = ARGV
 ) -> PowerState:
     """Run a fencing operation on a node's devices in a worker process, and wait for the result."""
     limit_s = sum(device.within_s for device in devices) + SLACK_S
     # -m finds this very package, wherever it is installed.
-    place = {"PYTHONPATH": HOME}
-    ended = run(argv, request(do, devices), limit_s, place, leash)
-    if ended.status == 0:
-        return answer(ended.output)
-    if leash is not None and leash.is_pulled:
-        return PowerState(False, CALLED_OFF)  # cancelled before the worker did anything
-    return PowerState(False, ended.why, is_known=False)
+    variables = {"PYTHONPATH": HOME}
+    result = run(argv, encode_request(verb, devices), limit_s, variables, cancel)
+    if result.status == 0:
+        return parse_reply(result.output)
+    if cancel is not None and cancel.is_cancelled:
+        return PowerState(False, CANCELLED)  # cancelled before the worker did anything
+    return PowerState(False, result.why, is_known=False)
 
 
-def judge(devices: Sequence[Device]) -> Tuple[str, ...]:
+def validate_devices(devices: Sequence[Device]) -> tuple[str, ...]:
     """Return the errors that the fence agents find in the devices' settings, one line each."""
     if not devices:
         return ()
     # Only lines about a device count: a crash of the worker is no error in their settings.
-    places = tuple(f"{device.place}: " for device in devices)
-    return tuple(line for line in perform("judge", devices).detail.splitlines() if line.startswith(places))
+    prefixes = tuple(f"{device.location}: " for device in devices)
+    return tuple(line for line in perform("judge", devices).detail.splitlines() if line.startswith(prefixes))
 
 
-def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> Tuple[Device, ...]:
+def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> tuple[Device, ...]:
     """Return the fence devices for the other nodes: first those of hb.conf, then those of services."""
     # Each service with [stonith#N] is its own level, after those of hb.conf: one working level is enough.
     found = [device for device in devices if device.node != node]
-    with_own = [service for service in services if service.fences]
-    for level, service in enumerate(sorted(with_own, key=lambda service: service.name), OF_SERVICES):
+    fencing = [service for service in services if service.fences]
+    for level, service in enumerate(sorted(fencing, key=lambda service: service.name), SERVICE_LEVEL):
         for other in service.nodes:
             found.extend(
-                device_of_service(other, words, service.svcname, level)
-                for words in service.fences
+                device_of_service(other, arguments, service.svcname, level)
+                for arguments in service.fences
                 if other != node
             )
     return tuple(found)
 
 
-class _Gone(NamedTuple):
+class _PoweredOff(NamedTuple):
     """A node that its fence devices reported as off: their answer, its time, and the node's incarnation."""
 
     power: PowerState
     at: float
-    life: int
+    incarnation: int
 
 
 @dataclass(eq=False)
@@ -96,28 +96,28 @@ class Fences:
     """All devices of a node's hb.conf."""
 
     devices: Sequence[Device]  # the devices of the other nodes
-    tell: Callable[[PowerTold], None]  # puts an event into the event loop's queue
+    put_event: Callable[[FenceResult], None]  # puts an event into the event loop's queue
     # runs an operation; tests replace it
-    perform: Callable[[str, Sequence[Device], Optional[Leash]], PowerState] = perform
-    period_s: float = LOOK_PERIOD_S  # the interval of the regular check
+    perform: Callable[[str, Sequence[Device], Optional[CancelToken]], PowerState] = perform
+    period_s: float = POLL_S  # the interval of the regular check
     # returns when a node was heard last, seconds since boot; None for never
     heard_at: Callable[[str], Optional[float]] = lambda _node: None
-    life_of: Callable[[str], int] = lambda _node: 0  # returns a node's incarnation
-    tried: Tried = field(default_factory=Tried)  # the observed behaviour of each device
+    incarnation_of: Callable[[str], int] = lambda _node: 0  # returns a node's incarnation
+    history: FenceLog = field(default_factory=FenceLog)  # the observed behaviour of each device
 
     def __post_init__(self) -> None:
-        self._looks: Mapping[str, FenceLook] = {}
-        self._gone: Dict[str, _Gone] = {}
+        self._statuses: Mapping[str, FenceStatus] = {}
+        self._off: dict[str, _PoweredOff] = {}
         # By node that was reported off but is alive: the devices' report.
-        self._returned: Dict[str, PowerState] = {}
+        self._falsely_off: dict[str, PowerState] = {}
         self._needs_s: Mapping[str, float] = {}
         self._changed = threading.Condition()
         self._is_due = True
         self._is_closed = False
-        self._leashes: Dict[int, Leash] = {}  # of the core's running requests, by token
+        self._cancel_tokens: dict[int, CancelToken] = {}  # of the core's running requests, by token
 
     def start(self) -> None:
-        threading.Thread(target=self._look_at_all, name="fences", daemon=True).start()
+        threading.Thread(target=self._poll_devices, name="fences", daemon=True).start()
 
     def use(self, devices: Sequence[Device]) -> None:
         with self._changed:
@@ -132,98 +132,98 @@ class Fences:
             self._changed.notify()
 
     @property
-    def looks(self) -> Mapping[str, FenceLook]:
+    def statuses(self) -> Mapping[str, FenceStatus]:
         """By node, the newest answers of its fencing devices; empty before they were asked."""
         # False reports that a command has recorded since the last check count too.
-        looks = dict(self._looks)
-        for node, look in looks.items():
-            devices = self._of(node)
-            lies = self.tried.lies(devices)
-            if lies:
-                liars = {device.level for device in devices if self.tried.lie(device)}
-                is_able = look.is_able and any(device.level not in liars for device in devices)
-                looks[node] = look._replace(text=lies, is_well=False, is_able=is_able)
-        return looks
+        statuses = dict(self._statuses)
+        for node, status in statuses.items():
+            devices = self._devices_for(node)
+            false_reports = self.history.false_reports(devices)
+            if false_reports:
+                bad_levels = {device.level for device in devices if self.history.fault(device)}
+                is_able = status.can_power_off and any(device.level not in bad_levels for device in devices)
+                statuses[node] = status._replace(text=false_reports, is_healthy=False, can_power_off=is_able)
+        return statuses
 
     def follow(self, state: NodeState) -> None:
         """Detect nodes whose heartbeats arrive although a device reported them as off. Never blocks."""
-        for node, gone in list(self._gone.items()):
+        for node, off in list(self._off.items()):
             heard_at, peer = self.heard_at(node), state.peers.get(node)
-            if peer is None or heard_at is None or heard_at < gone.at + LATE_S:
+            if peer is None or heard_at is None or heard_at < off.at + LATE_BEAT_S:
                 continue
-            del self._gone[node]
-            if peer.incarnation == gone.life and not peer.is_legacy:  # OpenHA has no incarnations
+            del self._off[node]
+            if peer.incarnation == off.incarnation and not peer.is_openha:  # OpenHA has no incarnations
                 with self._changed:
-                    self._returned[node] = gone.power
+                    self._falsely_off[node] = off.power
                     self._is_due = True
                     self._changed.notify()
 
-    def ask(self, effect: Union[fx.SwitchOff, fx.CancelFencing]) -> None:
-        """Begin or cancel a power-off or a power query; `PowerTold` reports the result. Never blocks."""
+    def request(self, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
+        """Begin or cancel a power-off or a power query; `FenceResult` reports the result. Never blocks."""
         if isinstance(effect, fx.CancelFencing):
-            leash = self._leashes.get(effect.token)
-            if leash is not None:
-                leash.pull()
+            cancel = self._cancel_tokens.get(effect.token)
+            if cancel is not None:
+                cancel.cancel()
             return
-        leash = self._leashes[effect.token] = Leash(end)
+        cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
         name = f"fence-{effect.node}"
-        threading.Thread(target=self._answer, args=(effect, leash), name=name, daemon=True).start()
+        threading.Thread(target=self._run_request, args=(effect, cancel), name=name, daemon=True).start()
 
-    def _answer(self, effect: fx.SwitchOff, leash: Leash) -> None:
+    def _run_request(self, effect: fx.FenceNode, cancel: CancelToken) -> None:
         power = PowerState(False, "no thread ended well", is_known=False)
         try:
-            power = self._asked("look" if effect.only_look else "off", effect.node, leash)
+            power = self._run_operation("look" if effect.status_only else "off", effect.node, cancel)
             if power.is_off:
-                self._gone[effect.node] = _Gone(power, boottime(), self.life_of(effect.node))
-                look = FenceLook(power.detail, boottime(), is_well=True, is_able=True)
-                self._looks = {**self._looks, effect.node: look}
+                self._off[effect.node] = _PoweredOff(power, boottime(), self.incarnation_of(effect.node))
+                status = FenceStatus(power.detail, boottime(), is_healthy=True, can_power_off=True)
+                self._statuses = {**self._statuses, effect.node: status}
         except Exception as error:  # the top of the thread: an answer must follow
             log.exception("%s", effect.node)
             power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
         finally:
-            self._leashes.pop(effect.token, None)
-            told = PowerTold(
+            self._cancel_tokens.pop(effect.token, None)
+            event = FenceResult(
                 effect.token, effect.node, power.is_off, power.detail, power.is_on, power.taken_by
             )
-            self.tell(told)
+            self.put_event(event)
 
-    def _asked(self, do: str, node: str, leash: Optional[Leash] = None) -> PowerState:
-        devices = self._of(node)
+    def _run_operation(self, verb: str, node: str, cancel: Optional[CancelToken] = None) -> PowerState:
+        devices = self._devices_for(node)
         if not devices:
             return PowerState(False, "hb.conf names no device for it any more", is_known=False)
-        devices = devices if do == "check" else fitted(self.tried.trusted(devices), self._needs_s)
-        power = self.perform(do, devices, leash)
+        devices = devices if verb == "check" else with_limits(self.history.trusted(devices), self._needs_s)
+        power = self.perform(verb, devices, cancel)
         self._needs_s = {**self._needs_s, **power.needs_s}
-        log.info("%s: %s: %s", node, do, power.detail)
+        log.info("%s: %s: %s", node, verb, power.detail)
         return power
 
-    def _look_at_all(self) -> None:
+    def _poll_devices(self) -> None:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._is_due or self._is_closed, self.period_s)
                 if self._is_closed:
                     return
                 self._is_due = False
-                returned, self._returned = self._returned, {}
-                nodes: Tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self.devices))
-            for node, power in returned.items():
-                self.tried.failed(self._of(node), power)
-            looks: Dict[str, FenceLook] = {}
+                falsely_off, self._falsely_off = self._falsely_off, {}
+                nodes: tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self.devices))
+            for node, power in falsely_off.items():
+                self.history.record_failure(self._devices_for(node), power)
+            statuses: dict[str, FenceStatus] = {}
             for node in nodes:
                 try:
-                    power = self._asked("check", node)
-                    self.tried.heed(self._of(node), power, partial(self._is_heard, node))
+                    power = self._run_operation("check", node)
+                    self.history.record(self._devices_for(node), power, partial(self._is_heard, node))
                 except Exception as error:  # the top of the thread: the other nodes are still checked
                     power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
-                looks[node] = FenceLook(power.detail, boottime(), power.is_known, power.is_able)
-            self._looks = looks
+                statuses[node] = FenceStatus(power.detail, boottime(), power.is_known, power.is_able)
+            self._statuses = statuses
 
-    def _of(self, node: str) -> Sequence[Device]:
+    def _devices_for(self, node: str) -> Sequence[Device]:
         return [device for device in self.devices if device.node == node]
 
     def _is_heard(self, node: str) -> bool:
-        def wait(for_s: float) -> None:
+        def wait(seconds: float) -> None:
             with self._changed:
-                self._changed.wait_for(lambda: self._is_closed, for_s)
+                self._changed.wait_for(lambda: self._is_closed, seconds)
 
-        return is_heard_still(partial(self.heard_at, node), wait)
+        return is_still_heard(partial(self.heard_at, node), wait)

@@ -5,17 +5,17 @@ from __future__ import annotations
 import time
 from collections import deque
 from dataclasses import dataclass
-from typing import Callable, Deque, List, Optional, Union
+from typing import Callable, Optional, Union
 
 from opensvc_hb.core import events as ev
 from opensvc_hb.core.effects import Reply
-from opensvc_hb.guardian.client import Learned, Reached
+from opensvc_hb.guardian.client import GuardianUp, GuardianUpdate
 from opensvc_hb.links.base import Links
-from opensvc_hb.linux.wakeup import Bell
+from opensvc_hb.linux.wakeup import Wakeup
 
 
 @dataclass(frozen=True)
-class Asked:
+class OperatorRequest:
     """An operator's event, and the callback for its `Reply` (called in the event loop)."""
 
     event: ev.Event
@@ -42,13 +42,13 @@ class JournalDue:
     written: Callable[[], None]
 
 
-Item = Union[ev.Event, Asked, Reconfigured, Reached, Learned, StoreDue, JournalDue]
+Item = Union[ev.Event, OperatorRequest, Reconfigured, GuardianUp, GuardianUpdate, StoreDue, JournalDue]
 
 
 # The permit to run depends on these events, so they come before commands and finished actions.
 # `DaemonStarted` is among them, because link events that came before it would be lost.
-_HEARD = (
-    *(ev.DaemonStarted, ev.BeatReceived, ev.BeatRefused, ev.LegacyBeat),
+_LINK_EVENTS = (
+    *(ev.DaemonStarted, ev.BeatReceived, ev.BeatRefused, ev.OpenHaBeatReceived),
     *(ev.LinkDrained, ev.LinkFailed, ev.LinkWorks, ev.SlotWritten),
 )
 
@@ -64,39 +64,39 @@ class Inbox:
     """
 
     def __init__(self) -> None:
-        self._items: Deque[Item] = deque()
-        self._bell = Bell()
+        self._items: deque[Item] = deque()
+        self._wakeup = Wakeup()
         self._can_wait: Callable[[Item], bool] = _cannot_wait  # true for items that wake nobody
 
     def put(self, item: Item, /) -> None:
         self._items.append(item)
         if not self._can_wait(item):
-            self._bell.ring()
+            self._wakeup.notify()
 
-    def take(self, timeout_s: float) -> List[Item]:
+    def take(self, timeout_s: float) -> list[Item]:
         """Wait at most `timeout_s` for an item; return all queued items."""
         # Items taken together make one turn, and are stored and announced together. Link events come first;
         # each kind keeps its order of arrival.
-        until = time.monotonic() + timeout_s
-        while not self._items and (left_s := until - time.monotonic()) > 0:
-            self._bell.wait(left_s)
-        return self._all()
+        deadline = time.monotonic() + timeout_s
+        while not self._items and (left_s := deadline - time.monotonic()) > 0:
+            self._wakeup.wait(left_s)
+        return self._take_all()
 
-    def gather(self, rest_s: float, can_wait: Callable[[Item], bool]) -> List[Item]:
-        """Collect items for `rest_s` seconds; return at once if `can_wait` is false for a new item."""
+    def gather(self, wait_s: float, can_wait: Callable[[Item], bool]) -> list[Item]:
+        """Collect items for `wait_s` seconds; return at once if `can_wait` is false for a new item."""
         self._can_wait = can_wait
-        self._bell.wait(rest_s)
+        self._wakeup.wait(wait_s)
         self._can_wait = _cannot_wait  # before the items are taken, so that a later `put` wakes us
-        return self._all()
+        return self._take_all()
 
-    def _all(self) -> List[Item]:
-        items: List[Item] = []
-        self._bell.wait(0.0)  # clear the wakeup for the items that are taken now
+    def _take_all(self) -> list[Item]:
+        items: list[Item] = []
+        self._wakeup.wait(0.0)  # clear the wakeup for the items that are taken now
         while self._items:
             items.append(self._items.popleft())
-        return sorted(items, key=lambda item: not _is_heard(item))
+        return sorted(items, key=lambda item: not _is_from_link(item))
 
 
-def _is_heard(item: Item) -> bool:
+def _is_from_link(item: Item) -> bool:
     """Tell whether an item comes from a link, and so is processed first."""
-    return isinstance(item, _HEARD) or (isinstance(item, Reconfigured) and item.links is not None)
+    return isinstance(item, _LINK_EVENTS) or (isinstance(item, Reconfigured) and item.links is not None)

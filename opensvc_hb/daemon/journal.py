@@ -35,14 +35,14 @@ import time
 from collections import deque
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, BinaryIO, Callable, Deque, Dict, Iterable, Iterator, List, Optional, Tuple
+from typing import Any, BinaryIO, Callable, Iterable, Iterator, Optional
 
 from opensvc_hb.core.effects import Journal
-from opensvc_hb.core.history import ALIVE, SIGN_S
-from opensvc_hb.core.journal_entry import WORDS, JournalRecord, facts_from
+from opensvc_hb.core.history import ALIVE, ALIVE_EVERY_S
+from opensvc_hb.core.journal_entry import TEXT_KEYS, JournalRecord, parse_facts
 from opensvc_hb.core.records import replace
-from opensvc_hb.daemon.control.rights import READ, share
-from opensvc_hb.daemon.released_entries import facts_told
+from opensvc_hb.daemon.control.rights import READ, restrict_access
+from opensvc_hb.daemon.released_entries import facts_from_text
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.processes import boottime
 
@@ -57,9 +57,9 @@ ROTATED_FILES_READ = 16  # more than are kept now, because the number kept may h
 UNWRITTEN_MAX = 1000
 QUEUE_MAX = 10_000
 RETRY_S = 10.0  # retry interval for entries that wait for space, even if nothing new happens
-_SIGN = Journal("", ALIVE, "", "this node lives", "")
-_SIGN_BYTES = 256  # the fixed length of that line, so that it can be overwritten
-PATIENCE_S = 5.0  # a longer wait of an entry is a problem; a busy disk may take a moment
+_ALIVE_ENTRY = Journal("", ALIVE, "", "this node lives", "")
+_ALIVE_BYTES = 256  # the fixed length of that line, so that it can be overwritten
+BACKLOG_ALARM_S = 5.0  # a longer wait of an entry is a problem; a busy disk may take a moment
 
 
 class JournalUnreadable(HbError):
@@ -80,7 +80,7 @@ class JournalStatistics:
     @property
     def is_in_trouble(self) -> bool:
         """Tell whether entries have waited too long to be written; earlier losses do not count."""
-        return self.unwritten > 0 and self.waited_s > PATIENCE_S
+        return self.unwritten > 0 and self.waited_s > BACKLOG_ALARM_S
 
 
 def wall_text(at_s: Optional[float] = None) -> str:
@@ -106,17 +106,17 @@ def decode_record(line: bytes) -> Optional[JournalRecord]:
     """Return the record of a line, None if it is incomplete or foreign."""
     try:
         fields = json.loads(line)
-        words: Dict[str, Any] = {name: str(fields[name]) for name in WORDS}
+        texts: dict[str, Any] = {name: str(fields[name]) for name in TEXT_KEYS}
         inputs = tuple((name, str(value)) for name, value in fields["inputs"].items())
-        record = JournalRecord(float(fields["at"]), inputs=inputs, **words)
-        facts = facts_from(fields["facts"]) if "facts" in fields else facts_told(record)
-        is_moment = math.isfinite(record.at_s) and math.isfinite(facts.seconds or 0.0)
-        return replace(record, facts=facts) if is_moment else None
+        record = JournalRecord(float(fields["at"]), inputs=inputs, **texts)
+        facts = parse_facts(fields["facts"]) if "facts" in fields else facts_from_text(record)
+        has_valid_times = math.isfinite(record.at_s) and math.isfinite(facts.seconds or 0.0)
+        return replace(record, facts=facts) if has_valid_times else None
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, OverflowError):
         return None
 
 
-def _rotated(path: Path, number: int) -> Path:
+def rotated_path(path: Path, number: int) -> Path:
     return path.with_name(f"{path.name}.{number}")
 
 
@@ -130,12 +130,12 @@ class JournalWriter:
     rotated_files: int = ROTATED_FILES
     clock: Callable[[], float] = boottime
     wall_clock: Callable[[], str] = wall_text
-    readers: Tuple[int, ...] = ()  # IDs of the groups that may read the journal
+    readers: tuple[int, ...] = ()  # IDs of the groups that may read the journal
 
     def __post_init__(self) -> None:
         assert self.rotated_files >= 1, "a full file must have a name to go to"
         self._is_shared = False
-        self._unwritten: Deque[bytes] = deque()
+        self._unwritten: deque[bytes] = deque()
         self._lost = 0
         self._failing = False
 
@@ -167,14 +167,14 @@ class JournalWriter:
             self._unwritten.popleft()
             self._lost += 1
 
-    def sign(self) -> None:
+    def write_alive(self) -> None:
         """Append a "node is alive" record, or overwrite the last line if it is one. Never fails."""
-        line = encode_record(self.stamp(_SIGN))[:-1].ljust(_SIGN_BYTES - 1) + b"\n"
+        line = encode_record(self.stamp(_ALIVE_ENTRY))[:-1].ljust(_ALIVE_BYTES - 1) + b"\n"
         with contextlib.suppress(OSError), self.path.open("r+b") as file:
-            place = max(0, file.seek(0, os.SEEK_END) - _SIGN_BYTES)
-            last = decode_record(os.pread(file.fileno(), _SIGN_BYTES, place))
+            offset = max(0, file.seek(0, os.SEEK_END) - _ALIVE_BYTES)
+            last = decode_record(os.pread(file.fileno(), _ALIVE_BYTES, offset))
             if last is not None and last.kind == ALIVE:
-                os.pwrite(file.fileno(), line, place)
+                os.pwrite(file.fileno(), line, offset)
                 os.fdatasync(file.fileno())
                 return
         self._write([line])
@@ -197,7 +197,7 @@ class JournalWriter:
         try:
             size = os.fstat(descriptor).st_size
             if size == 0 or not self._is_shared:
-                self._share()
+                self._grant_read_access()
             if size > 0 and os.pread(descriptor, 1, size - 1) != b"\n":
                 # End a torn line, so that readers skip only that line.
                 size += os.write(descriptor, b"\n")
@@ -218,31 +218,31 @@ class JournalWriter:
             os.close(descriptor)
         return False
 
-    def _share(self) -> None:
+    def _grant_read_access(self) -> None:
         """Give only the configured groups read access to the journal, including its rotated files."""
-        older = [_rotated(self.path, number) for number in range(1, ROTATED_FILES_READ + 1)]
+        older = [rotated_path(self.path, number) for number in range(1, ROTATED_FILES_READ + 1)]
         for path in (self.path, *(() if self._is_shared else older)):
             try:
-                share(path, self.readers, READ)
+                restrict_access(path, self.readers, READ)
             except FileNotFoundError:
                 continue
             except OSError as error:  # writing the entry matters more than access to it
                 log.warning("%s: not opened to the control groups: %s", path, error.strerror)
         self._is_shared = True
 
-    def open_to(self, readers: Tuple[int, ...]) -> None:
+    def set_readers(self, readers: tuple[int, ...]) -> None:
         """Change which groups may read the existing and future journal files."""
         if readers != self.readers:
             self.readers, self._is_shared = readers, False
-            self._share()
+            self._grant_read_access()
 
     def _rotate(self) -> None:
         """Rename each file to the next older name, the oldest first; the last one is deleted."""
         # In this order a reader that opens the newest name first meets every file at least once.
         for number in range(self.rotated_files, 0, -1):
-            newer = self.path if number == 1 else _rotated(self.path, number - 1)
+            newer = self.path if number == 1 else rotated_path(self.path, number - 1)
             with contextlib.suppress(FileNotFoundError):
-                newer.replace(_rotated(self.path, number))
+                newer.replace(rotated_path(self.path, number))
 
 
 class JournalThread:
@@ -254,11 +254,11 @@ class JournalThread:
         self._writer = writer
         self._queue_max = queue_max
         self._changed = threading.Condition()
-        self._queue: Deque[JournalRecord] = deque()
-        self._readers: List[Callable[[], None]] = []
+        self._queue: deque[JournalRecord] = deque()
+        self._callbacks: list[Callable[[], None]] = []
         self._dropped = 0
         self._stopping = False
-        self._of_writer = writer.statistics
+        self._writer_statistics = writer.statistics
         self._thread = threading.Thread(target=self._run, name="journal", daemon=True)
 
     def start(self) -> None:
@@ -281,21 +281,21 @@ class JournalThread:
     def when_written(self, written: Callable[[], None]) -> None:
         """Call `written` in the journal thread once all queued records are written, or have failed."""
         with self._changed:
-            self._readers.append(written)
+            self._callbacks.append(written)
             self._changed.notify()
 
-    def open_to(self, readers: Tuple[int, ...]) -> None:
+    def set_readers(self, readers: tuple[int, ...]) -> None:
         """Let the members of these groups read the files from now on, and no others."""
-        self.when_written(lambda: self._writer.open_to(readers))
+        self.when_written(lambda: self._writer.set_readers(readers))
 
     def statistics(self) -> JournalStatistics:
         """Return how many entries wait (for the thread, or for space), and how many were lost."""
         with self._changed:
-            waiting = len(self._queue) + self._of_writer.unwritten
+            waiting = len(self._queue) + self._writer_statistics.unwritten
             waited_s = self._writer.clock() - self._queue[0].at_s if self._queue else 0.0
-            if self._of_writer.unwritten or len(self._queue) >= self._queue_max:
+            if self._writer_statistics.unwritten or len(self._queue) >= self._queue_max:
                 waited_s = float("inf")
-            return JournalStatistics(waiting, self._dropped + self._of_writer.lost, waited_s)
+            return JournalStatistics(waiting, self._dropped + self._writer_statistics.lost, waited_s)
 
     def stop(self, limit_s: float = 2.0) -> None:
         """Write the queued records, for at most `limit_s` seconds, and stop the thread."""
@@ -307,35 +307,35 @@ class JournalThread:
     def _run(self) -> None:
         try:
             while True:
-                pause_s = RETRY_S if self._of_writer.unwritten else SIGN_S
+                pause_s = RETRY_S if self._writer_statistics.unwritten else ALIVE_EVERY_S
                 with self._changed:
-                    self._changed.wait_for(lambda: self._queue or self._readers or self._stopping, pause_s)
-                    records, readers = list(self._queue), self._readers
+                    self._changed.wait_for(lambda: self._queue or self._callbacks or self._stopping, pause_s)
+                    records, callbacks = list(self._queue), self._callbacks
                     self._queue.clear()
-                    self._readers = []
-                    last = self._stopping
-                if records or readers or last or self._of_writer.unwritten:
+                    self._callbacks = []
+                    is_last = self._stopping
+                if records or callbacks or is_last or self._writer_statistics.unwritten:
                     self._writer.append(records)
                 else:
-                    self._writer.sign()
+                    self._writer.write_alive()
                 with self._changed:
-                    self._of_writer = self._writer.statistics
-                for written in readers:
-                    written()
-                if last:
+                    self._writer_statistics = self._writer.statistics
+                for callback in callbacks:
+                    callback()
+                if is_last:
                     return
         except Exception:  # top of the thread: without a journal the daemon still does its work
             log.exception("the journal thread ended; events are not written any more")
 
 
-def _identity(path: Path) -> Tuple[int, ...]:
+def _identity(path: Path) -> tuple[int, ...]:
     """Return a file's inode and device numbers; () if there is no such file."""
     with contextlib.suppress(FileNotFoundError):
         return path.stat()[1:3]
     return ()
 
 
-def _opened(path: Path, stack: contextlib.ExitStack) -> List[BinaryIO]:
+def _open_files(path: Path, stack: contextlib.ExitStack) -> list[BinaryIO]:
     """Open all files of a journal, newest first; try again if they were rotated in between.
 
     Rotation renames the oldest file first and we open the newest first, so no file is missed, but the order
@@ -344,8 +344,8 @@ def _opened(path: Path, stack: contextlib.ExitStack) -> List[BinaryIO]:
     """
     while True:
         newest = _identity(path)
-        files: List[BinaryIO] = []
-        for name in (path, *(_rotated(path, number) for number in range(1, ROTATED_FILES_READ + 1))):
+        files: list[BinaryIO] = []
+        for name in (path, *(rotated_path(path, number) for number in range(1, ROTATED_FILES_READ + 1))):
             with contextlib.suppress(FileNotFoundError):
                 files.append(stack.enter_context(name.open("rb")))
         if len({os.fstat(file.fileno())[1:3] for file in files}) == len(files) and _identity(path) == newest:
@@ -355,26 +355,26 @@ def _opened(path: Path, stack: contextlib.ExitStack) -> List[BinaryIO]:
 
 def _lines_of(file: BinaryIO) -> Iterator[bytes]:
     """Yield the lines of a file, up to a size limit, because an operator may name an endless file."""
-    room = FILE_BYTES_MAX
-    while line := file.readline(room + 1):
-        room -= len(line)
-        if room < 0:
+    bytes_left = FILE_BYTES_MAX
+    while line := file.readline(bytes_left + 1):
+        bytes_left -= len(line)
+        if bytes_left < 0:
             raise OSError(errno.EFBIG, f"it is longer than {FILE_BYTES_MAX >> 20} MiB, as no journal is")
         yield line
 
 
 def read_entries(
     path: Path,  # the newest file; none at all is an empty journal
-    has: bytes = b"",  # a regular expression that lines must match: decoding all may take a second
-) -> List[JournalRecord]:
+    pattern: bytes = b"",  # a regular expression that lines must match: decoding all may take a second
+) -> list[JournalRecord]:
     """Return the entries of a journal, rotated files included, oldest first."""
     # Raises JournalUnreadable: a file is there but cannot be read.
-    records: List[JournalRecord] = []
-    is_asked = re.compile(has).search
+    records: list[JournalRecord] = []
+    matches = re.compile(pattern).search
     try:
         with contextlib.ExitStack() as stack:
-            for file in _opened(path, stack):
-                found = (decode_record(line) for line in _lines_of(file) if is_asked(line))
+            for file in _open_files(path, stack):
+                found = (decode_record(line) for line in _lines_of(file) if matches(line))
                 records[:0] = [record for record in found if record]
     except OSError as error:
         raise JournalUnreadable(path, error) from error

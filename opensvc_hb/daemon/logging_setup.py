@@ -1,7 +1,7 @@
 """Where do the daemon's log lines go?
 
 To journald with fields (`notifications/entry_log`) if it reads our stderr, else to stderr as `HH:MM:SS LEVEL
-name: text`. If the reader of a pipe is slow, lines are dropped after `PATIENCE_S` and counted, because a log
+name: text`. If the reader of a pipe is slow, lines are dropped after `WRITE_WAIT_S` and counted, because a log
 must never delay a decision.
 
 SIGUSR1 raises and SIGUSR2 lowers the level by one step, as in OpenHA.
@@ -17,11 +17,11 @@ import select
 import sys
 from typing import Mapping, Optional, TextIO
 
-from opensvc_hb.daemon.notifications.entry_log import fields_of
+from opensvc_hb.daemon.notifications.entry_log import journald_fields
 from opensvc_hb.daemon.notifications.journald import Journald
-from opensvc_hb.printable import visible
+from opensvc_hb.printable import sanitize
 
-PATIENCE_S = 0.02
+WRITE_WAIT_S = 0.02
 LINE_BYTES_MAX = 4096  # PIPE_BUF: a write up to this size to a pipe with room is atomic and does not block
 TEXT_MAX = 32_768  # characters in an entry with fields, so that its datagram fits journald's limit
 IDENTIFIER = "hbmgr"  # the program's name, which journald also gives to our lines on stderr
@@ -43,50 +43,50 @@ class JournaldFormatter(logging.Formatter):
         super().__init__("%(name)s: %(message)s")
 
     def format(self, record: logging.LogRecord) -> str:
-        mark = f"<{_SYSLOG_LEVELS.get(record.levelno, 6)}>"
-        return "\n".join(mark + line for line in visible(super().format(record)).split("\n"))
+        prefix = f"<{_SYSLOG_LEVELS.get(record.levelno, 6)}>"
+        return "\n".join(prefix + line for line in sanitize(super().format(record)).split("\n"))
 
 
-class PeopleFormatter(logging.Formatter):
+class ConsoleFormatter(logging.Formatter):
     """Lines for a terminal or a file: local time, level, name, text."""
 
     def __init__(self) -> None:
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s", datefmt="%H:%M:%S")
-        self._second = (-1, "")
+        self._cached_time = (-1, "")
 
     def format(self, record: logging.LogRecord) -> str:
-        return visible(super().format(record))
+        return sanitize(super().format(record))
 
     def formatTime(self, record: logging.LogRecord, datefmt: Optional[str] = None) -> str:  # noqa: N802  # its name there
         """Format a record's time; the text is cached per second, because records come in thousands."""
         second = int(record.created)
-        if self._second[0] != second:
-            self._second = (second, super().formatTime(record, datefmt))
-        return self._second[1]
+        if self._cached_time[0] != second:
+            self._cached_time = (second, super().formatTime(record, datefmt))
+        return self._cached_time[1]
 
 
 class FieldsHandler(logging.Handler):
     """Writes to journald with fields; if journald does not accept a record, another handler gets it."""
 
-    def __init__(self, journald: Journald, other: logging.Handler) -> None:
+    def __init__(self, journald: Journald, fallback: logging.Handler) -> None:
         super().__init__()
         self._journald = journald
-        self._other = other
+        self._fallback = fallback
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write one record, a traceback included, as one entry."""
-        text = visible(self.format(record))[:TEXT_MAX]
+        text = sanitize(self.format(record))[:TEXT_MAX]
         fields = [
             ("MESSAGE", text),
             ("PRIORITY", str(_SYSLOG_LEVELS.get(record.levelno, 6))),
             ("SYSLOG_IDENTIFIER", IDENTIFIER),
-            *((name, visible(value)) for name, value in fields_of(record)),
+            *((name, sanitize(value)) for name, value in journald_fields(record)),
         ]
         if not self._journald.send(fields):
-            self._other.emit(record)
+            self._fallback.emit(record)
 
 
-class NeverWaitingHandler(logging.Handler):
+class NonBlockingHandler(logging.Handler):
     """Writes lines to a file descriptor, and drops them rather than wait for its reader."""
 
     def __init__(self, descriptor: int) -> None:
@@ -102,7 +102,7 @@ class NeverWaitingHandler(logging.Handler):
             self._write(line)
 
     def _write(self, line: str) -> None:
-        if not self._poll.poll(0 if self._dropped else PATIENCE_S * 1000):
+        if not self._poll.poll(0 if self._dropped else WRITE_WAIT_S * 1000):
             self._dropped += 1
             return
         encoded = line.encode("utf-8", "backslashreplace")
@@ -139,9 +139,9 @@ def set_up_logging(
     # `stream`: default stderr; must have a file descriptor.
     descriptor = (sys.stderr if stream is None else stream).fileno()
     variables = os.environ if environment is None else environment
-    handler: logging.Handler = NeverWaitingHandler(descriptor)
+    handler: logging.Handler = NonBlockingHandler(descriptor)
     is_read_by_journald = is_journald(descriptor, variables)
-    handler.setFormatter(JournaldFormatter() if is_read_by_journald else PeopleFormatter())
+    handler.setFormatter(JournaldFormatter() if is_read_by_journald else ConsoleFormatter())
     if is_read_by_journald and journald is not None:
         handler = FieldsHandler(journald, handler)
         handler.setFormatter(logging.Formatter("%(name)s: %(message)s"))
@@ -156,11 +156,9 @@ def set_up_logging(
 def change_level(steps: int, logger: Optional[logging.Logger] = None) -> None:
     """Make the log so many levels more verbose, or less for a negative number, and log the change."""
     target = logging.getLogger() if logger is None else logger
-    before = target.level
-    index = LEVELS.index(before) if before in LEVELS else LEVELS.index(logging.INFO)
-    after = LEVELS[max(0, min(len(LEVELS) - 1, index + steps))]
-    target.setLevel(after)
+    old = target.level
+    index = LEVELS.index(old) if old in LEVELS else LEVELS.index(logging.INFO)
+    new = LEVELS[max(0, min(len(LEVELS) - 1, index + steps))]
+    target.setLevel(new)
     # Logged at the new level, so that it shows after a change in either direction.
-    target.log(
-        after, "log level changed from %s to %s", logging.getLevelName(before), logging.getLevelName(after)
-    )
+    target.log(new, "log level changed from %s to %s", logging.getLevelName(old), logging.getLevelName(new))

@@ -14,21 +14,21 @@ import threading
 from dataclasses import dataclass
 from typing import Callable, Union
 
-from opensvc_hb.core.events import CardsSeen, NodeAils
+from opensvc_hb.core.events import MacAddressesSeen, NodeHealthChanged
 from opensvc_hb.daemon.inbox import StoreDue
-from opensvc_hb.linux.writable import complaint
+from opensvc_hb.linux.writable import write_problem
 from opensvc_hb.paths import Root
 
 log = logging.getLogger("daemon")
 
-LOOK_S = 5.0
+POLL_S = 5.0
 # The store is rewritten at every second poll, so a failing disk is noticed within ten seconds.
 STORE_EVERY = 2
 
 
-def room_problem(root: Root) -> str:
+def folder_problem(root: Root) -> str:
     """Return why programs cannot write their files on this node, "" when they can."""
-    return complaint((root.var, root.log, root.outputs))
+    return write_problem((root.var, root.log, root.outputs))
 
 
 def process_problem() -> str:
@@ -44,18 +44,18 @@ def process_problem() -> str:
 class NodeHealth:
     """The thread that checks this node's health."""
 
-    look_at_room: Callable[[], str]  # returns why programs cannot write their files here, or ""
+    check_folders: Callable[[], str]  # returns why programs cannot write their files here, or ""
     # given that text, returns why a start may fail here, or ""
-    judge: Callable[[str], str]
-    tell: Callable[[Union[CardsSeen, NodeAils, StoreDue]], None]  # feeds the event loop
+    start_risk: Callable[[str], str]
+    put_event: Callable[[Union[MacAddressesSeen, NodeHealthChanged, StoreDue]], None]  # feeds the event loop
     # returns this node's MAC addresses, which are announced to the peers; raises OSError
-    look_at_cards: Callable[[], bytes] = bytes
+    read_mac_addresses: Callable[[], bytes] = bytes
 
     def __post_init__(self) -> None:
-        self.room = ""  # the result of the last `check_folders`
+        self.folder_problem = ""  # the result of the last `check_folders`
         self.processes = ""  # the last result of `process_problem`
-        self._cards = b""
-        self._told = self._seen = ""
+        self._mac_addresses = b""
+        self._reported = self._last_reason = ""
         self._closing = threading.Event()
 
     def start(self) -> None:
@@ -64,27 +64,27 @@ class NodeHealth:
     def close(self) -> None:
         self._closing.set()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check the node once; a change is reported when the next check confirms it."""
-        self.room, self.processes = self.look_at_room(), process_problem()
-        why, before = self.judge(self.room), self._seen
-        self._seen = why
-        if bool(why) is bool(before) is not bool(self._told):
-            self._told = why
-            self.tell(NodeAils(why))
+        self.folder_problem, self.processes = self.check_folders(), process_problem()
+        reason, previous = self.start_risk(self.folder_problem), self._last_reason
+        self._last_reason = reason
+        if bool(reason) is bool(previous) is not bool(self._reported):
+            self._reported = reason
+            self.put_event(NodeHealthChanged(reason))
         with contextlib.suppress(OSError):
-            cards = self.look_at_cards()
-            if cards != self._cards:
-                self._cards = cards
-                self.tell(CardsSeen(cards))
+            addresses = self.read_mac_addresses()
+            if addresses != self._mac_addresses:
+                self._mac_addresses = addresses
+                self.put_event(MacAddressesSeen(addresses))
 
     def _run(self) -> None:
-        looks = 0
-        while not self._closing.wait(LOOK_S if looks else 0.0):  # first check at once: the node may hang soon
-            looks += 1
-            if looks % STORE_EVERY == 0:
-                self.tell(StoreDue())
+        polls = 0
+        while not self._closing.wait(POLL_S if polls else 0.0):  # first check at once: the node may hang soon
+            polls += 1
+            if polls % STORE_EVERY == 0:
+                self.put_event(StoreDue())
             try:
-                self.look()
+                self.check()
             except Exception:  # the top of the thread: the next check may succeed
                 log.exception("this node's health is not known")

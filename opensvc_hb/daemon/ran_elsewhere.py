@@ -18,10 +18,10 @@ from opensvc_hb.errors import HbError
 
 def ran_elsewhere(journal: Path, node: str, service: str) -> Optional[float]:
     """Return when the service last ran on another node, in seconds since 1970; None if unknown."""
-    about = rf'"service":"(?:{re.escape(service)})?"'
+    pattern = rf'"service":"(?:{re.escape(service)})?"'
     try:
-        known = histories([read_entries(journal, has=about.encode())]).get(service)
+        history = histories([read_entries(journal, pattern=pattern.encode())]).get(service)
     except HbError:
         return None
-    runs = () if known is None else known.runs
+    runs = () if history is None else history.runs
     return max((run.end.at_s for run in runs if run.node != node and run.end is not None), default=None)

@@ -11,13 +11,12 @@ import contextlib
 import json
 from dataclasses import astuple
 from pathlib import Path
-from typing import Tuple
 
 from opensvc_hb.core.config import Config, Link, LinkType
 from opensvc_hb.files import WriteError, replace_file
 
 
-def former_links(path: Path, config: Config, cluster: str) -> Tuple[Link, ...]:
+def former_links(path: Path, config: Config, cluster: str) -> tuple[Link, ...]:
     """Return the links of removed nodes and our links to them; record these and today's links in `path`."""
     try:
         rows = json.loads(path.read_bytes())[cluster]

@@ -33,9 +33,9 @@ class Notifier:
         variables = os.environ if environment is None else environment
         address = variables.pop("NOTIFY_SOCKET", "")
         microseconds_text = variables.pop("WATCHDOG_USEC", "")
-        process_text = variables.pop("WATCHDOG_PID", "")
+        pid_text = variables.pop("WATCHDOG_PID", "")
         watchdog_s = None
-        if microseconds_text.isdecimal() and process_text in ("", str(os.getpid())):
+        if microseconds_text.isdecimal() and pid_text in ("", str(os.getpid())):
             watchdog_s = int(microseconds_text) / 1e6 or None
         return cls(address, watchdog_s)
 

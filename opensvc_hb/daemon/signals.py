@@ -13,30 +13,30 @@ from opensvc_hb.core.events import DaemonStopping, StopKind
 from opensvc_hb.daemon import boot_detection, logging_setup
 from opensvc_hb.daemon.configuration.reloading import Configuration
 from opensvc_hb.daemon.inbox import Inbox
-from opensvc_hb.daemon.systemd_status import Outward
+from opensvc_hb.daemon.systemd_status import SystemdStatus
 
 
-def install_signals(inbox: Inbox, configuration: Configuration, outward: Outward) -> None:
+def install_signals(inbox: Inbox, configuration: Configuration, systemd: SystemdStatus) -> None:
 
-    def stop_in_order() -> None:
+    def request_stop() -> None:
         """On a system shutdown stop the services first; otherwise stop only the daemon."""
         kind = StopKind.LEAVE if boot_detection.shutdown_in_progress() else StopKind.RESTART
         inbox.put(DaemonStopping(kind))
 
-    def stop(_number: int, _frame: object) -> None:
-        threading.Thread(target=stop_in_order, name="stop", daemon=True).start()
+    def on_stop(_number: int, _frame: object) -> None:
+        threading.Thread(target=request_stop, name="stop", daemon=True).start()
 
-    def again(_number: int, _frame: object) -> None:
-        if not outward.is_ready:  # `ready` would tell systemd too early that the start is complete
+    def on_reload(_number: int, _frame: object) -> None:
+        if not systemd.is_ready:  # `ready` would tell systemd too early that the start is complete
             configuration.reload()
             return
-        outward.notifier.reloading()
-        configuration.reload(lambda _loaded: outward.notifier.ready())
+        systemd.notifier.reloading()
+        configuration.reload(lambda _loaded: systemd.notifier.ready())
 
     handlers: Mapping[int, Callable[[int, object], None]] = {
-        signal.SIGTERM: stop,
-        signal.SIGINT: stop,
-        signal.SIGHUP: again,
+        signal.SIGTERM: on_stop,
+        signal.SIGINT: on_stop,
+        signal.SIGHUP: on_reload,
         signal.SIGUSR1: lambda *_: logging_setup.change_level(1),
         signal.SIGUSR2: lambda *_: logging_setup.change_level(-1),
     }

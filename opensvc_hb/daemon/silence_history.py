@@ -14,7 +14,7 @@ import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, NamedTuple, Tuple
+from typing import Callable, NamedTuple
 
 from opensvc_hb.core.node_state import Liveness, NodeState
 from opensvc_hb.files import WriteError, replace_file
@@ -23,12 +23,12 @@ from opensvc_hb.paths import Root
 HOUR_S = 3600
 KEPT_HOURS = 30 * 24
 # A longer silence of a living node is not a stall: somebody had suspended the machine.
-ASLEEP_S = 60.0
+SUSPENDED_S = 60.0
 
 
-TIMES = 3.0  # the timeout should be this multiple of the longest silence: two more beats may be lost
+SILENCE_FACTOR = 3.0  # the timeout should be this multiple of the longest silence: two more beats may be lost
 # The same for the longest disk write: two must fit into the 0.6 T after which a node stops its services.
-TIMES_DISK = 3.5
+DISK_FACTOR = 3.5
 DISK = "/disk"  # stands for the shared disk in place of a node's name, which never has a slash
 
 
@@ -42,22 +42,22 @@ class Silence(NamedTuple):
     @property
     def timeout_s(self) -> float:
         """Return the shortest timeout that is safe for a silence of this length."""
-        return self.seconds * (TIMES_DISK if self.node == DISK else TIMES)
+        return self.seconds * (DISK_FACTOR if self.node == DISK else SILENCE_FACTOR)
 
 
-def path_of(root: Root) -> Path:
+def silences_path(root: Root) -> Path:
     return root.var / "hb.silences"
 
 
-def read_silences(path: Path) -> List[Silence]:
+def read_silences(path: Path) -> list[Silence]:
     """Return the recorded silences, oldest first; unreadable lines are skipped."""
-    found = []
+    silences = []
     with contextlib.suppress(OSError):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
             with contextlib.suppress(ValueError):
                 hour, seconds, node = line.split()
-                found.append(Silence(int(hour), float(seconds), node))
-    return found[-KEPT_HOURS:]
+                silences.append(Silence(int(hour), float(seconds), node))
+    return silences[-KEPT_HOURS:]
 
 
 def _add_in_thread(path: Path, worst: Silence) -> None:
@@ -68,14 +68,14 @@ def _add_in_thread(path: Path, worst: Silence) -> None:
 class Silences:
     """Follows the beats of the other nodes."""
 
-    path: Path  # see `path_of`
+    path: Path  # see `silences_path`
     # records a finished hour; must not block
     write: Callable[[Path, Silence], None] = _add_in_thread
     wall_clock: Callable[[], float] = time.time  # seconds since the epoch
 
     def __post_init__(self) -> None:
         # By node: the incarnation and the arrival time of its newest beat.
-        self._heard: Dict[str, Tuple[int, float]] = {}
+        self._last_beats: dict[str, tuple[int, float]] = {}
         self._proven_at = 0.0
         self._worst = Silence(0, 0.0, "")
 
@@ -88,25 +88,25 @@ class Silences:
             self._worst = Silence(hour, 0.0, "")
         for node, peer in state.peers.items():
             if peer.liveness is not Liveness.ALIVE:
-                self._heard.pop(node, None)
+                self._last_beats.pop(node, None)
                 continue
             at = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
-            life, before = self._heard.get(node, (peer.incarnation, at))
-            if at == before and node in self._heard:
+            incarnation, previous_at = self._last_beats.get(node, (peer.incarnation, at))
+            if at == previous_at and node in self._last_beats:
                 continue
-            self._heard[node] = (peer.incarnation, at)
-            silent_s = at - before - state.config.beat_interval_s
-            if life == peer.incarnation:
-                self._note(Silence(hour, max(0.0, silent_s), node))
-        written = state.written
-        if written is not None and written.known_at != self._proven_at:
-            self._proven_at = written.known_at
-            self._note(Silence(hour, written.known_at - written.began_at, DISK))
+            self._last_beats[node] = (peer.incarnation, at)
+            silent_s = at - previous_at - state.config.beat_interval_s
+            if incarnation == peer.incarnation:
+                self._record(Silence(hour, max(0.0, silent_s), node))
+        written = state.last_write
+        if written is not None and written.verified_at != self._proven_at:
+            self._proven_at = written.verified_at
+            self._record(Silence(hour, written.verified_at - written.began_at, DISK))
 
-    def _note(self, seen: Silence) -> None:
-        is_worse = seen.timeout_s > self._worst.timeout_s or not self._worst.node
-        if is_worse and seen.seconds < ASLEEP_S:
-            self._worst = seen
+    def _record(self, silence: Silence) -> None:
+        is_worse = silence.timeout_s > self._worst.timeout_s or not self._worst.node
+        if is_worse and silence.seconds < SUSPENDED_S:
+            self._worst = silence
 
 
 def add_silence(path: Path, worst: Silence) -> None:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import logging
 import math
 from dataclasses import replace
-from typing import Mapping, Optional, Tuple, Union
+from typing import Mapping, Optional, Union
 
-from opensvc_hb.core.forgetting import may_be_forgotten
+from opensvc_hb.core.forgetting import may_be_dropped
 from opensvc_hb.core.instance import Instance
 from opensvc_hb.core.node_state import Liveness, NodeState
 from opensvc_hb.core.states import RUNNING
@@ -20,17 +20,17 @@ from opensvc_hb.core.stored_state import StoredInstance
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.keeping import FORGET_S
-from opensvc_hb.links.keyring import opened_by
+from opensvc_hb.links.keyring import accepted_key_ids
 
 log = logging.getLogger("daemon")
 
 
-def has_run(known: Union[Instance, StoredInstance, None]) -> bool:
+def has_run(record: Union[Instance, StoredInstance, None]) -> bool:
     """Tell whether a service's stored record shows that it has run on any node."""
-    return known is not None and (known.highest_epoch > 0 or known.state in RUNNING)
+    return record is not None and (record.highest_epoch > 0 or record.state in RUNNING)
 
 
-class Board:
+class PublishedState:
     """The newest state of the event loop, and the configuration in force."""
 
     # `loaded`: the first configuration. `incarnations`: the highest that earlier daemons accepted from each
@@ -40,9 +40,9 @@ class Board:
         self.loaded = replace(loaded, problems=())  # the configuration in force
         self.realtime = ""  # which real-time privileges the system granted, as one line
         self._incarnations = incarnations
-        self.show(loaded)
+        self.set_configuration(loaded)
 
-    def show(self, loaded: Loaded) -> None:
+    def set_configuration(self, loaded: Loaded) -> None:
         """Publish a new configuration to other threads, and log its new errors."""
         for line in loaded.problems:
             if line not in self.loaded.problems:
@@ -60,13 +60,13 @@ class Board:
         links = peer.links.values() if peer is not None else ()
         return max((link.heard_at for link in links if link.heard_at is not None), default=None)
 
-    def who_lacks(self, mark: bytes) -> Tuple[str, ...]:
+    def peers_lacking_key(self, key_print: bytes) -> tuple[str, ...]:
         """Return the live peers that report that they lack the key with this fingerprint."""
         peers = self.state.peers.values() if self.state is not None else ()
-        heard = [peer for peer in peers if peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
-        return tuple(peer.node for peer in heard if opened_by(peer.opens, {0: mark}) == ())
+        alive = [peer for peer in peers if peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
+        return tuple(peer.node for peer in alive if accepted_key_ids(peer.key_prints, {0: key_print}) == ())
 
-    def life_of(self, node: str) -> int:
+    def incarnation_of(self, node: str) -> int:
         return self.incarnations().get(node, 0)
 
     def svcname_of(self, name: str) -> str:
@@ -78,13 +78,13 @@ class Board:
         instance = self.state.instances.get(name) if self.state is not None else None
         if instance is None:
             return FORGET_S
-        if not may_be_forgotten(instance):
+        if not may_be_dropped(instance):
             return math.inf
-        return 0.0 if instance.wish is not None and instance.wish.word is TargetState.OFF else FORGET_S
+        return 0.0 if instance.target is not None and instance.target.state is TargetState.OFF else FORGET_S
 
     def has_run(self, name: str) -> bool:
         state = self.state
         if state is None:
             return False
         runs_elsewhere = any(p.table[name].state in RUNNING for p in state.peers.values() if name in p.table)
-        return runs_elsewhere or has_run(state.instances.get(name) or state.kept.get(name))
+        return runs_elsewhere or has_run(state.instances.get(name) or state.orphans.get(name))

@@ -6,7 +6,7 @@ Pure. Called by the statuses thread (`statuses`).
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import AbstractSet, Dict, FrozenSet, Iterable, List, Optional, Sequence, Set, Tuple
+from typing import AbstractSet, Iterable, Optional, Sequence
 
 MONITOR_INTERVAL_S = 10.0  # between evaluations of a service whose resources are watched
 PARALLEL = 2
@@ -22,7 +22,7 @@ class _Group:
 
     began_at: float
 
-    heard_at: float
+    last_result_at: float
 
 
 @dataclass(eq=False)
@@ -47,121 +47,121 @@ class StatusSchedule:
 
     def __post_init__(self) -> None:
         self.watch_interval_s = min(self.watch_interval_s, self.interval_s)
-        self._watched: FrozenSet[str] = frozenset()
-        self._base = 0.0
-        self._slots: Dict[str, float] = {}
-        self._due: Dict[str, float] = {}
-        self._running: Dict[str, _Group] = {}
-        self._quick: Set[str] = set()
-        self._doubtful: Set[str] = set()  # quick services whose last check was slow
-        self._urgent: Set[str] = set()
-        self._alone: Set[str] = set()
-        self._in_action: Set[str] = set()
-        self._spoilt: Set[str] = set()
+        self._watched: frozenset[str] = frozenset()
+        self._origin = 0.0
+        self._offsets: dict[str, float] = {}
+        self._due_at: dict[str, float] = {}
+        self._running: dict[str, _Group] = {}
+        self._quick: set[str] = set()
+        self._slow_once: set[str] = set()  # quick services whose last check was slow
+        self._urgent: set[str] = set()
+        self._isolated: set[str] = set()
+        self._in_action: set[str] = set()
+        self._invalidated: set[str] = set()
 
     def set_services(self, svcnames: Iterable[str], now: float) -> None:
         """Replace the services; known services keep their due time, and new ones are checked soon."""
         names = sorted(set(svcnames))
-        if names == sorted(self._slots):
+        if names == sorted(self._offsets):
             return
-        self._base = now
+        self._origin = now
         groups = -(-len(names) // self.group_max)
         step = self.interval_s / max(1, groups)
-        self._slots = {name: number * groups // len(names) * step for number, name in enumerate(names)}
-        new = [name for name in names if name not in self._due]
+        self._offsets = {name: number * groups // len(names) * step for number, name in enumerate(names)}
+        new = [name for name in names if name not in self._due_at]
         first_step = min(_FIRST_PASS_STEP_S, step)
         first_group = min(self.group_max, SLOW_GROUP_MAX)
-        soon = {name: now + number // first_group * first_step for number, name in enumerate(new)}
-        self._due = {name: self._due.get(name, soon.get(name, now)) for name in names}
-        for some in (self._in_action, self._urgent, self._alone, self._quick, self._doubtful):
-            some &= set(names)
+        first_due = {name: now + number // first_group * first_step for number, name in enumerate(new)}
+        self._due_at = {name: self._due_at.get(name, first_due.get(name, now)) for name in names}
+        for subset in (self._in_action, self._urgent, self._isolated, self._quick, self._slow_once):
+            subset &= set(names)
 
     def set_watched(self, svcnames: Iterable[str], now: float) -> None:
         """Set the services that are checked at the resource monitoring interval."""
         self._watched = frozenset(svcnames)
-        for name in self._watched & self._due.keys():
-            self._due[name] = min(self._due[name], self._next_slot(name, now))
+        for name in self._watched & self._due_at.keys():
+            self._due_at[name] = min(self._due_at[name], self._next_regular_at(name, now))
 
-    def look_again(self, svcname: str, now: float) -> None:
+    def probe_next(self, svcname: str, now: float) -> None:
         """Check a service next, even if a check is running now."""
-        if svcname in self._slots:
-            self._spoil(svcname)
-            self._hasten(svcname, now)
+        if svcname in self._offsets:
+            self._invalidate(svcname)
+            self._make_urgent(svcname, now)
 
     def action_began(self, svcname: str) -> None:
         """Record that an action has begun; the result of any overlapping check is ignored."""
-        if svcname in self._slots:
+        if svcname in self._offsets:
             self._in_action.add(svcname)
-            self._spoil(svcname)
+            self._invalidate(svcname)
 
     def action_ended(self, svcname: str, now: float) -> None:
         """Record that an action has ended, and check its service next."""
         self._in_action.discard(svcname)
-        self.look_again(svcname, now)
+        self.probe_next(svcname, now)
 
-    def _spoil(self, svcname: str) -> None:
+    def _invalidate(self, svcname: str) -> None:
         if svcname in self._running:
-            self._spoilt.add(svcname)
+            self._invalidated.add(svcname)
 
-    def _hasten(self, svcname: str, now: float) -> None:
+    def _make_urgent(self, svcname: str, now: float) -> None:
         self._urgent.add(svcname)
-        self._due[svcname] = min(self._due[svcname], now)
+        self._due_at[svcname] = min(self._due_at[svcname], now)
 
-    def take_due(self, now: float) -> Tuple[str, ...]:
+    def take_due(self, now: float) -> tuple[str, ...]:
         """Return the next group of due services, most overdue first, and mark their checks as running."""
         # Call this repeatedly, until it returns no service.
         at = self.next_at()
         if at is None or at > now:
             return ()
-        taken_up = self._taken_up()
-        waiting = sorted([(due, name) for name, due in self._due.items() if name not in taken_up])
+        unavailable = self._unavailable()
+        waiting = sorted([(due, name) for name, due in self._due_at.items() if name not in unavailable])
         first = waiting[0][1]
-        taken = [first] if first in self._alone else self._group(waiting, now)
+        selected = [first] if first in self._isolated else self._pick_group(waiting, now)
         group = _Group(now, now)
-        for name in taken:
+        for name in selected:
             self._running[name] = group
-            self._due[name] = self._next_slot(name, max(now, self._due[name]))
+            self._due_at[name] = self._next_regular_at(name, max(now, self._due_at[name]))
             self._urgent.discard(name)
-        return tuple(taken)
+        return tuple(selected)
 
-    def _group(self, waiting: Sequence[Tuple[float, str]], now: float) -> List[str]:
+    def _pick_group(self, waiting: Sequence[tuple[float, str]], now: float) -> list[str]:
         first = waiting[0][1]
         is_quick = first in self._quick
-        fitting = [name for due, name in waiting if due <= now and name not in self._alone]
+        candidates = [name for due, name in waiting if due <= now and name not in self._isolated]
         if first in self._urgent:
-            fitting = [name for name in fitting if name in self._urgent]
-        fitting = [name for name in fitting if (name in self._quick) is is_quick]
-        return fitting[: self.group_max if is_quick else min(self.group_max, SLOW_GROUP_MAX)]
+            candidates = [name for name in candidates if name in self._urgent]
+        candidates = [name for name in candidates if (name in self._quick) is is_quick]
+        return candidates[: self.group_max if is_quick else min(self.group_max, SLOW_GROUP_MAX)]
 
-    def ended(self, svcname: str, now: float, again_alone: bool = False) -> Optional[float]:
+    def on_result(self, svcname: str, now: float, retry_alone: bool = False) -> Optional[float]:
         """Record the end of a check; return its start time, or None if its result is invalid."""
         # `retry_alone`: the check failed, perhaps because of another service of its group, so it is repeated
         # next, separately.
         group = self._running.pop(svcname)
-        self._note_pace(svcname, group, now, was_evaluated=not again_alone)
-        if svcname not in self._slots:
-            self._spoilt.discard(svcname)
+        self._record_speed(svcname, group, now, was_evaluated=not retry_alone)
+        if svcname not in self._offsets:
+            self._invalidated.discard(svcname)
             return None
-        if again_alone:
-            self._alone.add(svcname)
+        if retry_alone:
+            self._isolated.add(svcname)
         else:
-            self._alone.discard(svcname)
-        if svcname in self._spoilt or again_alone:
-            self._spoilt.discard(svcname)
-            self._hasten(svcname, now)
+            self._isolated.discard(svcname)
+        if svcname in self._invalidated or retry_alone:
+            self._invalidated.discard(svcname)
+            self._make_urgent(svcname, now)
             return None
         return group.began_at
 
-    def _note_pace(self, svcname: str, group: _Group, now: float, was_evaluated: bool) -> None:
+    def _record_speed(self, svcname: str, group: _Group, now: float, was_evaluated: bool) -> None:
         """Record whether the check of a service was quick, which decides how checks are grouped."""
         # A quick service counts as slow only after two slow checks in a row: one may be the fault of the
         # node, or of other services whose results arrived together with it.
-        took_s, group.heard_at = now - group.heard_at, now
+        took_s, group.last_result_at = now - group.last_result_at, now
         if took_s <= QUICK_S and was_evaluated:
             self._quick.add(svcname)
-            self._doubtful.discard(svcname)
-        elif was_evaluated and svcname in self._quick - self._doubtful:
-            self._doubtful.add(svcname)
+            self._slow_once.discard(svcname)
+        elif was_evaluated and svcname in self._quick - self._slow_once:
+            self._slow_once.add(svcname)
         else:
             self._quick.discard(svcname)
 
@@ -169,18 +169,18 @@ class StatusSchedule:
         """Return when the next check is due; None if no check can begin until an event occurs."""
         if len(set(self._running.values())) >= self.parallel:
             return None
-        taken_up = self._taken_up()
-        return min([due for name, due in self._due.items() if name not in taken_up], default=None)
+        unavailable = self._unavailable()
+        return min([due for name, due in self._due_at.items() if name not in unavailable], default=None)
 
-    def _taken_up(self) -> AbstractSet[str]:
+    def _unavailable(self) -> AbstractSet[str]:
         """Return the services that cannot be checked now."""
         return self._running.keys() | self._in_action
 
-    def _next_slot(self, svcname: str, now: float) -> float:
+    def _next_regular_at(self, svcname: str, now: float) -> float:
         """Return the time of the service's next regular check; missed checks are skipped."""
         is_watched = svcname in self._watched
         interval_s = self.watch_interval_s if is_watched else self.interval_s
-        first = self._base + (0.0 if is_watched else self._slots[svcname])
+        first = self._origin + (0.0 if is_watched else self._offsets[svcname])
         if first > now:
             return first
         return first + ((now - first) // interval_s + 1) * interval_s

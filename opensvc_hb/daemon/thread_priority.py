@@ -23,12 +23,12 @@ log = logging.getLogger("daemon")
 def become_realtime(before: Sequence[realtime.Grant]) -> str:
     """Give the threads real-time priority; return one line on what was granted, including `before`."""
     grants = realtime.become_realtime(before=before)
-    _hasten_threads()
+    _raise_priorities()
     for grant in grants:
         if not grant.granted:
-            log.info("goes on without %s: %s", grant.what, grant.detail)
+            log.info("goes on without %s: %s", grant.name, grant.detail)
     return "; ".join(
-        f"{grant.what}: {grant.detail}" if grant.granted else f"no {grant.what}: {grant.detail}"
+        f"{grant.name}: {grant.detail}" if grant.granted else f"no {grant.name}: {grant.detail}"
         for grant in grants
     )
 
@@ -36,16 +36,16 @@ def become_realtime(before: Sequence[realtime.Grant]) -> str:
 def start_links(links: Links) -> None:
     """Start the links' threads, and give them their priority."""
     links.start()
-    _hasten_threads()
+    _raise_priorities()
 
 
-def _hasten_threads() -> None:
+def _raise_priorities() -> None:
     for thread in threading.enumerate():
-        if thread.native_id is not None and _is_prompt(thread.name):
+        if thread.native_id is not None and _needs_realtime(thread.name):
             realtime.make_thread_realtime(thread_id=thread.native_id)
 
 
-def _is_prompt(thread_name: str) -> bool:
+def _needs_realtime(thread_name: str) -> bool:
     return thread_name in (GUARDIAN_THREAD, STORE_THREAD) or any(
         f"{kind}-" in thread_name for kind in ("net", "unicast", "dio", "disk", "etcd")
     )

@@ -14,25 +14,25 @@ import re
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, Mapping, Sequence, Tuple
+from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.helpers import missing_helpers
-from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, ProgramEnd, printed, run
+from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, Result, run, script_output
 from opensvc_hb.linux.processes import SYSTEM_PATH
-from opensvc_hb.refused_guards import both_would_win
+from opensvc_hb.refused_guards import tie_breaker_refusal
 
 DESCRIBE_LIMIT_S = 20.0
-SIGHT_LIMIT_S = 5.0
-FOLDERS = ("/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin")
-NOT_THE_USERS = frozenset({"action", "help", "version", "debug", "debug_file", "verbose", "verbose_level"})
+OFFLINE_TEST_LIMIT_S = 5.0
+AGENT_DIRS = ("/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin")
+RESERVED = frozenset({"action", "help", "version", "debug", "debug_file", "verbose", "verbose_level"})
 INSTALL = "apt install fence-agents (dnf install fence-agents-all)"
 _NEEDED_ACTIONS = frozenset({"off", "status"})
 # The options that limit each step of a power-off; the last entry is for the status query that follows.
-_STEPS = ("delay", "login_timeout", "shell_timeout", "power_timeout", "power_wait", "shell_timeout")
+_TIMEOUT_OPTIONS = ("delay", "login_timeout", "shell_timeout", "power_timeout", "power_wait", "shell_timeout")
 _VALIDATE = "validate-all"  # the action by which an agent checks its options without contacting the device
-_WORDS_FOR_BOOLEAN = frozenset({"0", "1", "true", "false", "yes", "no", "on", "off"})
+_BOOLEAN_VALUES = frozenset({"0", "1", "true", "false", "yes", "no", "on", "off"})
 
 
 class AgentError(HbError):
@@ -48,7 +48,7 @@ class Parameter:
     kind: str
     is_required: bool
     default: str = ""
-    choices: Tuple[str, ...] = ()
+    choices: tuple[str, ...] = ()
     replaces: str = ""
     is_old: bool = False
 
@@ -60,37 +60,37 @@ class Description:
     name: str
     text: str
     parameters: Mapping[str, Parameter]
-    actions: Tuple[str, ...]
+    actions: tuple[str, ...]
     leaves_running: bool = False
 
 
-def installed(folders: Sequence[str] = FOLDERS) -> List[str]:
+def installed_agents(folders: Sequence[str] = AGENT_DIRS) -> list[str]:
     found = {
         path.name for folder in folders for path in Path(folder).glob("fence_*") if os.access(path, os.X_OK)
     }
     return sorted(found)
 
 
-def path_of(agent: str, folders: Sequence[str] = FOLDERS) -> str:
+def agent_path(agent: str, folders: Sequence[str] = AGENT_DIRS) -> str:
     """Return the path of a fence agent; raises AgentError if it is not installed."""
     path = shutil.which(agent, path=":".join(folders))
     if path is None:
         import difflib  # imported late: only needed for errors
 
-        close = difflib.get_close_matches(agent, installed(folders), 1, 0.7)
+        close = difflib.get_close_matches(agent, installed_agents(folders), 1, 0.7)
         remedy = f"did you mean {close[0]}? All: hbmgr fence list" if close else INSTALL
         raise AgentError(f"{agent} is not installed: {remedy}")
     return path
 
 
-def describe(agent: str, ask: Callable[..., ProgramEnd] = run) -> Description:
-    ended = ask([path_of(agent)], "action=metadata\n", DESCRIBE_LIMIT_S)
-    if ended.status != 0:
-        raise AgentError(f"{agent} does not describe itself: {ended.why}")
-    return parsed(agent, ended.output)
+def describe(agent: str, runner: Callable[..., Result] = run) -> Description:
+    result = runner([agent_path(agent)], "action=metadata\n", DESCRIBE_LIMIT_S)
+    if result.status != 0:
+        raise AgentError(f"{agent} does not describe itself: {result.why}")
+    return parse_metadata(agent, result.output)
 
 
-def parsed(agent: str, text: str) -> Description:
+def parse_metadata(agent: str, text: str) -> Description:
     """Parse a fence agent's XML metadata; raises AgentError if it is invalid."""
     try:
         from lxml import etree
@@ -101,17 +101,17 @@ def parsed(agent: str, text: str) -> Description:
         root = etree.fromstring(text.encode(), parser)
     except etree.XMLSyntaxError as error:
         raise AgentError(f"{agent} describes itself in words that are not understood: {error}") from None
-    parameters: Dict[str, Parameter] = {}
+    parameters: dict[str, Parameter] = {}
     for element in root.iter("parameter"):
         content = element.find("content")
-        facts = {} if content is None else content.attrib
+        attributes = {} if content is None else content.attrib
         choices = () if content is None else tuple(str(o.get("value")) for o in content.iter("option"))
         parameters[str(element.get("name"))] = Parameter(
             str(element.get("name")),
             " ".join((element.findtext("shortdesc") or "").split()),
-            str(facts.get("type", "string")),
+            str(attributes.get("type", "string")),
             element.get("required") == "1",
-            str(facts.get("default", "")),
+            str(attributes.get("default", "")),
             choices,
             str(element.get("obsoletes", "")),
             element.get("deprecated") == "1",
@@ -121,23 +121,23 @@ def parsed(agent: str, text: str) -> Description:
     return Description(agent, str(root.get("shortdesc", "")), parameters, actions, leaves_running)
 
 
-def problems(device: Device, description: Description) -> List[str]:
+def option_errors(device: Device, description: Description) -> list[str]:
     """Check a device's section against its agent's metadata; return the errors, with remedies."""
-    known = description.parameters
+    parameters = description.parameters
     given = dict(device.options)
-    found = [_wrong_value(known[name], value) for name, value in given.items() if name in known]
+    found = [_value_error(parameters[name], value) for name, value in given.items() if name in parameters]
     for name in given:
-        if name in NOT_THE_USERS:
+        if name in RESERVED:
             found.append(f"{name} is not for hb.conf: leave it out")
-        elif name not in known:
+        elif name not in parameters:
             import difflib  # imported late: only needed for errors
 
-            close = difflib.get_close_matches(name, sorted(set(known) - NOT_THE_USERS), 1)
+            close = difflib.get_close_matches(name, sorted(set(parameters) - RESERVED), 1)
             hint = f"did you mean {close[0]}?" if close else f"see hbmgr fence describe {device.agent}"
             found.append(f"{name}: {device.agent} has no such option: {hint}")
-    for parameter in known.values():
-        if parameter.is_required and not parameter.is_old and parameter.name not in NOT_THE_USERS:
-            newer = [p.name for p in known.values() if p.replaces == parameter.name]
+    for parameter in parameters.values():
+        if parameter.is_required and not parameter.is_old and parameter.name not in RESERVED:
+            newer = [p.name for p in parameters.values() if p.replaces == parameter.name]
             names = {parameter.name, parameter.replaces, *newer}
             if not names & set(given) and not parameter.default:
                 found.append(f"{parameter.name} is missing: {parameter.text}")
@@ -149,59 +149,60 @@ def problems(device: Device, description: Description) -> List[str]:
     missing = sorted(_NEEDED_ACTIONS - set(description.actions))
     if missing:
         found.append(f"{device.agent} knows no {' and no '.join(missing)}: a node cannot be proven off by it")
-    defaults = {name: parameter.default for name, parameter in known.items()}
+    defaults = {name: parameter.default for name, parameter in parameters.items()}
     found += missing_helpers({**defaults, **given})
-    return [f"{device.place}: {device.section}: {what}" for what in found if what]
+    return [f"{device.location}: {device.section}: {error}" for error in found if error]
 
 
-def needed_s(device: Device, ask: Callable[..., ProgramEnd] = run) -> float:
+def off_limit_s(device: Device, runner: Callable[..., Result] = run) -> float:
     """Return how long a power-off may take: the sum of the agent's timeouts, default or configured."""
     try:
-        known = describe(device.agent, ask).parameters
+        parameters = describe(device.agent, runner).parameters
     except AgentError:
         return 0.0
-    told = {**{name: parameter.default for name, parameter in known.items()}, **dict(device.options)}
-    return sum(float(told.get(step, "")) for step in _STEPS if told.get(step, "").isdigit())
+    values = {**{name: parameter.default for name, parameter in parameters.items()}, **dict(device.options)}
+    return sum(float(values.get(step, "")) for step in _TIMEOUT_OPTIONS if values.get(step, "").isdigit())
 
 
-def refusals(device: Device, description: Description, ask: Callable[..., ProgramEnd] = run) -> List[str]:
+def agent_errors(device: Device, description: Description, runner: Callable[..., Result] = run) -> list[str]:
     """Let the agent validate a section, because its metadata lists only unconditional requirements."""
     if _VALIDATE not in description.actions:
         return []
-    ended = ask([path_of(device.agent)], device.words_for(_VALIDATE), DESCRIBE_LIMIT_S)
-    if ended.status == 0:
+    result = runner([agent_path(device.agent)], device.agent_input(_VALIDATE), DESCRIBE_LIMIT_S)
+    if result.status == 0:
         return []
-    said = re.findall(r"\bFailed: (.+)", ended.errors) or [ended.why]
+    lines = re.findall(r"\bFailed: (.+)", result.errors) or [result.why]
     hint = f"see hbmgr fence describe {device.agent}"
     return [
-        f"{device.place}: {device.section}: {device.censored(what.strip(), printed)}: {hint}" for what in said
+        f"{device.location}: {device.section}: {device.mask(line.strip(), script_output)}: {hint}"
+        for line in lines
     ]
 
 
-def guesses(device: Device, ask: Callable[..., ProgramEnd] = run) -> List[str]:
+def off_errors(device: Device, runner: Callable[..., Result] = run) -> list[str]:
     """Report an agent that takes an unreachable node for "off"; the test runs it without a network."""
-    argv, words = [path_of(device.agent)], device.words_for("status")
-    if ask(["unshare", "--net", *argv], words, SIGHT_LIMIT_S).status != IS_OFF:
+    argv, stdin = [agent_path(device.agent)], device.agent_input("status")
+    if runner(["unshare", "--net", *argv], stdin, OFFLINE_TEST_LIMIT_S).status != IS_OFF:
         return []
-    if ask(argv, words, device.within_s).status != IS_ON:
+    if runner(argv, stdin, device.within_s).status != IS_ON:
         return []  # the node may really be off, with a hypervisor that needs no network
-    what = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
-    return [f"{device.place}: {device.section}: {what}: name what switches its power off"]
+    problem = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
+    return [f"{device.location}: {device.section}: {problem}: name what switches its power off"]
 
 
-def _wrong_value(parameter: Parameter, value: str) -> str:
-    if value.startswith("/") and _wrong_file(parameter.name, value):
-        return _wrong_file(parameter.name, value)
+def _value_error(parameter: Parameter, value: str) -> str:
+    if value.startswith("/") and _file_error(parameter.name, value):
+        return _file_error(parameter.name, value)
     if parameter.kind in ("integer", "second") and not re.fullmatch(r"-?\d+", value):
         return f"{parameter.name}: '{value}' is no number"
-    if parameter.kind == "boolean" and value.lower() not in _WORDS_FOR_BOOLEAN:
+    if parameter.kind == "boolean" and value.lower() not in _BOOLEAN_VALUES:
         return f"{parameter.name}: '{value}' is not yes or no"
     if parameter.kind == "select" and parameter.choices and value not in parameter.choices:
         return f"{parameter.name}: '{value}' is not one of {', '.join(parameter.choices)}"
     return ""
 
 
-def _wrong_file(name: str, value: str) -> str:
+def _file_error(name: str, value: str) -> str:
     """Return why a script or key file of an agent is unusable, because agents fail without saying why."""
     if name.endswith("_script"):
         path, mode, hint = value.split(maxsplit=1)[0], os.X_OK, ": chmod 700"
@@ -211,22 +212,22 @@ def _wrong_file(name: str, value: str) -> str:
         return ""
     if not os.access(path, os.F_OK):
         return f"{name}: {path} does not exist"
-    what = "executed" if mode == os.X_OK else "read"
-    return "" if os.access(path, mode) else f"{name}: {path} cannot be {what}{hint}"
+    operation = "executed" if mode == os.X_OK else "read"
+    return "" if os.access(path, mode) else f"{name}: {path} cannot be {operation}{hint}"
 
 
-def misconfigured(device: Device) -> List[str]:
+def config_errors(device: Device) -> list[str]:
     if device.wrong:
         return [device.refusal]
     if device.command:
-        wrong = both_would_win(device.command)
-        if not wrong and shutil.which(device.command, path=SYSTEM_PATH) is None:
-            wrong = f"{device.command} cannot be run"
+        problem = tie_breaker_refusal(device.command)
+        if not problem and shutil.which(device.command, path=SYSTEM_PATH) is None:
+            problem = f"{device.command} cannot be run"
         keyword = ".command" if device.line else ""
-        return [f"{device.place}: {device.section}{keyword}: {wrong}"] if wrong else []
+        return [f"{device.location}: {device.section}{keyword}: {problem}"] if problem else []
     try:
         description = describe(device.agent)
-        return problems(device, description) or refusals(device, description) or guesses(device)
+        return option_errors(device, description) or agent_errors(device, description) or off_errors(device)
     except AgentError as error:
         keyword = ".agent" if device.line else ""
-        return [f"{device.place}: {device.section}{keyword}: {error}"]
+        return [f"{device.location}: {device.section}{keyword}: {error}"]

@@ -8,11 +8,11 @@ the path of each such program, and a device may use only one of several. Source:
 from __future__ import annotations
 
 import os
-from typing import Callable, Dict, List, Mapping, NamedTuple
+from typing import Callable, Mapping, NamedTuple
 
 _YES = frozenset({"1", "true", "yes", "on"})
 
-Values = Mapping[str, str]  # each parameter's configured value, or else its default
+OptionValues = Mapping[str, str]  # each parameter's configured value, or else its default
 
 
 class _Helper(NamedTuple):
@@ -20,10 +20,10 @@ class _Helper(NamedTuple):
 
     parameter: str
     package: str
-    is_called: Callable[[Values], bool] = lambda _values: True
+    is_called: Callable[[OptionValues], bool] = lambda _values: True
 
 
-def _says(values: Values, *names: str) -> bool:
+def _is_enabled(values: OptionValues, *names: str) -> bool:
     return any(values.get(name, "").lower() in _YES for name in names)
 
 
@@ -34,17 +34,17 @@ _HELPERS = (
     _Helper("snmpget_path", "snmp"),
     _Helper("snmpset_path", "snmp"),
     _Helper("snmpwalk_path", "snmp"),
-    _Helper("ssh_path", "openssh-client", lambda values: _says(values, "ssh", "secure")),
-    _Helper("telnet_path", "telnet", lambda values: not _says(values, "ssh", "secure")),
-    _Helper("sudo_path", "sudo", lambda values: _says(values, "use_sudo")),
+    _Helper("ssh_path", "openssh-client", lambda values: _is_enabled(values, "ssh", "secure")),
+    _Helper("telnet_path", "telnet", lambda values: not _is_enabled(values, "ssh", "secure")),
+    _Helper("sudo_path", "sudo", lambda values: _is_enabled(values, "use_sudo")),
 )
 
 
-def missing_helpers(values: Values) -> List[str]:
+def missing_helpers(values: OptionValues) -> list[str]:
     """Return one line with a remedy for each missing package whose programs the agent would call."""
-    found: Dict[str, str] = {}
+    missing: dict[str, str] = {}
     for helper in _HELPERS:
         path = values.get(helper.parameter, "")
         if path.startswith("/") and helper.is_called(values) and not os.access(path, os.X_OK):
-            found.setdefault(helper.package, f"it needs {path}: apt install {helper.package}")
-    return list(found.values())
+            missing.setdefault(helper.package, f"it needs {path}: apt install {helper.package}")
+    return list(missing.values())

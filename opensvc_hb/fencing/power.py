@@ -18,17 +18,17 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field, replace
-from typing import Callable, Dict, List, Mapping, Sequence
+from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.fencing.agent_metadata import path_of
-from opensvc_hb.fencing.device import WITHIN_S, Device
-from opensvc_hb.fencing.run_agent import CALLED_OFF, IS_OFF, IS_ON, SAID_NOTHING, ProgramEnd, printed, run
+from opensvc_hb.fencing.agent_metadata import agent_path
+from opensvc_hb.fencing.device import DEFAULT_WITHIN_S, Device
+from opensvc_hb.fencing.run_agent import CANCELLED, IS_OFF, IS_ON, NO_OUTPUT, Result, run, script_output
 
-ASK_PAUSE_S = 0.5  # the pause between two status queries
+POLL_PAUSE_S = 0.5  # the pause between two status queries
 # A status query gets these seconds, but at most this share of the device's time. The rest is for the `off`
 # order, in which an agent may wait until the node is off.
-ANSWER_S, ANSWER_SHARE = 5.0, 0.25
+STATUS_LIMIT_S, STATUS_SHARE = 5.0, 0.25
 _DENIED = "Unable to get "  # how `fence_redfish` begins its only message about a refused password
 
 
@@ -49,18 +49,18 @@ class PowerState:
     needs_s: Mapping[str, float] = field(default_factory=dict)
 
 
-def fitted(devices: Sequence[Device], needs_s: Mapping[str, float]) -> List[Device]:
+def with_limits(devices: Sequence[Device], needs_s: Mapping[str, float]) -> list[Device]:
     """Return the devices with default timeouts extended to the time that their agents need."""
     return [
-        replace(device, within_s=max(WITHIN_S, needs_s.get(device.name, 0.0)))
-        if device.within_s == WITHIN_S
+        replace(device, within_s=max(DEFAULT_WITHIN_S, needs_s.get(device.name, 0.0)))
+        if device.within_s == DEFAULT_WITHIN_S
         else device
         for device in devices
     ]
 
 
-def _answer_s(device: Device) -> float:
-    return min(ANSWER_S, ANSWER_SHARE * device.within_s)
+def _status_limit_s(device: Device) -> float:
+    return min(STATUS_LIMIT_S, STATUS_SHARE * device.within_s)
 
 
 class Switch:
@@ -69,146 +69,146 @@ class Switch:
     def __init__(
         self,
         devices: Sequence[Device],
-        run: Callable[..., ProgramEnd] = run,
+        run: Callable[..., Result] = run,
         clock: Callable[[], float] = time.monotonic,
         sleep: Callable[[float], None] = time.sleep,
-        is_called_off: Callable[[], bool] = lambda: False,
+        is_cancelled: Callable[[], bool] = lambda: False,
     ) -> None:
         assert devices, "a node without a device is not powered off"
-        self._levels: Dict[int, List[Device]] = {}
+        self._levels: dict[int, list[Device]] = {}
         for device in sorted(devices, key=lambda device: device.level):
             self._levels.setdefault(device.level, []).append(device)
         self._run = run
         self._clock = clock
         self._sleep = sleep
-        self._is_called_off = is_called_off
-        self._told: List[str] = []
-        self._says: Dict[str, bool] = {}
+        self._is_cancelled = is_cancelled
+        self._ordered: list[str] = []
+        self._reports_off: dict[str, bool] = {}
         self._took_s = 0.0
 
     def off(self) -> PowerState:
         """Power the node off, trying level after level until one level proves that the node is off."""
-        power = self._try(self._off_by)
+        power = self._try_levels(self._power_off_by)
         if not power.is_off and not power.is_on:
-            denying = self._denying([device for devices in self._levels.values() for device in devices])
-            if denying:
-                why = power.detail.removeprefix(f"{denying}: ")
+            still_on = self._reporting_on([device for devices in self._levels.values() for device in devices])
+            if still_on:
+                why = power.detail.removeprefix(f"{still_on}: ")
                 power = replace(
-                    power, detail=f"{denying} says that it is on ({why})", is_known=True, is_on=True
+                    power, detail=f"{still_on} says that it is on ({why})", is_known=True, is_on=True
                 )
-        if power.is_off or not self._is_called_off():
+        if power.is_off or not self._is_cancelled():
             return power
-        return PowerState(False, CALLED_OFF, taken_by=" and ".join(self._told))
+        return PowerState(False, CANCELLED, taken_by=" and ".join(self._ordered))
 
     def is_off(self) -> PowerState:
         """Ask whether the node is off; a device that reports "off" also gets a harmless `off` command."""
-        return self._try(self._off_before)
+        return self._try_levels(self._confirm_off_by)
 
-    def look(self, judge: Callable[[Device], Sequence[str]] = lambda _device: ()) -> PowerState:
-        """Ask whether the node is off, and change nothing; `judge` returns why a device is not used."""
+    def query(self, validate: Callable[[Device], Sequence[str]] = lambda _device: ()) -> PowerState:
+        """Ask whether the node is off, and change nothing; `validate` returns why a device is not used."""
 
-        def one(device: Device) -> PowerState:
-            wrong = judge(device)
-            return PowerState(False, "; ".join(wrong), is_known=False) if wrong else self._look_by(device)
+        def use_device(device: Device) -> PowerState:
+            errors = validate(device)
+            return PowerState(False, "; ".join(errors), is_known=False) if errors else self._query_by(device)
 
-        return self._try(one)
+        return self._try_levels(use_device)
 
-    def _try(self, one: Callable[[Device], PowerState]) -> PowerState:
-        refused: List[PowerState] = []
-        unproven: List[Device] = []
+    def _try_levels(self, use_device: Callable[[Device], PowerState]) -> PowerState:
+        failures: list[PowerState] = []
+        unproven: list[Device] = []
         is_able = False
         for devices in self._levels.values():
-            answers = [one(device) for device in devices]
-            said = " and ".join(answer.detail for answer in answers)
+            answers = [use_device(device) for device in devices]
+            detail = " and ".join(answer.detail for answer in answers)
             is_able = is_able or all(answer.is_known for answer in answers)
             if not all(answer.is_off for answer in answers):
-                refused.extend(answer for answer in answers if not answer.is_off)
+                failures.extend(answer for answer in answers if not answer.is_off)
                 unproven.extend(device for device, answer in zip(devices, answers) if not answer.is_off)
                 continue
-            denying = self._denying(unproven)
-            if not denying:
-                return PowerState(True, said, is_able=True, says=self._says, took_s=self._took_s)
-            refused.append(PowerState(False, f"{said}, but {denying} does not: see hb.conf", is_on=True))
-        is_known = all(answer.is_known for answer in refused)
-        is_on = any(answer.is_on for answer in refused)
-        said = "; ".join(answer.detail for answer in refused)
-        return PowerState(False, said, is_known, is_on, "", is_able, self._says, self._took_s)
+            still_on = self._reporting_on(unproven)
+            if not still_on:
+                return PowerState(True, detail, is_able=True, says=self._reports_off, took_s=self._took_s)
+            failures.append(PowerState(False, f"{detail}, but {still_on} does not: see hb.conf", is_on=True))
+        is_known = all(answer.is_known for answer in failures)
+        is_on = any(answer.is_on for answer in failures)
+        detail = "; ".join(answer.detail for answer in failures)
+        return PowerState(False, detail, is_known, is_on, "", is_able, self._reports_off, self._took_s)
 
-    def _denying(self, devices: Sequence[Device]) -> str:
+    def _reporting_on(self, devices: Sequence[Device]) -> str:
         names = []
         for device in devices:
             if not device.agent or device.wrong:
                 continue
-            if self._ask(device, "status", self._clock() + _answer_s(device)).status == IS_ON:
-                self._says[device.name] = False
+            if self._run_agent(device, "status", self._clock() + _status_limit_s(device)).status == IS_ON:
+                self._reports_off[device.name] = False
                 names.append(device.name)
         return " and ".join(names)
 
-    def _off_by(self, device: Device) -> PowerState:
-        if self._is_called_off():
-            return PowerState(False, CALLED_OFF)
+    def _power_off_by(self, device: Device) -> PowerState:
+        if self._is_cancelled():
+            return PowerState(False, CANCELLED)
         if device.wrong:
             return PowerState(False, device.refusal, is_known=False)
-        self._told.append(device.name)
+        self._ordered.append(device.name)
         if device.command:
-            ended = self._run(
+            result = self._run(
                 [device.command, *device.words], "", device.within_s, {"OPENSVC_NODE": device.node}
             )
-            return self._said(device, ended.status == 0, ended)
+            return self._state_from(device, result.status == 0, result)
         began_at = self._clock()
-        until = began_at + device.within_s
-        ordered = self._ask(device, "off", until - _answer_s(device))
-        if ordered.status != 0:
-            return self._said(device, False, ordered)
-        asked = self._ask(device, "status", until)
-        while asked.status != IS_OFF and self._clock() + ASK_PAUSE_S < until and not self._is_called_off():
-            self._sleep(ASK_PAUSE_S)
-            again = self._ask(device, "status", until)
+        deadline = began_at + device.within_s
+        off_result = self._run_agent(device, "off", deadline - _status_limit_s(device))
+        if off_result.status != 0:
+            return self._state_from(device, False, off_result)
+        probe = self._run_agent(device, "status", deadline)
+        while probe.status != IS_OFF and self._clock() + POLL_PAUSE_S < deadline and not self._is_cancelled():
+            self._sleep(POLL_PAUSE_S)
+            retry = self._run_agent(device, "status", deadline)
             # The last query may have had too little time for an answer.
-            asked = asked if again.status is None and asked.status == IS_ON else again
-        if asked.status == IS_OFF:
-            return self._said(device, True, asked)
-        if asked.status == IS_ON:
+            probe = probe if retry.status is None and probe.status == IS_ON else retry
+        if probe.status == IS_OFF:
+            return self._state_from(device, True, probe)
+        if probe.status == IS_ON:
             why = f"{device.name} says that it is on, {device.within_s:g} s after the order"
             return PowerState(False, why, is_on=True)
-        return self._said(device, False, asked)
+        return self._state_from(device, False, probe)
 
-    def _off_before(self, device: Device) -> PowerState:
-        looked = self._look_by(device)
-        if not looked.is_off:
-            return looked
-        ordered = self._ask(device, "off", self._clock() + device.within_s - _answer_s(device))
-        return looked if ordered.status == 0 else self._said(device, False, ordered)
+    def _confirm_off_by(self, device: Device) -> PowerState:
+        state = self._query_by(device)
+        if not state.is_off:
+            return state
+        off_result = self._run_agent(device, "off", self._clock() + device.within_s - _status_limit_s(device))
+        return state if off_result.status == 0 else self._state_from(device, False, off_result)
 
-    def _look_by(self, device: Device) -> PowerState:
+    def _query_by(self, device: Device) -> PowerState:
         if device.wrong:
             return PowerState(False, device.refusal, is_known=False)
         if device.command:
             return PowerState(False, f"{device.name} can only switch off, not say whether it is")
-        asked = self._ask(device, "status", self._clock() + device.within_s)
-        if asked.status in (IS_ON, IS_OFF):
-            is_off = self._says[device.name] = asked.status == IS_OFF
-            said = f"{device.name} says that it is {'off' if is_off else 'on'}"
-            return PowerState(is_off, said, is_on=not is_off)
-        return self._said(device, False, asked)
+        status_result = self._run_agent(device, "status", self._clock() + device.within_s)
+        if status_result.status in (IS_ON, IS_OFF):
+            is_off = self._reports_off[device.name] = status_result.status == IS_OFF
+            detail = f"{device.name} says that it is {'off' if is_off else 'on'}"
+            return PowerState(is_off, detail, is_on=not is_off)
+        return self._state_from(device, False, status_result)
 
-    def _ask(self, device: Device, action: str, until: float) -> ProgramEnd:
+    def _run_agent(self, device: Device, action: str, deadline: float) -> Result:
         try:
-            path = path_of(device.agent)
+            path = agent_path(device.agent)
         except HbError as error:
-            return ProgramEnd(None, trouble=str(error))
+            return Result(None, run_error=str(error))
         began_at = self._clock()
-        ended = self._run([path], device.words_for(action), until - began_at)
+        result = self._run([path], device.agent_input(action), deadline - began_at)
         self._took_s += self._clock() - began_at
-        return ended
+        return result
 
-    def _said(self, device: Device, is_off: bool, ended: ProgramEnd) -> PowerState:
+    def _state_from(self, device: Device, is_off: bool, result: Result) -> PowerState:
         if is_off:
-            self._says[device.name] = True
+            self._reports_off[device.name] = True
             return PowerState(True, f"{device.name} says that it is off")
         # Mask passwords before the text is truncated: half a password is a secret too.
-        output, errors = (device.censored(text, printed) for text in (ended.output, ended.errors))
-        why = replace(ended, output=output, errors=errors).why
-        if device.agent and (why.endswith(SAID_NOTHING) or _DENIED in why):
+        output, errors = (device.mask(text, script_output) for text in (result.output, result.errors))
+        why = replace(result, output=output, errors=errors).why
+        if device.agent and (why.endswith(NO_OUTPUT) or _DENIED in why):
             why += ": see whether its user and password are right"
         return PowerState(False, f"{device.name}: {why}", is_known=False)

@@ -17,7 +17,7 @@ import math
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Callable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.config import Config, TakeoverPolicy
 from opensvc_hb.core.fencing import DEAF_SHARE
@@ -31,7 +31,7 @@ log = logging.getLogger("fence")
 HEARD_WITHIN_S = 3.0  # a living node sends a beat within this time: there is at least one a second
 
 
-def is_heard_still(
+def is_still_heard(
     heard_at: Callable[[], Optional[float]], wait: Callable[[float], object] = time.sleep
 ) -> bool:
     """Tell whether a node that was just reported as off still sends heartbeats; may wait briefly."""
@@ -44,96 +44,96 @@ def is_heard_still(
     return last is not None and last > now + HEARD_WITHIN_S / 3
 
 
-class DeviceTrial(NamedTuple):
+class DeviceWarning(NamedTuple):
     """A note on a device, "" for none; `is_bad` means that a takeover would go wrong."""
 
     text: str
     is_bad: bool
 
 
-def used_first(devices: Sequence[Device]) -> List[Device]:
+def first_level_devices(devices: Sequence[Device]) -> list[Device]:
     """Return the devices of each node's first level, which are the ones that `--off` tests."""
     return [d for d in devices if d.level == min(other.level for other in devices if other.node == d.node)]
 
 
-class Tried:
+class FenceLog:
     """The recorded behaviour of the fence devices; without a folder it is lost when this process exits."""
 
     def __init__(self, folder: Optional[Path] = None) -> None:
         self._folder = folder
-        self._unwritten: Dict[str, str] = {}  # facts that could not be written to the disk
+        self._unwritten: dict[str, str] = {}  # facts that could not be written to the disk
 
     def took_s(self, device: Device) -> Optional[float]:
         with contextlib.suppress(ValueError):
             return float(self._read(device, "took") or "never")
         return None
 
-    def lies(self, devices: Sequence[Device]) -> str:
-        return "; ".join(f"{device.name} {self.lie(device)}" for device in devices if self.lie(device))
+    def false_reports(self, devices: Sequence[Device]) -> str:
+        return "; ".join(f"{device.name} {self.fault(device)}" for device in devices if self.fault(device))
 
-    def lie(self, device: Device) -> str:
+    def fault(self, device: Device) -> str:
         return self._read(device, "failed") or self._read(device, "lie")
 
-    def trusted(self, devices: Sequence[Device]) -> Tuple[Device, ...]:
+    def trusted(self, devices: Sequence[Device]) -> tuple[Device, ...]:
         """Return the devices, marking as `wrong` those that reported a running node as off."""
-        return tuple(replace(device, wrong=device.wrong or self.lie(device)) for device in devices)
+        return tuple(replace(device, wrong=device.wrong or self.fault(device)) for device in devices)
 
-    def worked(self, devices: Sequence[Device], power: PowerState, took_s: float) -> None:
+    def record_success(self, devices: Sequence[Device], power: PowerState, took_s: float) -> None:
         """Record that the devices have powered a running node off."""
         for device in devices:
             if power.says.get(device.name):
                 self._write(device, "took", f"{took_s:.1f}")
                 self._write(device, "failed", "")
 
-    def failed(self, devices: Sequence[Device], power: PowerState) -> None:
+    def record_failure(self, devices: Sequence[Device], power: PowerState) -> None:
         """Record that these devices claimed a power-off, but the node kept running."""
         for device in devices:
             if power.says.get(device.name):
-                what = f"called {device.node} off, which went on: try it with --off (docs/fencing.md)"
-                self._write(device, "failed", what)
+                text = f"called {device.node} off, which went on: try it with --off (docs/fencing.md)"
+                self._write(device, "failed", text)
                 self._write(device, "took", "")
 
-    def heed(self, devices: Sequence[Device], power: PowerState, is_heard: Callable[[], bool]) -> None:
+    def record(self, devices: Sequence[Device], power: PowerState, is_heard: Callable[[], bool]) -> None:
         """Flag devices that report a node as off while it is heard; clear the flag if they report on."""
-        lives = any(power.says.values()) and is_heard()
+        is_alive = any(power.says.values()) and is_heard()
         for device in devices:
             is_off = power.says.get(device.name)
-            if is_off and lives:
-                what = f"calls {device.node} off, which is heard: another one's plug, address or name?"
-                self._write(device, "lie", what)
+            if is_off and is_alive:
+                text = f"calls {device.node} off, which is heard: another one's plug, address or name?"
+                self._write(device, "lie", text)
             elif is_off is False:
                 self._write(device, "lie", "")
 
-    def trial(self, device: Device, config: Config) -> DeviceTrial:
+    def warning(self, device: Device, config: Config) -> DeviceWarning:
         """Return a warning if a device is untested, or if `fence_delay` is too short for it."""
         took_s, delay_s = self.took_s(device), config.policies.fence_delay_s
-        is_raced = not config.lease_links and config.policies.takeover is TakeoverPolicy.AUTOMATIC
-        least_s = math.ceil((took_s or 0.0) + max(2.0, DEAF_SHARE * config.longest_timeout_s))
-        if is_raced and delay_s <= (took_s or 0.0):
+        may_race = not config.lease_links and config.policies.takeover is TakeoverPolicy.AUTOMATIC
+        min_s = math.ceil((took_s or 0.0) + max(2.0, DEAF_SHARE * config.longest_timeout_s))
+        if may_race and delay_s <= (took_s or 0.0):
             took = "" if took_s is None else f"it took {took_s:g} s to switch {device.node} off, and "
-            enough = "more than it takes" if took_s is None else f"fence_delay = {least_s}"
-            what = f"{took}fence_delay is {delay_s:g}: two nodes that live would switch each other off"
-            return DeviceTrial(f"{what}: set {enough} in hb.conf of both nodes", is_bad=True)
-        if took_s is not None and is_raced and delay_s < took_s + DEAF_SHARE * config.longest_timeout_s:
-            what = f"fence_delay is {delay_s:g}: if one node stops hearing the other first, both may go off"
-            return DeviceTrial(f"{what}: set fence_delay = {least_s} in hb.conf of both nodes", is_bad=False)
+            enough = "more than it takes" if took_s is None else f"fence_delay = {min_s}"
+            text = f"{took}fence_delay is {delay_s:g}: two nodes that live would switch each other off"
+            return DeviceWarning(f"{text}: set {enough} in hb.conf of both nodes", is_bad=True)
+        if took_s is not None and may_race and delay_s < took_s + DEAF_SHARE * config.longest_timeout_s:
+            text = f"fence_delay is {delay_s:g}: if one node stops hearing the other first, both may go off"
+            return DeviceWarning(f"{text}: set fence_delay = {min_s} in hb.conf of both nodes", is_bad=False)
         if took_s is not None:
-            return DeviceTrial("", is_bad=False)
-        enough = f", nor whether fence_delay = {delay_s:g} is enough" if is_raced else ""
-        what = f"nobody knows whether it is {device.node} that it powers off{enough}"
-        return DeviceTrial(f"never tried with --off: {what} (docs/fencing.md)", is_bad=False)
+            return DeviceWarning("", is_bad=False)
+        enough = f", nor whether fence_delay = {delay_s:g} is enough" if may_race else ""
+        text = f"nobody knows whether it is {device.node} that it powers off{enough}"
+        return DeviceWarning(f"never tried with --off: {text} (docs/fencing.md)", is_bad=False)
 
-    def _read(self, device: Device, what: str) -> str:
-        name = _file_name(device, what)
+    def _read(self, device: Device, fact: str) -> str:
+        name = _file_name(device, fact)
         if name not in self._unwritten and self._folder is not None:
             with contextlib.suppress(OSError):
                 return (self._folder / name).read_text(encoding="utf-8", errors="replace").strip()
         return self._unwritten.get(name, "")
 
-    def _write(self, device: Device, what: str, text: str) -> None:
-        if text == self._read(device, what):
+    def _write(self, device: Device, fact: str, text: str) -> None:
+        if text == self._read(device, fact):
             return
-        name = _file_name(device, what)
+        name = _file_name(device, fact)
         self._unwritten[name] = text
         if self._folder is None:
             return
@@ -148,7 +148,7 @@ class Tried:
             log.warning("what %s did is kept by this process alone: %s", device.name, error)
 
 
-def _file_name(device: Device, what: str) -> str:
+def _file_name(device: Device, fact: str) -> str:
     """Return a file name that depends on the device's options, but not on its passwords."""
-    which = json.dumps([device.node, device.command, device.words, *identity(device)])
-    return f"hb.fence-{hashlib.blake2b(which.encode(), digest_size=8).hexdigest()}.{what}"
+    identity_json = json.dumps([device.node, device.command, device.words, *identity(device)])
+    return f"hb.fence-{hashlib.blake2b(identity_json.encode(), digest_size=8).hexdigest()}.{fact}"

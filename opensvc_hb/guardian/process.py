@@ -25,12 +25,12 @@ from opensvc_hb.guardian.installation import installation
 from opensvc_hb.guardian.loop import GuardianLoop, GuardianParts
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Machine, Resetter
-from opensvc_hb.guardian.stops import Log, StopEnded, Stops
+from opensvc_hb.guardian.stops import Log, StopResult, Stops
 from opensvc_hb.linux import priority as realtime
 from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.locks import take_alone
+from opensvc_hb.linux.locks import lock_singleton
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import is_marked, set_ended, was_shown_gone
+from opensvc_hb.linux.started_mark import is_started, set_terminated, was_proven_stopped
 from opensvc_hb.paths import Root
 
 PRIORITY = realtime.PRIORITY + 1  # above the daemon's, so that a spinning daemon cannot starve it
@@ -41,45 +41,45 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     """Run the guardian for a root directory; return the exit status.
 
     The arguments are the root directory, the descriptor of a pipe that receives `READY` or an error text, and
-    `supervisor.KNOWN_BY`.
+    `supervisor.ARGV_TAG`.
     """
-    place, descriptor, _known_by = sys.argv[1:] if arguments is None else arguments
-    root, told = Root(Path(place)), int(descriptor)
+    root_path, descriptor, _known_by = sys.argv[1:] if arguments is None else arguments
+    root, ready_fd = Root(Path(root_path)), int(descriptor)
     if os.fork():
         return 0  # the daemon reaps this parent, so the guardian is not its child
     try:
         lock = take_lock(root)
         listener = listen(root) if lock is not None else None
     except OSError as error:
-        os.write(told, f"{error.filename or root.guardian_socket}: {error.strerror}".encode())
+        os.write(ready_fd, f"{error.filename or root.guardian_socket}: {error.strerror}".encode())
         return 1
     if listener is None:
-        os.write(told, f"another guardian, process {holder(root)}, runs already".encode())
+        os.write(ready_fd, f"another guardian, process {lock_holder(root)}, runs already".encode())
         return 1
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
         signal.signal(number, signal.SIG_IGN)
     selector = selectors.DefaultSelector()
     log = Log(selector, str(root.log / "guardian.log"), boottime)
-    loop = GuardianLoop(listener, selector, _parts(root, log, selector), boottime)
-    let_go()
+    loop = GuardianLoop(listener, selector, _build_parts(root, log, selector), boottime)
+    detach()
     granted = realtime.become_realtime(PRIORITY)
-    log.say(f"the guardian of {root.top} begins, process {os.getpid()}, release {__version__}; {granted}")
-    os.write(told, READY)
-    os.close(told)
+    log.write(f"the guardian of {root.top} begins, process {os.getpid()}, release {__version__}; {granted}")
+    os.write(ready_fd, READY)
+    os.close(ready_fd)
     loop.run()
     # The kernel frees our locked memory at our priority, which takes 20 ms of a processor.
-    realtime.become_ordinary()
-    log.say("nothing is guarded, and no daemon is connected: the guardian ends")
+    realtime.drop_priority()
+    log.write("nothing is guarded, and no daemon is connected: the guardian ends")
     log.close()
     return 0
 
 
-def _parts(root: Root, log: Log, selector: selectors.BaseSelector) -> GuardianParts:
+def _build_parts(root: Root, log: Log, selector: selectors.BaseSelector) -> GuardianParts:
     under_root = root.top != Path("/")
     has_scopes = not under_root and Path("/run/systemd/system").is_dir()
 
-    def make_stops(ended: Callable[[StopEnded], None]) -> Stops:
-        return Stops(root.top, selector, ended, boottime)
+    def make_stops(on_finished: Callable[[StopResult], None]) -> Stops:
+        return Stops(root.top, selector, on_finished, boottime)
 
     return GuardianParts(
         processes=ServiceProcesses(
@@ -87,30 +87,30 @@ def _parts(root: Root, log: Log, selector: selectors.BaseSelector) -> GuardianPa
             str(root.locks),
             has_scopes,
             runtime=str(root.run),
-            earlier_locks=str(root.earlier_locks),
+            earlier_locks=str(root.legacy_locks),
         ),
         holdings=NodeHoldings(runtime=str(root.run)),
         resetter=Resetter(under_root, Machine()),
         log=log,
         make_stops=make_stops,
         release=installation(),
-        is_started=lambda svcname: is_marked(root, svcname),
-        note_ended=lambda svcname, was_stopped: set_ended(root, svcname, was_stopped),
-        was_shown_gone=lambda svcname: was_shown_gone(root, svcname),
+        is_started=lambda svcname: is_started(root, svcname),
+        record_stopped=lambda svcname, was_stopped: set_terminated(root, svcname, was_stopped),
+        was_proven_stopped=lambda svcname: was_proven_stopped(root, svcname),
     )
 
 
 def take_lock(root: Root) -> Optional[int]:
-    taken = take_alone(root.guardian_lock)
-    if taken is None:
+    lock = lock_singleton(root.guardian_lock)
+    if lock is None:
         return None
-    descriptor = taken[0]
+    descriptor = lock[0]
     os.ftruncate(descriptor, 0)
     os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
     return descriptor
 
 
-def holder(root: Root) -> int:
+def lock_holder(root: Root) -> int:
     try:
         text = root.guardian_lock.read_text().strip()
     except OSError:
@@ -122,16 +122,16 @@ def listen(root: Root) -> socket.socket:
     """Listen on the socket, to which only root can connect."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     root.guardian_socket.unlink(missing_ok=True)  # we hold the lock, so a dead guardian left it
-    before = os.umask(0o177)
+    old_umask = os.umask(0o177)
     try:
         with_address(str(root.guardian_socket), listener.bind)
     finally:
-        os.umask(before)
+        os.umask(old_umask)
     listener.listen(8)
     return listener
 
 
-def let_go() -> None:
+def detach() -> None:
     """Detach from the daemon: change to /, and redirect the standard streams to /dev/null."""
     os.chdir("/")
     null = os.open(os.devnull, os.O_RDWR)

@@ -28,11 +28,11 @@ from pathlib import Path
 from typing import Callable, Optional
 
 from opensvc_hb.core.config import ResetKind
-from opensvc_hb.guardian.watchdog import Said, Watchdog, WatchdogDevice
+from opensvc_hb.guardian.watchdog import Message, Watchdog, WatchdogDevice
 
 # Inode of the machine's own PID namespace. Source: Linux, include/linux/proc_ns.h, PROC_PID_INIT_INO.
 MACHINE_PID_NAMESPACE = 0xEFFFFFFC
-CONSENT = b"OPENSVC_HB_RESET=process1"
+OPT_IN = b"OPENSVC_HB_RESET=process1"
 
 _REBOOT_RESTART = 0x01234567
 
@@ -41,10 +41,10 @@ def _end_process_1() -> None:
     """End process 1 of this PID namespace. Source: reboot(2), pid_namespaces(7)."""
     import ctypes  # imported late: modules that only read hb.conf do not need it
 
-    library = ctypes.CDLL(None, use_errno=True)
-    library.reboot(_REBOOT_RESTART)
-    number = ctypes.get_errno()
-    raise OSError(number, os.strerror(number))
+    libc = ctypes.CDLL(None, use_errno=True)
+    libc.reboot(_REBOOT_RESTART)
+    error_number = ctypes.get_errno()
+    raise OSError(error_number, os.strerror(error_number))
 
 
 def _write(path: str, data: bytes) -> None:
@@ -82,14 +82,14 @@ class Resetter:
         self._machine = machine
         self._kind = ResetKind.NONE
         self._watchdog = Watchdog("", machine.watchdog)
-        self._is_armed = True
-        self._last_said: Optional[Said] = None
+        self._may_open = True
+        self._last_message: Optional[Message] = None
 
     def configure(self, kind: ResetKind, device: str) -> None:
         if (kind, device) != (self._kind, self._watchdog.path):
             self._close()
             self._watchdog = Watchdog(device, self._machine.watchdog)
-            self._last_said = None
+            self._last_message = None
         self._kind = kind
 
     # -- the watchdog device ----------------------------------------------------------------------
@@ -98,33 +98,33 @@ class Resetter:
     def feed_at(self) -> Optional[float]:
         return self._watchdog.feed_at
 
-    def guard(self, timeout_s: Optional[float], now: float) -> Optional[Said]:
+    def guard(self, timeout_s: Optional[float], now: float) -> Optional[Message]:
         """Open the watchdog for the timeout `timeout_s`, or close it for None; return any new message."""
-        uses_it = self._kind in (ResetKind.AUTO, ResetKind.WATCHDOG) and self._watchdog.path
-        if timeout_s is None or not uses_it:
+        uses_watchdog = self._kind in (ResetKind.AUTO, ResetKind.WATCHDOG) and self._watchdog.path
+        if timeout_s is None or not uses_watchdog:
             self._close()
             return None
-        if not self._is_armed:
+        if not self._may_open:
             return None
-        refused = "" if self._watchdog.is_open else self._refuses_the_machine()
+        refusal = "" if self._watchdog.is_open else self._machine_refusal()
         try:
-            said = None if refused else self._watchdog.open(timeout_s, now)
+            message = None if refusal else self._watchdog.open(timeout_s, now)
         except OSError as error:
-            refused = error.strerror or str(error)
-        if refused:
-            self._is_armed = False
-            said = Said(f"the watchdog {self._watchdog.path} is not used: {refused}", alarm=True)
-        if said is None or said == self._last_said:
+            refusal = error.strerror or str(error)
+        if refusal:
+            self._may_open = False
+            message = Message(f"the watchdog {self._watchdog.path} is not used: {refusal}", alarm=True)
+        if message is None or message == self._last_message:
             return None
-        self._last_said = said
-        return said
+        self._last_message = message
+        return message
 
     def feed(self, now: float, dead_at: Optional[float] = None) -> None:
         self._watchdog.feed(now, dead_at)
 
     def _close(self) -> None:
         self._watchdog.close()
-        self._is_armed = True
+        self._may_open = True
 
     # -- the reset ----------------------------------------------------------------------------------
 
@@ -132,33 +132,33 @@ class Resetter:
         """Return why the node would not be reset, "" if it would be."""
         if self._kind is ResetKind.NONE or (self._kind is ResetKind.AUTO and self._under_root):
             return "reset = none"
-        return self._refuses_process_1() if self._kind is ResetKind.PROCESS1 else self._refuses_the_machine()
+        return self._process_1_refusal() if self._kind is ResetKind.PROCESS1 else self._machine_refusal()
 
     def reset(self, why: str, crashes: bool = False) -> str:
         """Reset the node after writing `why` to the kernel's log; return what was done, or why not."""
-        refused = self.refusal()
-        if refused:
-            return f"the node is not reset: {refused}"
+        refusal = self.refusal()
+        if refusal:
+            return f"the node is not reset: {refusal}"
         if self._kind is ResetKind.PROCESS1:
-            return self._by_process_1()
-        words = []
+            return self._reset_by_process_1()
+        outcomes = []
         if self._watchdog.is_open:
-            self._watchdog.starve()
-            words.append(f"the node is reset: the watchdog {self._watchdog.path} is not fed any more")
+            self._watchdog.stop_feeding()
+            outcomes.append(f"the node is reset: the watchdog {self._watchdog.path} is not fed any more")
         if self._kind is not ResetKind.WATCHDOG:
-            words.append(self._by_sysrq(why, b"c" if crashes else b"b"))
-        return "; ".join(words) or f"the node is not reset: the watchdog {self._watchdog.path} is not open"
+            outcomes.append(self._reset_by_sysrq(why, b"c" if crashes else b"b"))
+        return "; ".join(outcomes) or f"the node is not reset: the watchdog {self._watchdog.path} is not open"
 
     def reset_now(self, why: str) -> None:
         """Reset the node without the watchdog, which acts by itself if the guardian does not feed it."""
         if self.refusal():
             return
         if self._kind is ResetKind.PROCESS1:
-            self._by_process_1()
+            self._reset_by_process_1()
         elif self._kind is not ResetKind.WATCHDOG:
-            self._by_sysrq(why, b"b")
+            self._reset_by_sysrq(why, b"b")
 
-    def _by_sysrq(self, why: str, command: bytes) -> str:
+    def _reset_by_sysrq(self, why: str, command: bytes) -> str:
         with contextlib.suppress(OSError):  # a failed log line must not prevent the reset
             self._machine.write("/dev/kmsg", f"<2>opensvc-hb: {why}\n".encode())
         try:
@@ -167,17 +167,17 @@ class Resetter:
             return f"the node is not reset: sysrq: {error.strerror or error}"
         return "the node is reset by sysrq"
 
-    def _by_process_1(self) -> str:
-        refused = ""
+    def _reset_by_process_1(self) -> str:
+        refusal = ""
         try:
             self._machine.end_process_1()
         except OSError as error:
-            refused = f"reboot: {error.strerror or error}"
-        return f"the node is not reset: {refused}"
+            refusal = f"reboot: {error.strerror or error}"
+        return f"the node is not reset: {refusal}"
 
     # -- safety checks --------------------------------------------------------------------------------
 
-    def _refuses_the_machine(self) -> str:
+    def _machine_refusal(self) -> str:
         """Return why the machine must not be reset; "" if this node is the whole machine."""
         if self._under_root:
             return "the node has a root directory of its own (OSVC_ROOT), the machine is not all its own"
@@ -188,7 +188,7 @@ class Resetter:
             return f"whether this is a container is unknown: {error.strerror or error}"
         return "this node is a container on its machine"
 
-    def _refuses_process_1(self) -> str:
+    def _process_1_refusal(self) -> str:
         """Return why process 1 must not be killed; "" if it is this node's own and has opted in."""
         if not self._under_root:
             return "reset = process1 is for nodes with a root directory of their own (OSVC_ROOT)"
@@ -197,7 +197,7 @@ class Resetter:
                 return "process 1 is the machine's"
             if not self._machine.sees_itself():
                 return "/proc is another PID namespace's"
-            consent = CONSENT in self._machine.process_1().split(b"\0")
+            has_opted_in = OPT_IN in self._machine.process_1().split(b"\0")
         except OSError as error:
             return f"whose process 1 is, is unknown: {error.strerror or error}"
-        return "" if consent else "process 1 does not have OPENSVC_HB_RESET=process1 in its environment"
+        return "" if has_opted_in else "process 1 does not have OPENSVC_HB_RESET=process1 in its environment"

@@ -18,40 +18,40 @@ from typing import Callable, Optional
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.stops import close_all, fork
 
-LOOK_LIMIT_S = 0.5  # time for the first check on a node that was stalled past its deadline
+FIRST_CHECK_LIMIT_S = 0.5  # time for the first check on a node that was stalled past its deadline
 
 _PR_SET_PDEATHSIG = 1
 
 
-class LastResort:
+class HungGuardianReset:
     """The child process that resets the node at a deadline, if one is running."""
 
     def __init__(self, resetter: Resetter, clock: Callable[[], float]) -> None:
         self._resetter = resetter
         self._clock = clock
         self._pid = 0
-        self._at: Optional[float] = None
+        self._reset_at: Optional[float] = None
 
-    def expect(self, at: Optional[float]) -> None:
+    def schedule(self, at: Optional[float]) -> None:
         """Schedule a reset of the node at time `at`, replacing any earlier schedule; None cancels it."""
-        if at == self._at:
+        if at == self._reset_at:
             return
-        self._end()
-        self._at = at
+        self._kill_child()
+        self._reset_at = at
         if at is not None and not self._resetter.refusal():
-            guardian, due_at = os.getpid(), max(at, self._clock() + LOOK_LIMIT_S)
-            self._pid = fork(lambda: self._wait(due_at, guardian))
+            guardian_pid, due_at = os.getpid(), max(at, self._clock() + FIRST_CHECK_LIMIT_S)
+            self._pid = fork(lambda: self._wait(due_at, guardian_pid))
 
-    def _end(self) -> None:
+    def _kill_child(self) -> None:
         if self._pid:
             os.kill(self._pid, signal.SIGKILL)
             os.waitpid(self._pid, 0)
             self._pid = 0
 
-    def _wait(self, at: float, guardian: int) -> None:
+    def _wait(self, at: float, guardian_pid: int) -> None:
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # the next guardian forks its own
         close_all()
-        while os.getppid() == guardian:
+        while os.getppid() == guardian_pid:
             left_s = at - self._clock()
             if left_s <= 0.0:
                 self._resetter.reset_now("the guardian hangs, and something may be held here: reset")

@@ -12,7 +12,7 @@ import os
 import selectors
 import socket
 import struct
-from typing import Callable, List, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.guardian.wire import LINE_BYTES_MAX, Answer, Refusal, encode
 from opensvc_hb.linux.lines import Channel
@@ -27,41 +27,41 @@ _CREDENTIALS = struct.Struct("3i")
 class DaemonConnection(Channel):
     """One daemon's connection; requests that it sent before disconnecting are still obeyed."""
 
-    def __init__(self, end: socket.socket, pid: int) -> None:
-        super().__init__(end)
+    def __init__(self, sock: socket.socket, pid: int) -> None:
+        super().__init__(sock)
         self.pid = pid
 
 
-class Door:
+class GuardianServer:
     """All connections; the keys of the loop's selector have functions as data."""
 
     def __init__(
         self,
         listener: socket.socket,
         selector: selectors.BaseSelector,
-        obey: Callable[[DaemonConnection, bytes], None],
-        closed: Callable[[DaemonConnection], None],
+        on_line: Callable[[DaemonConnection, bytes], None],
+        on_closed: Callable[[DaemonConnection], None],
         clock: Callable[[], float],
     ) -> None:
         self._listener = listener
         self._selector = selector
-        self._obey = obey
-        self._closed = closed
+        self._on_line = on_line
+        self._on_closed = on_closed
         self._clock = clock
-        self._connections: List[DaemonConnection] = []
+        self._connections: list[DaemonConnection] = []
         self._accept_again_at: Optional[float] = None
         listener.setblocking(False)
         selector.register(listener, selectors.EVENT_READ, self._accept)
 
     @property
-    def is_in_use(self) -> bool:
+    def has_connections(self) -> bool:
         return bool(self._connections)
 
     @property
     def next_at(self) -> Optional[float]:
         return self._accept_again_at
 
-    def work(self, now: float) -> None:
+    def resume_accepting(self, now: float) -> None:
         if self._accept_again_at is not None and now >= self._accept_again_at:
             self._accept_again_at = now + ACCEPT_PAUSE_S  # in case `register` fails too
             self._selector.register(self._listener, selectors.EVENT_READ, self._accept)
@@ -73,8 +73,8 @@ class Door:
 
     def answer(self, connection: DaemonConnection, answer: Answer) -> None:
         """Send an answer; the part that the socket does not accept at once is sent later."""
-        connection.say(encode(answer))
-        self._send(connection)
+        connection.send_lines(encode(answer))
+        self._flush(connection)
 
     def close(self, connection: DaemonConnection) -> None:
         if connection not in self._connections:
@@ -82,11 +82,11 @@ class Door:
         self._connections.remove(connection)
         self._selector.unregister(connection)
         connection.close()
-        self._closed(connection)
+        self._on_closed(connection)
 
     def _accept(self) -> None:
         try:
-            end, _ = self._listener.accept()
+            sock, _ = self._listener.accept()
         except (BlockingIOError, ConnectionError):
             return  # the client has disconnected already
         except OSError:
@@ -94,21 +94,21 @@ class Door:
             self._selector.unregister(self._listener)
             self._accept_again_at = self._clock() + ACCEPT_PAUSE_S
             return
-        credentials = end.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         pid, user, _group = _CREDENTIALS.unpack(credentials)
         if user not in (0, os.geteuid()) or len(self._connections) >= CONNECTIONS_MAX:
-            end.close()
+            sock.close()
             return
-        connection = DaemonConnection(end, pid)
+        connection = DaemonConnection(sock, pid)
         self._selector.register(connection, selectors.EVENT_READ, lambda: self._read(connection))
         self._connections.append(connection)  # last, so that a failed `register` leaves no entry
 
     def _read(self, connection: DaemonConnection) -> None:
         while connection in self._connections:
-            unread_bytes, lines = connection.unread_bytes, connection.hear()
+            unread_bytes, lines = connection.unread_bytes, connection.receive_lines()
             for line in lines:
                 if connection in self._connections:
-                    self._obey(connection, line)
+                    self._on_line(connection, line)
             if connection.unread_bytes > LINE_BYTES_MAX:
                 self.answer(connection, Refusal(0, f"a line has at most {LINE_BYTES_MAX} bytes"))
                 self.close(connection)
@@ -117,17 +117,17 @@ class Door:
             elif not lines and connection.unread_bytes == unread_bytes:
                 return
 
-    def _send(self, connection: DaemonConnection) -> None:
+    def _flush(self, connection: DaemonConnection) -> None:
         if connection not in self._connections:
             return
         connection.flush()  # a broken connection stays open here: its last orders may still be unread
-        if connection.waiting_bytes > _UNSENT_BYTES_MAX:
+        if connection.queued_bytes > _UNSENT_BYTES_MAX:
             self.close(connection)
             return
-        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.waiting_bytes else 0)
+        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.queued_bytes else 0)
         if events != self._selector.get_key(connection).events:
             self._selector.modify(connection, events, lambda: self._on_ready(connection))
 
     def _on_ready(self, connection: DaemonConnection) -> None:
         self._read(connection)
-        self._send(connection)
+        self._flush(connection)

@@ -10,28 +10,28 @@ Runs in: the guardian process.
 
 from __future__ import annotations
 
-from typing import Callable, Dict, FrozenSet, Iterator, Mapping, NamedTuple, Tuple
+from typing import Callable, Iterator, Mapping, NamedTuple
 
 from opensvc_hb.guardian.container_query import ContainerQuery
 from opensvc_hb.guardian.processes import Members, ServiceProcesses
 from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.ownership import CONTAINER_KINDS, Holding, HoldingKind
 
-Declared = Mapping[str, Tuple[Holding, ...]]  # by svcname
+Declared = Mapping[str, tuple[Holding, ...]]  # by svcname
 _UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)
 
 
-class InstanceSight(NamedTuple):
+class Remains(NamedTuple):
     """The remains of one service on this node."""
 
-    things: Tuple[object, ...] = ()  # the holdings and processes that are still here
-    unseen: Tuple[str, ...] = ()  # resources that may still be here unless a stop has succeeded
+    active: tuple[object, ...] = ()  # the holdings and processes that are still here
+    unknown: tuple[str, ...] = ()  # resources that may still be here unless a stop has succeeded
     # whether a process of the service is alive, and whether a process of a stop action is
-    lives: bool = False
-    acts: bool = False
+    alive: bool = False
+    has_stop_action: bool = False
 
 
-class Eyes:
+class RemainsScanner:
     """Looks for what is left of services, and kills their processes."""
 
     def __init__(
@@ -48,84 +48,86 @@ class Eyes:
         self._is_started = is_started
         self._clock = clock
         self._declared: Declared = {}
-        self._began: Dict[str, FrozenSet[str]] = {}  # by svcname: the resources that had processes
-        self._killed_at: Dict[str, float] = {}
+        self._started_rids: dict[str, frozenset[str]] = {}  # by svcname: the resources that had processes
+        self._killed_at: dict[str, float] = {}
 
-    def aim(self, svcnames: FrozenSet[str], declared: Declared, asks: bool) -> None:
+    def select(self, svcnames: frozenset[str], declared: Declared, query_engines: bool) -> None:
         """Look up what belongs to these services; a unit stays if a service that goes on pulls it in.
 
-        With `asks`, the engines are asked again for the containers.
+        With `query_engines`, the engines are asked again for the containers.
         """
         shared = {
-            thing
-            for name, things in declared.items()
-            if name not in svcnames and any(each.kind is HoldingKind.PULLED_UNIT for each in things)
-            for thing in (things if self._is_started(name) else ())
-            if thing.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
+            holding
+            for name, items in declared.items()
+            if name not in svcnames and any(each.kind is HoldingKind.PULLED_UNIT for each in items)
+            for holding in (items if self._is_started(name) else ())
+            if holding.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
         }
         self._declared = {
-            name: tuple(thing for thing in declared.get(name) or _UNKNOWN if thing not in shared)
+            name: tuple(holding for holding in declared.get(name) or _UNKNOWN if holding not in shared)
             for name in svcnames
         }
-        wanted = [it for things in self._declared.values() for it in things if it.kind in CONTAINER_KINDS]
-        self._containers.ask(wanted if asks else ())
-        ids = {thing: [each.id for each in found] for thing, found in self._containers.answer.items()}
-        self._processes.know(self._declared, ids)
+        wanted = [item for items in self._declared.values() for item in items if item.kind in CONTAINER_KINDS]
+        self._containers.begin(wanted if query_engines else ())
+        ids = {holding: [each.id for each in found] for holding, found in self._containers.answer.items()}
+        self._processes.track(self._declared, ids)
 
-    def learn(self, svcnames: FrozenSet[str]) -> None:
+    def record_new(self, svcnames: frozenset[str]) -> None:
         """For services that are not known yet, find out which resources have processes."""
-        new = svcnames - self._began.keys()
+        new = svcnames - self._started_rids.keys()
         if new:
-            self._began.update(dict.fromkeys(new, frozenset()))
-            self._note(self._processes.find(new))
+            self._started_rids.update(dict.fromkeys(new, frozenset()))
+            self._record_rids(self._processes.find(new))
 
-    def kill(self, svcnames: FrozenSet[str], with_stops: bool = True) -> Members:
+    def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> Members:
         """Kill the processes of these services, and return them."""
-        found = self._processes.end(svcnames, with_stops)
-        self._note(found)
+        found = self._processes.kill(svcnames, with_stops)
+        self._record_rids(found)
         for svcname, members in found.items():
-            if not all(member.stops for member in members):
+            if not all(member.is_stop for member in members):
                 self._killed_at[svcname] = self._clock()
         return found
 
-    def _note(self, found: Members) -> None:
+    def _record_rids(self, found: Members) -> None:
         for svcname, members in found.items():
-            rids = {member.rid for member in members if not member.stops and member.rid is not None}
-            self._began[svcname] = self._began.get(svcname, frozenset()) | rids
+            rids = {member.rid for member in members if not member.is_stop and member.rid is not None}
+            self._started_rids[svcname] = self._started_rids.get(svcname, frozenset()) | rids
 
-    def forget_others(self, svcnames: FrozenSet[str]) -> None:
+    def forget_others(self, svcnames: frozenset[str]) -> None:
         """Forget all services except these."""
-        self._began = {name: began for name, began in self._began.items() if name in svcnames}
+        self._started_rids = {name: rids for name, rids in self._started_rids.items() if name in svcnames}
 
-    def look(self, svcnames: FrozenSet[str], since: float) -> Dict[str, InstanceSight]:
+    def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Remains]:
         """Return what is left of these services; an engine's answer from before `since` does not count."""
         found = self._processes.find(svcnames)
-        asked = dict.fromkeys(it for name in svcnames for it in self._of(name) if it.kind.endangers)
-        held = frozenset(self._holdings.still_held(asked))
-        sights = {}
+        to_check = dict.fromkeys(
+            item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers
+        )
+        held = frozenset(self._holdings.still_held(to_check))
+        remains = {}
         for name in svcnames:
             members = found.get(name, ())
-            living = [member for member in members if not member.stops]
-            things = (*(thing for thing in self._of(name) if thing in held), *living)
-            unseen = tuple(self._unseen(name, max(since, self._killed_at.get(name, since))))
-            sights[name] = InstanceSight(things, unseen, bool(living), len(living) < len(members))
-        return sights
+            living = [member for member in members if not member.is_stop]
+            active = (*(holding for holding in self._holdings_of(name) if holding in held), *living)
+            unverifiable = tuple(self._unverifiable(name, max(since, self._killed_at.get(name, since))))
+            remains[name] = Remains(active, unverifiable, bool(living), len(living) < len(members))
+        return remains
 
-    def _of(self, svcname: str) -> Tuple[Holding, ...]:
+    def _holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._declared.get(svcname, _UNKNOWN)
 
-    def _unseen(self, svcname: str, since: float) -> Iterator[str]:
-        began = self._began.get(svcname, frozenset())
-        for thing in self._of(svcname):
-            if thing.kind is HoldingKind.UNSEEN:
-                yield f"perhaps what was started through {thing.name}"
-            elif thing.kind is HoldingKind.LAUNCHER and not began & (
-                {thing.name, ""} if thing.name else began
+    def _unverifiable(self, svcname: str, since: float) -> Iterator[str]:
+        rids = self._started_rids.get(svcname, frozenset())
+        for holding in self._holdings_of(svcname):
+            if holding.kind is HoldingKind.UNSEEN:
+                yield f"perhaps what was started through {holding.name}"
+            elif holding.kind is HoldingKind.LAUNCHER and not rids & (
+                {holding.name, ""} if holding.name else rids
             ):
-                yield f"perhaps what others began for {thing.name or 'its script'}"
-            elif thing.kind in CONTAINER_KINDS:
-                found = self._containers.answer.get(thing)
-                if found is None or self._containers.asked_at < since:  # a new container may exist since
-                    yield f"perhaps {thing}, whose engine has not answered"
+                yield f"perhaps what others began for {holding.name or 'its script'}"
+            elif holding.kind in CONTAINER_KINDS:
+                found = self._containers.answer.get(holding)
+                if found is None or self._containers.queried_at < since:  # a new container may exist since
+                    yield f"perhaps {holding}, whose engine has not answered"
                 elif any(each.restarts for each in found):
-                    yield f"{thing}, which its engine restarts"
+                    yield f"{holding}, which its engine restarts"

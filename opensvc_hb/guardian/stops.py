@@ -17,11 +17,11 @@ import time
 from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
-from typing import AbstractSet, Callable, Deque, Dict, List, Optional, Sequence, Tuple
+from typing import AbstractSet, Callable, Optional, Sequence
 
-from opensvc_hb.guardian.wire import SERVICE_PLACE, Know
+from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
 from opensvc_hb.linux import priority as realtime
-from opensvc_hb.ownership import STOP_ACTION, marks_of
+from opensvc_hb.ownership import STOP_ACTION, action_tags
 
 STOPS_MAX = 32  # stop actions at a time: most of them wait for a script
 OUTPUT_BYTES_MAX = 8192
@@ -32,14 +32,14 @@ _READ_BYTES = 4096
 
 
 @dataclass(frozen=True)
-class StopEnded:
+class StopResult:
     """A stop action has ended: its exit status, negative for a signal, and its last output."""
 
     service: str
     svcname: str
     status: int
     took_s: float
-    last_words: str
+    last_line: str
 
 
 class _Stop:
@@ -50,12 +50,12 @@ class _Stop:
         self.svcname = svcname
         self.limit_s = limit_s
         self.pid = 0
-        self.handle = -1
+        self.pidfd = -1
         self.output = -1
-        self.written = b""
+        self.output_tail = b""
         self.began_at = 0.0
-        self.end_at = 0.0
-        self.is_called_off = False
+        self.kill_at = 0.0
+        self.is_cancelled = False
 
 
 class Stops:
@@ -65,80 +65,80 @@ class Stops:
         self,
         top: Path,
         selector: selectors.BaseSelector,
-        ended: Callable[[StopEnded], None],
+        on_finished: Callable[[StopResult], None],
         clock: Callable[[], float],
     ) -> None:
         self._top = top
         self._selector = selector
-        self._ended = ended
+        self._on_done = on_finished
         self._clock = clock
-        self._queue: Deque[_Stop] = deque()
-        self._running: Dict[int, _Stop] = {}
-        self._killed: List[int] = []
+        self._queue: deque[_Stop] = deque()
+        self._running: dict[int, _Stop] = {}
+        self._killed: list[int] = []
 
     @property
     def busy(self) -> bool:
         return bool(self._queue or self._running)
 
-    def is_acting(self, service: str) -> bool:
+    def is_stopping(self, service: str) -> bool:
         return any(stop.service == service for stop in (*self._queue, *self._running.values()))
 
     def next_at(self) -> Optional[float]:
         """Return when the first running stop action times out; None if none is running."""
-        return min((stop.end_at for stop in self._running.values()), default=None)
+        return min((stop.kill_at for stop in self._running.values()), default=None)
 
     def add(self, service: str, svcname: str, limit_s: float) -> None:
         self._queue.append(_Stop(service, svcname, limit_s))
 
-    def drop_waiting(self, kept: AbstractSet[str] = frozenset()) -> None:
+    def drop_waiting(self, keep: AbstractSet[str] = frozenset()) -> None:
         if self._queue:
-            self._queue = deque(stop for stop in self._queue if stop.service in kept)
+            self._queue = deque(stop for stop in self._queue if stop.service in keep)
 
-    def call_off(self, services: AbstractSet[str]) -> None:
+    def cancel(self, services: AbstractSet[str]) -> None:
         """Cancel stop actions of services that the daemon has stopped itself."""
         for stop in self._running.values():
-            if stop.service in services and not stop.is_called_off:
-                stop.is_called_off = True
+            if stop.service in services and not stop.is_cancelled:
+                stop.is_cancelled = True
                 _kill(stop.pid)
 
-    def work(self, know: Know) -> None:
+    def advance(self, config: Know) -> None:
         """Kill stop actions that have timed out, and start queued ones up to `STOPS_MAX`."""
         now = self._clock()
         # Reap killed children whose exit nobody awaits. A child that hangs in the kernel is polled again
         # later.
         self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
         for stop in self._running.values():
-            if now >= stop.end_at:
-                stop.end_at = now + 1.0  # kill again then: a process in the kernel dies late
+            if now >= stop.kill_at:
+                stop.kill_at = now + 1.0  # kill again then: a process in the kernel dies late
                 _kill(stop.pid)
         while self._queue and len(self._running) < STOPS_MAX:
-            self._begin(self._queue.popleft(), know)
+            self._begin(self._queue.popleft(), config)
 
-    def _begin(self, stop: _Stop, know: Know) -> None:
-        argv = [stop.svcname if word == SERVICE_PLACE else word for word in know.stop]
-        environment = {**know.environment, **marks_of(self._top, stop.svcname, STOP_ACTION)}
+    def _begin(self, stop: _Stop, config: Know) -> None:
+        argv = [stop.svcname if argument == SERVICE_PLACEHOLDER else argument for argument in config.stop]
+        environment = {**config.environment, **action_tags(self._top, stop.svcname, STOP_ACTION)}
         child_output = -1
         try:
             stop.output, child_output = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
             os.set_blocking(child_output, True)
-            stop.pid = fork(lambda: _execute(argv, know.directory, environment, child_output))
-            stop.handle = os.pidfd_open(stop.pid)
-            self._selector.register(stop.handle, selectors.EVENT_READ, lambda: self._on_end(stop))
+            stop.pid = fork(lambda: _execute(argv, config.directory, environment, child_output))
+            stop.pidfd = os.pidfd_open(stop.pid)
+            self._selector.register(stop.pidfd, selectors.EVENT_READ, lambda: self._on_exit(stop))
             self._selector.register(stop.output, selectors.EVENT_READ, lambda: self._on_output(stop))
         except OSError as error:
-            self._take_back(stop)
-            self._ended(StopEnded(stop.service, stop.svcname, 1, 0.0, f"no process: {error.strerror}"))
+            self._clean_up(stop)
+            self._on_done(StopResult(stop.service, stop.svcname, 1, 0.0, f"no process: {error.strerror}"))
             return
         finally:
             if child_output >= 0:
                 os.close(child_output)
         stop.began_at = self._clock()
-        stop.end_at = stop.began_at + stop.limit_s
+        stop.kill_at = stop.began_at + stop.limit_s
         self._running[stop.pid] = stop
 
-    def _take_back(self, stop: _Stop) -> None:
+    def _clean_up(self, stop: _Stop) -> None:
         """Clean up after a stop action that could not be started."""
-        for descriptor in (stop.handle, stop.output):
+        for descriptor in (stop.pidfd, stop.output):
             if descriptor >= 0:
                 with contextlib.suppress(KeyError):
                     self._selector.unregister(descriptor)
@@ -154,7 +154,7 @@ class Stops:
                 data = os.read(stop.output, _READ_BYTES)
             except BlockingIOError:
                 return
-            stop.written = (stop.written + data)[-OUTPUT_BYTES_MAX:]
+            stop.output_tail = (stop.output_tail + data)[-OUTPUT_BYTES_MAX:]
             if not data:
                 self._close_output(stop)
 
@@ -163,20 +163,20 @@ class Stops:
         os.close(stop.output)
         stop.output = -1
 
-    def _on_end(self, stop: _Stop) -> None:
+    def _on_exit(self, stop: _Stop) -> None:
         _, wait_status = os.waitpid(stop.pid, 0)
         self._on_output(stop)
         if stop.output >= 0:
             self._close_output(stop)  # a leftover process may keep the pipe open for ever
-        self._selector.unregister(stop.handle)
-        os.close(stop.handle)
+        self._selector.unregister(stop.pidfd)
+        os.close(stop.pidfd)
         del self._running[stop.pid]
-        if stop.is_called_off:
+        if stop.is_cancelled:
             return
         status = os.waitstatus_to_exitcode(wait_status)
-        lines = stop.written.decode("utf-8", "replace").split("\n")
-        words = next((line.strip() for line in reversed(lines) if line.strip()), "")
-        self._ended(StopEnded(stop.service, stop.svcname, status, self._clock() - stop.began_at, words))
+        lines = stop.output_tail.decode("utf-8", "replace").split("\n")
+        tail = next((line.strip() for line in reversed(lines) if line.strip()), "")
+        self._on_done(StopResult(stop.service, stop.svcname, status, self._clock() - stop.began_at, tail))
 
 
 def _kill(pid: int) -> None:
@@ -199,9 +199,9 @@ def fork(child: Callable[[], None]) -> int:
     return pid
 
 
-def _execute(argv: Sequence[str], directory: str, environment: Dict[str, str], output: int) -> None:
+def _execute(argv: Sequence[str], directory: str, environment: dict[str, str], output: int) -> None:
     os.setsid()
-    realtime.become_ordinary()
+    realtime.drop_priority()
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
         signal.signal(number, signal.SIG_DFL)
     os.dup2(output, 1)
@@ -231,16 +231,16 @@ class Log:
         self._selector = selector
         self._path = path
         self._clock = clock
-        self._lines: Deque[Tuple[float, str]] = deque()
+        self._lines: deque[tuple[float, str]] = deque()
         self._lost = 0
         self._write_at = 0.0
-        self._handle = -1
+        self._pidfd = -1
         self._pid = 0
 
-    def say(self, text: str, hurry: bool = True) -> None:
+    def write(self, text: str, urgent: bool = True) -> None:
         """Queue a line; if the queue is full, the oldest line is dropped."""
         now = self._clock()
-        write_at = now if hurry else now + LINGER_S
+        write_at = now if urgent else now + LINGER_S
         self._write_at = min(self._write_at, write_at) if self._lines else write_at
         if len(self._lines) >= _LINES_MAX:
             self._lines.popleft()
@@ -254,20 +254,20 @@ class Log:
     def flush(self) -> None:
         """Start a writer for the queued lines if they are due and no writer is running."""
         if self._lines and self._clock() >= self._write_at and not self._is_writing():
-            self._begin()
+            self._start_writer()
 
     def close(self) -> None:
         """Start a writer for the remaining lines, before this process exits."""
         if self._lines:
-            self._begin()
+            self._start_writer()
 
     def _is_writing(self) -> bool:
         """Tell whether the last writer still runs."""
-        if self._pid and self._handle < 0 and os.waitpid(self._pid, os.WNOHANG)[0]:
+        if self._pid and self._pidfd < 0 and os.waitpid(self._pid, os.WNOHANG)[0]:
             self._pid = 0
         return self._pid != 0
 
-    def _begin(self) -> None:
+    def _start_writer(self) -> None:
         lines, self._lines = list(self._lines), deque()
         lost, self._lost = self._lost, 0
         try:
@@ -276,30 +276,30 @@ class Log:
             self._lost = lost + len(lines)  # the fork failed: the next flush says how many
             return
         try:
-            self._handle = os.pidfd_open(self._pid)
-            self._selector.register(self._handle, selectors.EVENT_READ, self._on_end)
+            self._pidfd = os.pidfd_open(self._pid)
+            self._selector.register(self._pidfd, selectors.EVENT_READ, self._on_exit)
         except OSError:
-            self._close_handle()  # the child still writes; the next flush polls for its exit
+            self._close_pidfd()  # the child still writes; the next flush polls for its exit
 
-    def _on_end(self) -> None:
+    def _on_exit(self) -> None:
         os.waitpid(self._pid, 0)
         self._pid = 0
-        self._selector.unregister(self._handle)
-        self._close_handle()
+        self._selector.unregister(self._pidfd)
+        self._close_pidfd()
         self.flush()
 
-    def _close_handle(self) -> None:
-        if self._handle >= 0:
-            os.close(self._handle)
-        self._handle = -1
+    def _close_pidfd(self) -> None:
+        if self._pidfd >= 0:
+            os.close(self._pidfd)
+        self._pidfd = -1
 
-    def _write(self, lines: List[Tuple[float, str]], lost: int) -> None:
+    def _write(self, lines: list[tuple[float, str]], lost: int) -> None:
         """In the child: write the lines, with local times."""
         close_all()
-        realtime.become_ordinary()
-        shift_s = time.clock_gettime(time.CLOCK_REALTIME) - self._clock()
-        times = [time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at + shift_s)) for at, _ in lines]
-        texts = [f"{when} {text}\n" for when, (_, text) in zip(times, lines)]
+        realtime.drop_priority()
+        offset_s = time.clock_gettime(time.CLOCK_REALTIME) - self._clock()
+        times = [time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at + offset_s)) for at, _ in lines]
+        texts = [f"{stamp} {text}\n" for stamp, (_, text) in zip(times, lines)]
         if lost:
             texts.append(f"({lost} lines before were lost: the log could not be written)\n")
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC

@@ -24,7 +24,7 @@ import stat
 import struct
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, NamedTuple, Optional, Tuple
+from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import text_of
 
@@ -32,7 +32,7 @@ from opensvc_hb.linux.kernel_files import text_of
 PROTECTS_SHARE = 0.5
 _FEEDS_PER_TIMEOUT = 20  # so that it fires between 0.95 T and T
 _FEEDS_PER_DEVICE_TIME = 4
-_LONGEST_ASKED_S = 60
+_TIMEOUT_MAX_S = 60
 _SET_TIMEOUT = 0xC0045706
 _GET_TIMEOUT = 0x80045707
 _DISARM = b"V"
@@ -41,36 +41,36 @@ MONITOR_FILE = "/etc/opensvc/hb/monitor"
 
 
 class Facts(NamedTuple):
-    """The kernel's facts about a device: with `nowayout` it cannot be disarmed; `least_s` may be unknown."""
+    """The kernel's facts about a device: with `nowayout` it cannot be disarmed; `min_timeout_s` may be unknown."""
 
     exists: bool = True
     nowayout: bool = False
-    least_s: int = 0
+    min_timeout_s: int = 0
     identity: str = ""
 
 
-def device_number(path: str) -> Optional[Tuple[int, int]]:
+def device_number(path: str) -> Optional[tuple[int, int]]:
     try:
-        found = os.stat(path)  # noqa: PTH116  # its number, nothing is opened
+        info = os.stat(path)  # noqa: PTH116  # its number, nothing is opened
     except OSError:
         return None
-    return (os.major(found.st_rdev), os.minor(found.st_rdev)) if stat.S_ISCHR(found.st_mode) else None
+    return (os.major(info.st_rdev), os.minor(info.st_rdev)) if stat.S_ISCHR(info.st_mode) else None
 
 
 def read_facts(
-    path: str, sys: str = "/sys", number_of: Callable[[str], Optional[Tuple[int, int]]] = device_number
+    path: str, sys: str = "/sys", number_of: Callable[[str], Optional[tuple[int, int]]] = device_number
 ) -> Facts:
     number = number_of(path)
     if number is None:
         return Facts(exists=False)
     major, minor = number
-    place = "class/watchdog/watchdog0" if number == _LEGACY_NUMBER else f"dev/char/{major}:{minor}"
+    folder = "class/watchdog/watchdog0" if number == _LEGACY_NUMBER else f"dev/char/{major}:{minor}"
 
     def read(name: str) -> str:
-        return text_of(Path(sys) / place / name).strip()  # "" on an old kernel, or one without these files
+        return text_of(Path(sys) / folder / name).strip()  # "" on an old kernel, or one without these files
 
-    least = read("min_timeout")
-    return Facts(True, read("nowayout") == "1", int(least) if least.isdigit() else 0, read("identity"))
+    minimum = read("min_timeout")
+    return Facts(True, read("nowayout") == "1", int(minimum) if minimum.isdigit() else 0, read("identity"))
 
 
 def _set_timeout(descriptor: int, timeout_s: int) -> None:
@@ -96,7 +96,7 @@ class WatchdogDevice:
     close: Callable[[int], None] = os.close
 
 
-class Said(NamedTuple):
+class Message(NamedTuple):
     """A one-line message; `alarm` means that an operator must act."""
 
     text: str
@@ -111,7 +111,7 @@ class Watchdog:
         self._device = device
         self._descriptor: Optional[int] = None
         self._timeout_s = 0.0
-        self._waits_s = 0
+        self._device_timeout_s = 0
         self._period_s = 0.0
         # When `feed` is due next, in clock seconds; None for never.
         self.feed_at: Optional[float] = None
@@ -121,41 +121,41 @@ class Watchdog:
         """Tell whether the device is open, so that it resets the node unless it is fed."""
         return self._descriptor is not None
 
-    def open(self, timeout_s: float, now: float) -> Optional[Said]:
+    def open(self, timeout_s: float, now: float) -> Optional[Message]:
         """Open and feed the device, or adapt it to a new timeout; describe its protection if that is new."""
         if self._descriptor is not None and (self.feed_at is None or timeout_s == self._timeout_s):
             return None
         facts = self._device.facts(self.path)
         if facts.nowayout:
-            raise OSError(errno.EPERM, _never_disarmed())
+            raise OSError(errno.EPERM, _nowayout_text())
         try:
             if self._descriptor is None:
                 self._descriptor = self._device.open(self.path)
-            self._waits_s = self._ask_for(max(1, math.floor(PROTECTS_SHARE * timeout_s)))
+            self._device_timeout_s = self._negotiate_timeout(max(1, math.floor(PROTECTS_SHARE * timeout_s)))
         except OSError:
             self.close()
             raise
         self._timeout_s = timeout_s
-        self._period_s = min(self._waits_s / _FEEDS_PER_DEVICE_TIME, timeout_s / _FEEDS_PER_TIMEOUT)
+        self._period_s = min(self._device_timeout_s / _FEEDS_PER_DEVICE_TIME, timeout_s / _FEEDS_PER_TIMEOUT)
         self.feed_at = now
         self.feed(now)
-        return _worth(self.path, self._waits_s, timeout_s)
+        return _protection_message(self.path, self._device_timeout_s, timeout_s)
 
-    def _ask_for(self, most_s: int) -> int:
-        """Set the device's timeout to at most `most_s`, or the nearest possible value; return the result."""
+    def _negotiate_timeout(self, max_s: int) -> int:
+        """Set the device's timeout to at most `max_s`, or the nearest possible value; return the result."""
         assert self._descriptor is not None, "only an open device is asked"
         granted_s = 0
-        for asked_s in (*range(most_s, 0, -1), *range(most_s + 1, _LONGEST_ASKED_S + 1)):
-            if granted_s and asked_s > most_s:
+        for requested_s in (*range(max_s, 0, -1), *range(max_s + 1, _TIMEOUT_MAX_S + 1)):
+            if granted_s and requested_s > max_s:
                 break  # the device rounds shorter timeouts up
             try:
-                self._device.set_timeout(self._descriptor, asked_s)
+                self._device.set_timeout(self._descriptor, requested_s)
             except OSError as error:
                 if error.errno == errno.EINVAL:
                     continue
                 break  # the device has a fixed timeout
             granted_s = self._device.timeout(self._descriptor)
-            if granted_s <= most_s:
+            if granted_s <= max_s:
                 break
         return granted_s or self._device.timeout(self._descriptor)
 
@@ -166,14 +166,14 @@ class Watchdog:
         self.feed_at = now + self._period_s
         if (
             dead_at is not None
-            and now + self._waits_s > dead_at
-            and _protects(self._waits_s, self._timeout_s)
+            and now + self._device_timeout_s > dead_at
+            and _protects(self._device_timeout_s, self._timeout_s)
         ):
             return
         with contextlib.suppress(OSError):  # if the write fails, the device resets the node, as it should
             self._device.write(self._descriptor, b"\0")
 
-    def starve(self) -> None:
+    def stop_feeding(self) -> None:
         self.feed_at = None
 
     def close(self) -> None:
@@ -187,7 +187,7 @@ class Watchdog:
             self._device.close(descriptor)
 
 
-def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> Tuple[str, ...]:
+def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> tuple[str, ...]:
     """Return a note on the protection that the configured watchdog gives with this heartbeat timeout."""
     if not path:
         return ()
@@ -196,36 +196,45 @@ def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> Tuple[str, ...]
             f"watchdog = {path}: there is no such device: load its driver (softdog if the machine has none)",
         )
     if facts.nowayout:
-        return (f"watchdog = {path}: not used: {_never_disarmed()}",)
+        return (f"watchdog = {path}: not used: {_nowayout_text()}",)
     wanted_s = max(1, math.floor(PROTECTS_SHARE * timeout_s))
-    said = _worth(path, max(wanted_s, facts.least_s), timeout_s)
-    unsure = "" if facts.least_s or said.alarm else "; if it takes that: guardian.log says what it granted"
-    return (said.text + unsure,)
+    message = _protection_message(path, max(wanted_s, facts.min_timeout_s), timeout_s)
+    caveat = (
+        ""
+        if facts.min_timeout_s or message.alarm
+        else "; if it takes that: guardian.log says what it granted"
+    )
+    return (message.text + caveat,)
 
 
 def resets_in_time(path: str, timeout_s: float, facts: Facts) -> bool:
     """Tell whether the device resets a node that hangs before the other node takes over."""
-    return bool(path) and facts.exists and not facts.nowayout and _protects(max(1, facts.least_s), timeout_s)
+    return (
+        bool(path)
+        and facts.exists
+        and not facts.nowayout
+        and _protects(max(1, facts.min_timeout_s), timeout_s)
+    )
 
 
-def _never_disarmed() -> str:
+def _nowayout_text() -> str:
     return (
         "nowayout is set, so it would reset the node as soon as its services have stopped: "
         "load its driver with nowayout=0"
     )
 
 
-def _protects(waits_s: float, timeout_s: float) -> bool:
-    return waits_s <= PROTECTS_SHARE * timeout_s
+def _protects(device_s: float, timeout_s: float) -> bool:
+    return device_s <= PROTECTS_SHARE * timeout_s
 
 
-def _worth(path: str, waits_s: int, timeout_s: float) -> Said:
-    if _protects(waits_s, timeout_s):
-        what = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
-        return Said(f"the watchdog {path} waits {waits_s} s: {what}", alarm=False)
-    enough_s = math.ceil(waits_s / PROTECTS_SHARE)
-    return Said(
-        f"the watchdog {path} waits {waits_s} s, too long for a timeout of {timeout_s:g} s: the other node "
-        f"takes over before one that hangs is reset; set {enough_s} s or more in {MONITOR_FILE}",
+def _protection_message(path: str, device_s: int, timeout_s: float) -> Message:
+    if _protects(device_s, timeout_s):
+        effect = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
+        return Message(f"the watchdog {path} waits {device_s} s: {effect}", alarm=False)
+    needed_s = math.ceil(device_s / PROTECTS_SHARE)
+    return Message(
+        f"the watchdog {path} waits {device_s} s, too long for a timeout of {timeout_s:g} s: the other node "
+        f"takes over before one that hangs is reset; set {needed_s} s or more in {MONITOR_FILE}",
         alarm=True,
     )

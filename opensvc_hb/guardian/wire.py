@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from typing import Any, Mapping, Optional, Tuple, Union
+from typing import Any, Mapping, Optional, Union
 
 from opensvc_hb.core.guardian import GuardOrder
-from opensvc_hb.linux.records import plain, read_record
+from opensvc_hb.linux.records import read_record, to_json_value
 from opensvc_hb.ownership import Holding, HoldingKind
 
 VERSION = 1
@@ -33,16 +33,16 @@ class Know:
     """The configuration that the guardian needs in order to act; replaces the previous one."""
 
     number: int
-    stop: Tuple[str, ...]  # argv of a stop action; `SERVICE_PLACEHOLDER` stands for the svcname
+    stop: tuple[str, ...]  # argv of a stop action; `SERVICE_PLACEHOLDER` stands for the svcname
     directory: str
     environment: Mapping[str, str]
     reset: str
     watchdog: str = ""
     # by svcname: the resources that the service may hold
-    held: Mapping[str, Tuple[Holding, ...]] = field(default_factory=dict)
+    held: Mapping[str, tuple[Holding, ...]] = field(default_factory=dict)
 
 
-SERVICE_PLACE = "{svcname}"
+SERVICE_PLACEHOLDER = "{svcname}"
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ Request = Union[Hello, Know, Ordered, Renewed]
 class Acted:
     """The guardian did something; see `core.events.GuardianActed`."""
 
-    services: Tuple[str, ...]
+    services: tuple[str, ...]
     what: str
     alarm: bool
 
@@ -80,7 +80,7 @@ class Greeting:
     pid: int
     release: str
     order: Optional[GuardOrder]  # the order in force, None when there never was one
-    acted: Tuple[Acted, ...] = ()  # the guardian's actions since a daemon last sent a line, oldest first
+    acted: tuple[Acted, ...] = ()  # the guardian's actions since a daemon last sent a line, oldest first
     ending: bool = False  # a stop action or a kill by the guardian is under way; `Rested` follows
 
 
@@ -120,57 +120,57 @@ _ANSWERS = {cls.__name__.lower(): cls for cls in (Greeting, Rested, Done, Refusa
 
 
 def encode(message: Union[Request, Answer]) -> bytes:
-    said = dict(vars(message))
+    values = dict(vars(message))
     if isinstance(message, Ordered):
-        said.update(vars(said.pop("order")))
-    fields = {"v": VERSION, "say": type(message).__name__.lower(), **said}
-    return json.dumps(fields, separators=(",", ":"), default=plain).encode() + b"\n"
+        values.update(vars(values.pop("order")))
+    fields = {"v": VERSION, "say": type(message).__name__.lower(), **values}
+    return json.dumps(fields, separators=(",", ":"), default=to_json_value).encode() + b"\n"
 
 
 def read_request(line: bytes) -> Request:
-    request: Request = _read(line, _REQUESTS)
+    request: Request = _decode(line, _REQUESTS)
     return request
 
 
 def read_answer(line: bytes) -> Answer:
-    answer: Answer = _read(line, _ANSWERS)
+    answer: Answer = _decode(line, _ANSWERS)
     return answer
 
 
-def _read(line: bytes, classes: Mapping[str, Any]) -> Any:
+def _decode(line: bytes, classes: Mapping[str, Any]) -> Any:
     try:
-        said = json.loads(line)
+        values = json.loads(line)
     except (ValueError, RecursionError):
         raise WireError("not a line of JSON") from None
-    if not isinstance(said, dict):
+    if not isinstance(values, dict):
         raise WireError("not a JSON object")
-    number = said.get("number")
+    number = values.get("number")
     number = number if type(number) is int else 0
-    if said.get("v") != VERSION:
-        raise WireError(f"version {said.get('v')!r}, this is version {VERSION}", number)
-    cls = classes.get(str(said.get("say")))
+    if values.get("v") != VERSION:
+        raise WireError(f"version {values.get('v')!r}, this is version {VERSION}", number)
+    cls = classes.get(str(values.get("say")))
     if cls is None:
-        raise WireError(f"unknown word {said.get('say')!r}", number)
+        raise WireError(f"unknown word {values.get('say')!r}", number)
     try:
         if cls is Ordered:
-            said["order"] = {"services": None, **said}  # missing services do not mean "none"
-        if isinstance(said.get("held"), dict):
-            said["held"] = {name: _known(holdings) for name, holdings in said["held"].items()}
-        message = read_record(cls, said)
-        _judge(getattr(message, "order", None))
+            values["order"] = {"services": None, **values}  # missing services do not mean "none"
+        if isinstance(values.get("held"), dict):
+            values["held"] = {name: _known_holdings(holdings) for name, holdings in values["held"].items()}
+        message = read_record(cls, values)
+        _validate_order(getattr(message, "order", None))
     except ValueError as error:
         raise WireError(str(error), number) from None
     return message
 
 
-def _known(holdings: Any) -> Any:
+def _known_holdings(holdings: Any) -> Any:
     """Leave out holdings of a kind that only a later release can check."""
     if not isinstance(holdings, list):
         return holdings
-    return [each for each in holdings if not each or each[0] in HoldingKind.__members__]
+    return [holding for holding in holdings if not holding or holding[0] in HoldingKind.__members__]
 
 
-def _judge(order: Optional[GuardOrder]) -> None:
+def _validate_order(order: Optional[GuardOrder]) -> None:
     if order is not None and order.timeout_s <= 0:
         raise ValueError(f"timeout_s is {order.timeout_s:g}, not above 0")
     if order is not None and len({name for name, _ in order.services}) != len(order.services):

@@ -12,55 +12,55 @@ from __future__ import annotations
 
 from functools import partial
 from types import MappingProxyType
-from typing import Callable, Collection, Iterable, List, Mapping, Optional, Tuple, Union
+from typing import Callable, Collection, Iterable, Mapping, Optional, Union
 
 from opensvc_hb.core.config import Config, Link, LinkType, Protocol
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.links.carrier import NATIVE_SHAPE, Carrier, CarrierFormat, SlotCarrier
+from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
 from opensvc_hb.links.datagram_listener import DatagramListener
 from opensvc_hb.links.dio import DioCarrier
 from opensvc_hb.links.disk import DiskCarrier
 from opensvc_hb.links.documents import Documents
 from opensvc_hb.links.etcd_access import NO_ACCESS, Access
-from opensvc_hb.links.etcd_memory import Memories
+from opensvc_hb.links.etcd_memory import EtcdIdentities
 from opensvc_hb.links.keyring import Keyring
-from opensvc_hb.links.link_ends import LinkContext, make_listener, make_sender, shape_of
+from opensvc_hb.links.link_ends import LinkContext, carrier_format, make_listener, make_sender
 from opensvc_hb.links.link_thread import Clock, LinkCounters, PutEvent
 from opensvc_hb.links.listener import Listener, SlotListener
 from opensvc_hb.links.net import NetCarrier
 from opensvc_hb.links.openha_host import Host, this_host
 from opensvc_hb.links.own_lines import own_listener
-from opensvc_hb.links.sender import DatagramSender, Offer, Sender
+from opensvc_hb.links.sender import DatagramSender, Outgoing, Sender
 from opensvc_hb.links.slot_sender import SlotSender
 from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
 from opensvc_hb.links.unicast import UnicastCarrier
 from opensvc_hb.linux.disk_file import DiskFile
 from opensvc_hb.linux.processes import boottime
 
-__all__ = ["CARRIERS", "CarrierMaker", "LinkCounters", "Links"]
+__all__ = ["CARRIERS", "CarrierFactory", "LinkCounters", "Links"]
 
-CarrierMaker = Callable[[Link, bytes, CarrierFormat], Union[Carrier, SlotCarrier]]
+CarrierFactory = Callable[[Link, bytes, CarrierFormat], Union[Carrier, SlotCarrier]]
 
 
 def etcd_carriers(
-    access: Access, memories: Optional[Memories] = None, config: Optional[Config] = None
-) -> Mapping[LinkType, CarrierMaker]:
+    access: Access, identities: Optional[EtcdIdentities] = None, config: Optional[Config] = None
+) -> Mapping[LinkType, CarrierFactory]:
     """Return the factory of etcd carriers; the etcd module is imported only when it is needed."""
     # `config`: this node's configuration; without it a carrier knows no other link.
     distrust_s = 0.0 if config is None else config.longest_timeout_s
     links = () if config is None else config.links
 
-    def make(link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> SlotCarrier:
+    def make(link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_FORMAT) -> SlotCarrier:
         from opensvc_hb.links.etcd import EtcdCarrier
 
-        memory = None if memories is None else memories.of(link)
-        others = [each.address for each in links if each.device == link.device and each.node != link.node]
-        return EtcdCarrier(link, cluster_tag, shape, access, memory, distrust_s, others)
+        identity = None if identities is None else identities.for_link(link)
+        peer_keys = [each.address for each in links if each.device == link.device and each.node != link.node]
+        return EtcdCarrier(link, cluster_tag, shape, access, identity, distrust_s, peer_keys)
 
     return {LinkType.ETCD: make}
 
 
-def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, CarrierMaker]:
+def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, CarrierFactory]:
     """Return the factories of disk carriers, by link type."""
     return {
         LinkType.DIO: partial(DioCarrier, make_file=make_file),
@@ -69,7 +69,7 @@ def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, Carrie
 
 
 # Every link type. A new type needs a carrier, a line here, and a name in the monitor file.
-CARRIERS: Mapping[LinkType, CarrierMaker] = MappingProxyType(
+CARRIERS: Mapping[LinkType, CarrierFactory] = MappingProxyType(
     {
         LinkType.NET: NetCarrier,
         LinkType.UNICAST: UnicastCarrier,
@@ -91,25 +91,25 @@ class Links:
         floors: Mapping[str, int],
         put: PutEvent,  # takes every event, at once; called from the links' threads
         clock: Clock,  # seconds of CLOCK_BOOTTIME
-        carriers: Mapping[LinkType, CarrierMaker] = CARRIERS,  # the factory for each link type
+        carriers: Mapping[LinkType, CarrierFactory] = CARRIERS,  # the factory for each link type
         # this node as OpenHA packets describe it; None for the machine we run on
         host: Optional[Host] = None,
         # returns why the disk of a link of ours must not be written, "" when it may
-        objection: Callable[[Link], str] = lambda _link: "",
+        veto: Callable[[Link], str] = lambda _link: "",
         former: Iterable[Link] = (),  # to and from removed nodes: used and counted, but they cause no events
         documents: Optional[Documents] = None,
     ) -> None:
         self._services = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
-        self._has_structures = config.protocol is not Protocol.NATIVE
-        self._around = LinkContext(
+        self._uses_openha = config.protocol is not Protocol.NATIVE
+        self._context = LinkContext(
             node=config.node,
             protocol=config.protocol,
             links=config.links,
             keyring=keyring,
-            floors=floors,
+            min_incarnations=floors,
             host=self._host,
-            order=lambda: self._services,
+            service_order=lambda: self._services,
             put=put,
             clock=clock,
             encoder=TableEncoder(),
@@ -117,34 +117,34 @@ class Links:
             documents=documents,
         )
         self._carriers = carriers
-        self._own_lines: List[Listener] = []
-        self._threads = [self._thread_of(link, self._around) for link in config.links]
+        self._own_listeners: list[Listener] = []
+        self._threads = [self._make_thread(link, self._context) for link in config.links]
         self._listeners = [thread for thread in self._threads if isinstance(thread, Listener)]
         for link in former:
-            mute = self._around._replace(put=lambda _event: None, decoders={link.node: TableDecoder()})
-            self._threads.append(self._thread_of(link, mute))
+            mute = self._context._replace(put=lambda _event: None, decoders={link.node: TableDecoder()})
+            self._threads.append(self._make_thread(link, mute))
         self._senders = [thread for thread in self._threads if isinstance(thread, Sender)]
         for sender in self._senders:
             if sender.link.type.is_disk:
-                sender.objection = partial(objection, sender.link)
-        self._introduce()
+                sender.veto = partial(veto, sender.link)
+        self._connect_slot_listeners()
 
-    def _thread_of(self, link: Link, around: LinkContext) -> Union[Sender, Listener]:
-        make = make_sender if link.node == around.node else make_listener
-        return make(link, self._carrier_of(link), around)
+    def _make_thread(self, link: Link, context: LinkContext) -> Union[Sender, Listener]:
+        make = make_sender if link.node == context.node else make_listener
+        return make(link, self._make_carrier(link), context)
 
-    def _carrier_of(self, link: Link) -> Union[Carrier, SlotCarrier]:
-        around = self._around
-        shape = shape_of(link, around.protocol, around.links)
-        return self._carriers[link.type](link, around.keyring.cluster_tag, shape)
+    def _make_carrier(self, link: Link) -> Union[Carrier, SlotCarrier]:
+        context = self._context
+        shape = carrier_format(link, context.protocol, context.links)
+        return self._carriers[link.type](link, context.keyring.cluster_tag, shape)
 
     def start(self) -> None:
-        if self._has_structures:
+        if self._uses_openha:
             self._host.start()
         for thread in self._threads:
             thread.start()
 
-    def _introduce(self) -> None:
+    def _connect_slot_listeners(self) -> None:
         """Let heartbeats on a network tell the same node's slot listeners when to expect a write."""
         for listener in self._listeners:
             slots = [
@@ -153,7 +153,7 @@ class Links:
                 if isinstance(other, SlotListener) and other.link.node == listener.link.node
             ]
             if isinstance(listener, DatagramListener) and slots:
-                listener.on_beat = partial(_expect, slots)
+                listener.on_beat = partial(_expect_write, slots)
 
     def order_services(self, names: Iterable[str]) -> None:
         """Set the order in which this node's services are listed in OpenHA packets."""
@@ -161,43 +161,43 @@ class Links:
 
     def send(self, beat: Beat, with_table: bool) -> None:
         """Queue a heartbeat on each of our links; it replaces a heartbeat that is not sent yet."""
-        self._end_own_lines()
-        offer = Offer(beat, with_table, self._around.clock())
+        self._stop_own_listeners()
+        outgoing = Outgoing(beat, with_table, self._context.clock())
         for sender in self._senders:
-            sender.offer(offer)
+            sender.enqueue(outgoing)
 
-    def call(self, beat: Beat) -> None:
+    def send_name_query(self, beat: Beat) -> None:
         """Send a duplicate-name probe on our networks; listen on our own links until the next `send`."""
-        if not self._own_lines:
-            sessions = frozenset(each.session for each in self._senders if isinstance(each, DatagramSender))
-            for link in self._around.links:
-                carrier = self._carrier_of(link) if link.node == self._around.node else None
-                listener = None if carrier is None else own_listener(carrier, self._around, sessions)
+        if not self._own_listeners:
+            sessions = frozenset(t.session for t in self._senders if isinstance(t, DatagramSender))
+            for link in self._context.links:
+                carrier = self._make_carrier(link) if link.node == self._context.node else None
+                listener = None if carrier is None else own_listener(carrier, self._context, sessions)
                 if listener is not None:
                     listener.start()
-                    self._own_lines.append(listener)
-        offer = Offer(beat, with_table=False, at=self._around.clock())
+                    self._own_listeners.append(listener)
+        outgoing = Outgoing(beat, with_table=False, queued_at=self._context.clock())
         for sender in self._senders:
             if isinstance(sender, DatagramSender):
-                sender.offer(offer)
+                sender.enqueue(outgoing)
 
-    def _end_own_lines(self) -> None:
-        for listener in self._own_lines:
+    def _stop_own_listeners(self) -> None:
+        for listener in self._own_listeners:
             listener.stop()
-        self._own_lines = []
+        self._own_listeners = []
 
-    def ask(self, token: int) -> Tuple[str, ...]:
+    def drain(self, token: int) -> tuple[str, ...]:
         """Ask every listener for `LinkDrained(token)`; return the ids of the links asked."""
         # A link that hangs does not answer, so the caller needs a time limit.
-        for listener in sorted(self._listeners, key=lambda each: not isinstance(each, SlotListener)):
-            listener.ask(token)  # slot listeners first: a read of the disk takes the longest
+        for listener in sorted(self._listeners, key=lambda thread: not isinstance(thread, SlotListener)):
+            listener.drain(token)  # slot listeners first: a read of the disk takes the longest
         return tuple(listener.link.id for listener in self._listeners)
 
-    def counters(self) -> Tuple[LinkCounters, ...]:
+    def counters(self) -> tuple[LinkCounters, ...]:
         """Return the counters of each link, in the order of the monitor file."""
         return tuple(thread.counters for thread in self._threads)
 
-    def give_up(self, link_ids: Collection[str]) -> None:
+    def erase_later(self, link_ids: Collection[str]) -> None:
         """Mark our slots on removed links to be erased when they are closed.
 
         A node that has not reloaded its files still reads these slots. If it also stopped hearing us, an
@@ -205,18 +205,18 @@ class Links:
         """
         for sender in self._senders:
             if isinstance(sender, SlotSender) and sender.link.id in link_ids:
-                sender.give_up()
+                sender.erase_on_close()
 
-    def close(self, timeout_s: float) -> Tuple[str, ...]:
+    def close(self, timeout_s: float) -> tuple[str, ...]:
         """Stop the threads; return the ids of the links whose thread hangs beyond `timeout_s`."""
         # A beat that was queued just before is still sent, unless its link hangs.
-        self._end_own_lines()
+        self._stop_own_listeners()
         for thread in self._threads:
             thread.stop()
         deadline = boottime() + timeout_s
         return tuple(thread.link.id for thread in self._threads if not thread.join(deadline - boottime()))
 
 
-def _expect(slots: Iterable[SlotListener], beat: Beat) -> None:
+def _expect_write(slots: Iterable[SlotListener], beat: Beat) -> None:
     for slot in slots:
         slot.expect(beat)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import enum
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.config import Link
 from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES
@@ -40,13 +40,13 @@ class Arrival:
     age_s: float = 0.0  # seconds between its arrival on this node and the read; 0 if unknown
 
 
-class Stranger(enum.Flag):
+class ForeignKind(enum.Flag):
     """Kinds of foreign datagrams that can be dropped in addition to plain junk."""
 
     NONE = 0
     # A beat with this link's tag and node name, but another cluster's tag: the peer has a different key.
-    NAMESAKE = enum.auto()
-    STRUCTURE = enum.auto()  # an OpenHA packet, on a link that accepts only native beats
+    DUPLICATE_NODE = enum.auto()
+    OPENHA_PACKET = enum.auto()  # an OpenHA packet, on a link that accepts only native beats
 
 
 @dataclass(frozen=True)
@@ -55,12 +55,12 @@ class CarrierFormat:
 
     # the slot's size in disk blocks, all of which are read and written at once
     slot_blocks: int = SLOT_BLOCKS
-    neighbours: Tuple[Extent, ...] = ()  # the other slots of the same device
+    neighbours: tuple[Extent, ...] = ()  # the other slots of the same device
     has_own_port: bool = False  # a multicast sender uses the destination port as its source port
-    has_structures: bool = False  # OpenHA packets are accepted
+    accepts_openha: bool = False  # OpenHA packets are accepted
 
 
-NATIVE_SHAPE = CarrierFormat()
+NATIVE_FORMAT = CarrierFormat()
 
 
 class LinkEnd(ABC):
@@ -72,10 +72,10 @@ class LinkEnd(ABC):
 
     # `link`: the line of the monitor file. `cluster_tag`: 8 bytes naming our cluster, for carriers that
     # inspect content. `wire_format`: the requirements of the heartbeat format.
-    def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
+    def __init__(self, link: Link, cluster_tag: bytes, wire_format: CarrierFormat = NATIVE_FORMAT) -> None:
         self.link = link
         self.cluster_tag = cluster_tag
-        self.shape = shape
+        self.wire_format = wire_format
 
     @abstractmethod
     def open(self, role: LinkRole) -> None:
@@ -105,7 +105,7 @@ class Carrier(LinkEnd):
     def fileno(self) -> Optional[int]:
         """Return the descriptor that becomes readable, None when the carrier is closed."""
 
-    def refuse(self, strangers: Optional[Stranger]) -> int:
+    def set_filter(self, kinds: Optional[ForeignKind]) -> int:
         """Drop junk and these kinds of datagrams from now on, if the carrier can do so at no cost."""
         # None removes the filter. Returns how many datagrams were dropped since the previous call.
         return 0
@@ -126,13 +126,13 @@ class SlotCarrier(LinkEnd):
     # read then; the content counts as old as that beat (`core/arrival`). If the write is not there yet, the
     # slot is read again, after pauses that start at that length and double, for up to `late_write_s`. After
     # that the next regular read finds it.
-    written_in_s = 0.004
+    write_delay_s = 0.004
 
-    late_in_s = 0.016
+    late_write_s = 0.016
 
-    def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
-        super().__init__(link, cluster_tag, shape)
-        self.slot_bytes = shape.slot_blocks * BLOCK_BYTES
+    def __init__(self, link: Link, cluster_tag: bytes, wire_format: CarrierFormat = NATIVE_FORMAT) -> None:
+        super().__init__(link, cluster_tag, wire_format)
+        self.slot_bytes = wire_format.slot_blocks * BLOCK_BYTES
         # A listener's poll interval.
         self.reads_every_s = min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S)
         # How long each piece of a table stays in the slot: two poll intervals, so that every reader sees it.
@@ -146,5 +146,5 @@ class SlotCarrier(LinkEnd):
     def write(self, content: bytes) -> None:
         """Write the slot, and return only when other nodes can read the new content; raises OSError."""
 
-    def try_writing(self) -> None:
+    def check_writable(self) -> None:
         """Raise OSError if a write would be refused, as far as that can be checked without writing."""

@@ -15,7 +15,7 @@ import ctypes
 import functools
 import hmac
 import importlib
-from typing import Any, Callable, Dict, Optional, Protocol
+from typing import Any, Callable, Optional, Protocol
 
 KEY_BYTES = 32
 TAG_BYTES = 16
@@ -25,7 +25,7 @@ _GET_TAG, _SET_TAG = 0x10, 0x11  # EVP_CTRL_AEAD_GET_TAG and EVP_CTRL_AEAD_SET_T
 # Test case 16 of the GCM specification (McGrew and Viega, 2005).
 _EXAMPLE_KEY = bytes.fromhex("feffe9928665731c6d6a8f9467308308" * 2)
 _EXAMPLE_NONCE = bytes.fromhex("cafebabefacedbaddecaf888")
-_EXAMPLE_CLEAR = bytes.fromhex("feedfacedeadbeeffeedfacedeadbeefabaddad2")
+_EXAMPLE_AAD = bytes.fromhex("feedfacedeadbeeffeedfacedeadbeefabaddad2")
 _EXAMPLE_PLAIN = bytes.fromhex(
     "d9313225f88406e5a55909c5aff5269a86a7a9531534f7da2e4c303d8a318a72"
     "1c3c0c95956809532fcf0e2449a6b525b16aedf5aa0de657ba637b39"
@@ -55,11 +55,11 @@ def derive(secret: bytes, info: bytes) -> Cipher:
     """Return the cipher whose key is derived from a secret for one purpose, by HKDF-SHA256."""
     # Only the first 32 bytes of HKDF's output are needed: one HMAC to extract, and one to expand.
     extracted = hmac.digest(bytes(KEY_BYTES), secret, "sha256")
-    return maker()(hmac.digest(extracted, info + b"\x01", "sha256"))
+    return cipher_factory()(hmac.digest(extracted, info + b"\x01", "sha256"))
 
 
 @functools.lru_cache(maxsize=1)
-def maker() -> Callable[[bytes], Cipher]:
+def cipher_factory() -> Callable[[bytes], Cipher]:
     """Return the function that creates a cipher from a key on this machine."""
     try:
         library = load_openssl()
@@ -90,8 +90,8 @@ def load_openssl() -> Any:
         function = getattr(library, name)
         function.restype, function.argtypes = result, arguments
     example = OpenSsl(library, _EXAMPLE_KEY)
-    sealed = example.seal(_EXAMPLE_NONCE, _EXAMPLE_PLAIN, _EXAMPLE_CLEAR)
-    if sealed != _EXAMPLE_SEALED or example.open(_EXAMPLE_NONCE, sealed, _EXAMPLE_CLEAR) != _EXAMPLE_PLAIN:
+    sealed = example.seal(_EXAMPLE_NONCE, _EXAMPLE_PLAIN, _EXAMPLE_AAD)
+    if sealed != _EXAMPLE_SEALED or example.open(_EXAMPLE_NONCE, sealed, _EXAMPLE_AAD) != _EXAMPLE_PLAIN:
         raise CipherError("OpenSSL does not give the standard's example")
     return library
 
@@ -103,7 +103,7 @@ class OpenSsl:
         assert len(key) == KEY_BYTES, "a longer or shorter key is another cipher's"
         self._library = library
         self._key = key
-        self._contexts: Dict[bool, int] = {}
+        self._contexts: dict[bool, int] = {}
         self._tag = ctypes.create_string_buffer(TAG_BYTES)
         self._written = ctypes.c_int()
         self._length = ctypes.byref(self._written)
@@ -113,8 +113,8 @@ class OpenSsl:
             self._library.EVP_CIPHER_CTX_free(context)
 
     def seal(self, nonce: bytes, plain: bytes, clear: bytes) -> bytes:
-        context = self._begin(nonce, clear, seals=True)
-        sealed = self._change(context, plain)
+        context = self._begin(nonce, clear, encrypts=True)
+        sealed = self._transform(context, plain)
         self._check(self._library.EVP_CipherFinal_ex(context, self._tag, self._length))
         self._check(self._library.EVP_CIPHER_CTX_ctrl(context, _GET_TAG, TAG_BYTES, self._tag))
         return sealed + self._tag.raw
@@ -122,8 +122,8 @@ class OpenSsl:
     def open(self, nonce: bytes, sealed: bytes, clear: bytes) -> Optional[bytes]:
         if len(sealed) < TAG_BYTES:
             return None
-        context = self._begin(nonce, clear, seals=False)
-        plain = self._change(context, sealed[:-TAG_BYTES])
+        context = self._begin(nonce, clear, encrypts=False)
+        plain = self._transform(context, sealed[:-TAG_BYTES])
         self._tag.raw = sealed[-TAG_BYTES:]
         self._check(self._library.EVP_CIPHER_CTX_ctrl(context, _SET_TAG, TAG_BYTES, self._tag))
         if self._library.EVP_CipherFinal_ex(context, self._tag, self._length) > 0:
@@ -131,33 +131,33 @@ class OpenSsl:
         self._library.ERR_clear_error()  # the error queue is per thread, and other code may read it
         return None
 
-    def _begin(self, nonce: bytes, clear: bytes, seals: bool) -> int:
+    def _begin(self, nonce: bytes, clear: bytes, encrypts: bool) -> int:
         """Return a context that is initialized with the nonce and the authenticated data."""
         assert len(nonce) == NONCE_BYTES, "the length that a context takes"
-        context = self._contexts.get(seals) or self._make_context(seals)
-        self._check(self._library.EVP_CipherInit_ex(context, None, None, None, nonce, seals))
+        context = self._contexts.get(encrypts) or self._make_context(encrypts)
+        self._check(self._library.EVP_CipherInit_ex(context, None, None, None, nonce, encrypts))
         self._check(self._library.EVP_CipherUpdate(context, None, self._length, clear, len(clear)))
         return context
 
-    def _make_context(self, seals: bool) -> int:
+    def _make_context(self, encrypts: bool) -> int:
         """Create a context for the key, so that the key is expanded only once."""
         context = self._library.EVP_CIPHER_CTX_new()
         self._check(context or 0)
         try:
             aes = self._library.EVP_aes_256_gcm()
-            self._check(self._library.EVP_CipherInit_ex(context, aes, None, self._key, None, seals))
+            self._check(self._library.EVP_CipherInit_ex(context, aes, None, self._key, None, encrypts))
         except CipherError:
             self._library.EVP_CIPHER_CTX_free(context)
             raise
-        self._contexts[seals] = context
+        self._contexts[encrypts] = context
         return int(context)
 
-    def _change(self, context: int, data: bytes) -> bytes:
+    def _transform(self, context: int, data: bytes) -> bytes:
         """Encrypt or decrypt the data; decrypted data must not be used until its tag is verified."""
-        changed = ctypes.create_string_buffer(len(data) + TAG_BYTES)
-        self._check(self._library.EVP_CipherUpdate(context, changed, self._length, data, len(data)))
+        output = ctypes.create_string_buffer(len(data) + TAG_BYTES)
+        self._check(self._library.EVP_CipherUpdate(context, output, self._length, data, len(data)))
         self._check(self._written.value == len(data))
-        return changed.raw[: len(data)]
+        return output.raw[: len(data)]
 
     def _check(self, result: int) -> None:
         """Raise CipherError if an OpenSSL function has failed."""

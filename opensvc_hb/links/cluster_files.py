@@ -30,21 +30,21 @@ import re
 import socket
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Dict, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.core.config import Link, LinkType, Service
-from opensvc_hb.core.messages import DIGEST_BYTES, Beat, Hearing, LinkHeard
+from opensvc_hb.core.messages import DIGEST_BYTES, Ack, Beat, LinkAck
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.links.slot import BLOCK_BYTES, DATA_BYTES, SLOT_BLOCKS
-from opensvc_hb.refused_guards import both_would_win
-from opensvc_hb.text_file import cannot_be, columns_of, read, stranger
+from opensvc_hb.refused_guards import tie_breaker_refusal
+from opensvc_hb.text_file import character_error, non_ascii_hint, read, split_columns
 
 TIMEOUT_MIN_S = 0.2
 TIMEOUT_MAX_S = 3600.0
 NODE_NAME_MAX_BYTES = 127
 NODES_MAX = 64  # a beat has one bit for each node, in a 64-bit number
 
-_CARD_BYTES = 6  # for each network link, see `Beat.mac_addresses`
+_MAC_BYTES = 6  # for each network link, see `Beat.mac_addresses`
 
 _COLUMNS = {
     **dict.fromkeys((LinkType.NET, LinkType.UNICAST), "node type interface address port timeout"),
@@ -67,31 +67,31 @@ class _Line:
 
     path: str
     number: int
-    columns: Tuple[str, ...]
-    errors: List[ConfigurationError]  # of the whole file
+    columns: tuple[str, ...]
+    errors: list[ConfigurationError]  # of the whole file
 
-    def refuse(self, where: str, what: str) -> None:
-        said = f"{what}{stranger(' '.join(self.columns))}"
-        self.errors.append(ConfigurationError(self.path, self.number, where, said))
+    def error(self, column: str, problem: str) -> None:
+        message = f"{problem}{non_ascii_hint(' '.join(self.columns))}"
+        self.errors.append(ConfigurationError(self.path, self.number, column, message))
 
 
-def read_nodes(path: Path) -> Tuple[str, ...]:
+def read_nodes(path: Path) -> tuple[str, ...]:
     """Return the node names of the file, lower case, in file order."""
     # Raises ConfigurationErrors: the file is missing, empty, or has wrong lines.
-    errors: List[ConfigurationError] = []
-    seen: Dict[str, int] = {}
+    errors: list[ConfigurationError] = []
+    seen: dict[str, int] = {}
     for line in _read_lines(path, errors):
         name = line.columns[0].lower()
         if len(line.columns) > 1:
-            line.refuse("node", f"one name per line is allowed, not {len(line.columns)} columns")
+            line.error("node", f"one name per line is allowed, not {len(line.columns)} columns")
         elif not _NODE_NAME.fullmatch(name) or len(name) > NODE_NAME_MAX_BYTES:
-            line.refuse(
+            line.error(
                 "node",
                 f"{line.columns[0]!r} is not a node name: letters, digits, '.', '-' and '_', "
                 f"at most {NODE_NAME_MAX_BYTES}, as `uname -n` prints it",
             )
         elif name in seen:
-            line.refuse("node", f"{name} is already on line {seen[name]}")
+            line.error("node", f"{name} is already on line {seen[name]}")
         else:
             seen[name] = line.number
     if len(seen) > NODES_MAX:
@@ -105,17 +105,17 @@ def read_nodes(path: Path) -> Tuple[str, ...]:
     return tuple(seen)
 
 
-def read_monitor(path: Path, nodes: Sequence[str]) -> Tuple[Link, ...]:
+def read_monitor(path: Path, nodes: Sequence[str]) -> tuple[Link, ...]:
     # Raises ConfigurationErrors: the file is missing, or has invalid or conflicting lines.
-    errors: List[ConfigurationError] = []
+    errors: list[ConfigurationError] = []
     parsed = (_parse_link(line, nodes) for line in _read_lines(path, errors))
     links = [link for link in parsed if link is not None]
     # If a node's only line is invalid, that error is enough: do not also report a node without links.
     if not errors:
-        errors.extend(_silent_nodes(str(path), links, nodes))
-    errors.extend(_clashes(str(path), links))
+        errors.extend(_nodes_without_links(str(path), links, nodes))
+    errors.extend(_clash_errors(str(path), links))
     if not errors:
-        errors.extend(_unnamed(str(path), links, nodes))
+        errors.extend(_ack_room_errors(str(path), links, nodes))
     if errors:
         raise ConfigurationErrors(sorted(errors, key=lambda error: error.line))
     return tuple(links)
@@ -129,39 +129,39 @@ def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping
     # digests of the services' files (`Service.file`) then show whether two nodes agree.
     lines = [f"node {name}" for name in sorted(nodes)]
     lines += sorted(f"link {link.node} {link.id} {link.timeout_s!r}" for link in links)
-    lines += [f"lease {name} {first}" for name in sorted(nodes) if (first := _odd_first_slot(name, links))]
+    lines += [f"lease {name} {first}" for name in sorted(nodes) if (first := _unsorted_slot(name, links))]
     if len(nodes) <= 2:
         shared = [services[name] for name in sorted(services) if len(services[name].nodes) > 1]
         lines += [f"service {service.name} {' '.join(service.nodes)}" for service in shared]
     return hashlib.blake2b("\n".join(lines).encode(), digest_size=DIGEST_BYTES).digest()
 
 
-def _odd_first_slot(node: str, links: Sequence[Link]) -> str:
+def _unsorted_slot(node: str, links: Sequence[Link]) -> str:
     """Return the id of a node's first slot in the file; "" if it is also its lowest slot id."""
     slots = [link.id for link in links if link.node == node and link.type.is_slot]
     return slots[0] if slots and slots[0] != min(slots) else ""
 
 
-def slots_overlap(one: Link, other: Link) -> bool:
+def slots_overlap(first: Link, second: Link) -> bool:
     """Tell whether two disk links of one device would write the same blocks, in any format."""
-    return abs(int(one.address) - int(other.address)) < SLOT_BLOCKS
+    return abs(int(first.address) - int(second.address)) < SLOT_BLOCKS
 
 
-def _missing(path: Path) -> str:
-    what = "a node name per line" if path.name == "nodes" else "a link per line"
-    return f"does not exist: it holds {what}, the same on every node"
+def _missing_file_text(path: Path) -> str:
+    problem = "a node name per line" if path.name == "nodes" else "a link per line"
+    return f"does not exist: it holds {problem}, the same on every node"
 
 
-def _read_lines(path: Path, errors: List[ConfigurationError]) -> Iterator[_Line]:
+def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_Line]:
     """Yield the non-empty lines, split into columns; unreadable lines are added to `errors`."""
     try:
         text = read(path).text
     except FileNotFoundError:
-        raise ConfigurationErrors([ConfigurationError(str(path), 0, "", _missing(path))]) from None
+        raise ConfigurationErrors([ConfigurationError(str(path), 0, "", _missing_file_text(path))]) from None
     except ConfigurationError as error:
         raise ConfigurationErrors([error]) from None
-    for number, columns in columns_of(text):
-        reason = cannot_be(" ".join(columns))
+    for number, columns in split_columns(text):
+        reason = character_error(" ".join(columns))
         if reason:
             errors.append(ConfigurationError(str(path), number, "", reason))
         else:
@@ -170,45 +170,45 @@ def _read_lines(path: Path, errors: List[ConfigurationError]) -> Iterator[_Line]
 
 def _parse_link(line: _Line, nodes: Sequence[str]) -> Optional[Link]:
     """Return the link of one line; if the line is invalid, record its errors and return None."""
-    known_before = len(line.errors)
+    errors_before = len(line.errors)
     node = line.columns[0].lower()
     if node not in nodes:
-        line.refuse("node", f"{line.columns[0]!r} is not in the nodes file (it has {', '.join(nodes)})")
+        line.error("node", f"{line.columns[0]!r} is not in the nodes file (it has {', '.join(nodes)})")
     if len(line.columns) == 1:
-        line.refuse("type", f"is missing: {_TYPES} are allowed")
+        line.error("type", f"is missing: {_TYPES} are allowed")
         return None
     try:
         kind = LinkType(line.columns[1].lower())
     except ValueError:
-        known = f"{line.columns[1]!r} is unknown: {_TYPES} are allowed"
-        line.refuse("type", both_would_win(line.columns[1]) or known)
+        unknown_text = f"{line.columns[1]!r} is unknown: {_TYPES} are allowed"
+        line.error("type", tie_breaker_refusal(line.columns[1]) or unknown_text)
         return None
     names = _COLUMNS[kind].split()
     if len(line.columns) != len(names):
         article = "an" if kind is LinkType.ETCD else "a"
-        what = f"{len(line.columns)} columns, {article} {kind.value} link has {len(names)}: {' '.join(names)}"
-        line.refuse("columns", what)
+        text = f"{len(line.columns)} columns, {article} {kind.value} link has {len(names)}: {' '.join(names)}"
+        line.error("columns", text)
         return None
-    value = dict(zip(names, line.columns))
-    timeout_s = _parse_timeout(line, value["timeout"])
+    fields = dict(zip(names, line.columns))
+    timeout_s = _parse_timeout(line, fields["timeout"])
     port = 0
     if kind.is_disk:
-        device = value["device"]
+        device = fields["device"]
         if not device.startswith("/"):
-            line.refuse("device", f"{device!r} is not an absolute path")
-        address = _parse_offset(line, value["offset"])
+            line.error("device", f"{device!r} is not an absolute path")
+        address = _parse_offset(line, fields["offset"])
     elif kind is LinkType.ETCD:
-        device, address = _parse_urls(line, value["url"]), value["key"]
+        device, address = _parse_urls(line, fields["url"]), fields["key"]
         if not _ETCD_KEY.fullmatch(address):
-            what = f"{address!r} is not a key: letters, digits, '/', '.', '-' and '_' are allowed"
-            line.refuse("key", what)
+            text = f"{address!r} is not a key: letters, digits, '/', '.', '-' and '_' are allowed"
+            line.error("key", text)
     else:
-        device = value["interface"]
+        device = fields["interface"]
         if len(device.encode()) > 15 or "/" in device:
-            line.refuse("interface", f"{device!r} is not an interface name: at most 15 bytes, no '/'")
-        address = _parse_address(line, kind, value["address"])
-        port = _parse_port(line, value["port"])
-    if len(line.errors) > known_before:
+            line.error("interface", f"{device!r} is not an interface name: at most 15 bytes, no '/'")
+        address = _parse_address(line, kind, fields["address"])
+        port = _parse_port(line, fields["port"])
+    if len(line.errors) > errors_before:
         return None
     return Link(node, kind, device, address, port, timeout_s, line.number)
 
@@ -217,22 +217,22 @@ def _parse_urls(line: _Line, urls_text: str) -> str:
     """Return the URLs normalized and with their ports, because they are part of the link's id."""
     urls = []
     for text in urls_text.split(","):
-        found = _URL.fullmatch(text.lower())
-        port = (found[3] or _ETCD_PORT) if found else ""
+        match = _URL.fullmatch(text.lower())
+        port = (match[3] or _ETCD_PORT) if match else ""
         if "@" in text:
             # the URL is not shown, because it may contain a password
-            line.refuse("url", "names a user: user and password belong into [etcd] of hb.conf")
-        elif found is None or not 1 <= int(port[1:]) <= 65535:
-            line.refuse("url", f"{text!r} is not one, such as https://vote.example.com:2379")
+            line.error("url", "names a user: user and password belong into [etcd] of hb.conf")
+        elif match is None or not 1 <= int(port[1:]) <= 65535:
+            line.error("url", f"{text!r} is not one, such as https://vote.example.com:2379")
         else:
-            urls.append(f"{found[1]}://{found[2]}{port}")
+            urls.append(f"{match[1]}://{match[2]}{port}")
     return ",".join(dict.fromkeys(urls))
 
 
 def _parse_timeout(line: _Line, timeout_text: str) -> float:
     timeout_s = float(timeout_text) if _NUMBER.fullmatch(timeout_text) else -1.0
     if not TIMEOUT_MIN_S <= timeout_s <= TIMEOUT_MAX_S:
-        line.refuse(
+        line.error(
             "timeout", f"{timeout_text!r} is not allowed: {TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds are"
         )
     return timeout_s
@@ -243,7 +243,7 @@ def _parse_offset(line: _Line, offset_text: str) -> str:
     # Eighteen digits may still pass the largest file offset the kernel knows.
     blocks = int(offset_text) if _DECIMAL.fullmatch(offset_text) else -1
     if not 0 <= blocks <= (1 << 63) // BLOCK_BYTES - SLOT_BLOCKS:
-        line.refuse(
+        line.error(
             "offset",
             f"{offset_text!r} is not an offset: a whole number of {BLOCK_BYTES}-byte blocks is allowed",
         )
@@ -255,13 +255,13 @@ def _parse_address(line: _Line, kind: LinkType, address_text: str) -> str:
     try:
         address = ipaddress.ip_address(address_text)
     except ValueError:
-        line.refuse("address", f"{address_text!r} is not an IP address")
+        line.error("address", f"{address_text!r} is not an IP address")
         return ""
     if kind is LinkType.NET and not address.is_multicast:
-        line.refuse("address", f"{address_text} is not a multicast group: 224.0.0.0/4 or ff00::/8 is allowed")
+        line.error("address", f"{address_text} is not a multicast group: 224.0.0.0/4 or ff00::/8 is allowed")
     is_broadcast = address == ipaddress.ip_address("255.255.255.255")
     if kind is LinkType.UNICAST and (address.is_multicast or address.is_unspecified or is_broadcast):
-        line.refuse("address", f"{address_text} is not a node's address: the receiver's is needed")
+        line.error("address", f"{address_text} is not a node's address: the receiver's is needed")
     return str(address)
 
 
@@ -275,13 +275,13 @@ def _parse_port(line: _Line, port_text: str) -> int:
         else:
             port = socket.getservbyname(port_text, "udp")
     if not 1 <= port <= 65535:
-        line.refuse(
+        line.error(
             "port", f"{port_text!r} is not a port: 1 to 65535, or the name of a udp service in /etc/services"
         )
     return port
 
 
-def _silent_nodes(path: str, links: Sequence[Link], nodes: Sequence[str]) -> List[ConfigurationError]:
+def _nodes_without_links(path: str, links: Sequence[Link], nodes: Sequence[str]) -> list[ConfigurationError]:
     if len(nodes) < 2:
         return []
     if not links:
@@ -294,80 +294,80 @@ def _silent_nodes(path: str, links: Sequence[Link], nodes: Sequence[str]) -> Lis
     ]
 
 
-def _unnamed(path: str, links: Sequence[Link], nodes: Sequence[str]) -> List[ConfigurationError]:
+def _ack_room_errors(path: str, links: Sequence[Link], nodes: Sequence[str]) -> list[ConfigurationError]:
     """Return an error if heartbeats have no room to list so many nodes, given their names and links."""
     # Three beats in a row must acknowledge all peers. They take a third of a timeout, and a permission lasts
     # longer (`core/membership`).
     if len(nodes) < 3:
         return []
-    from opensvc_hb.links.beat_bytes import hearing_bytes
-    from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES, hearings_room_bytes
+    from opensvc_hb.links.beat_bytes import ack_size
+    from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES, ack_room_bytes
 
     digest = bytes(DIGEST_BYTES)
-    sizes: Dict[str, int] = {}
-    rooms: Dict[str, int] = {}
+    sizes: dict[str, int] = {}
+    rooms: dict[str, int] = {}
     for node in nodes:
         lines = [link for link in links if link.node == node]
-        sizes[node] = hearing_bytes(Hearing(node, 0, 0, digest, (LinkHeard(0, 0),) * len(lines)))
+        sizes[node] = ack_size(Ack(node, 0, 0, digest, (LinkAck(0, 0),) * len(lines)))
         limit_bytes = DATA_BYTES if all(link.type.is_slot for link in lines) else DATAGRAM_MAX_BYTES
         beat = Beat(
-            node, 0, 0, digest, None, config_digest=digest, cards=bytes(min(_CARD_BYTES * len(lines), 255))
+            node, 0, 0, digest, None, config_digest=digest, macs=bytes(min(_MAC_BYTES * len(lines), 255))
         )
-        rooms[node] = hearings_room_bytes(beat, limit_bytes)
+        rooms[node] = ack_room_bytes(beat, limit_bytes)
 
-    def fit(some: Sequence[str]) -> bool:
-        whole = sum(sizes[node] for node in some) + 3 * max(sizes[node] for node in some)
-        return all(whole - sizes[node] <= 3 * rooms[node] for node in some)
+    def fits(subset: Sequence[str]) -> bool:
+        total = sum(sizes[node] for node in subset) + 3 * max(sizes[node] for node in subset)
+        return all(total - sizes[node] <= 3 * rooms[node] for node in subset)
 
-    if fit(nodes):
+    if fits(nodes):
         return []
-    count = next(count for count in range(1, len(nodes) + 1) if not fit(nodes[:count]))
+    count = next(count for count in range(1, len(nodes) + 1) if not fits(nodes[:count]))
     line = next(link.line for link in links if link.node == nodes[count - 1])
-    what = f"{nodes[count - 1]} is one node too many: with such names and so many lines beats have room for "
+    text = f"{nodes[count - 1]} is one node too many: with such names and so many lines beats have room for "
     remedy = "shorten the names, or give each node fewer lines"
-    return [ConfigurationError(path, line, "node", f"{what}{count - 1} nodes: {remedy}")]
+    return [ConfigurationError(path, line, "node", f"{text}{count - 1} nodes: {remedy}")]
 
 
-def _clashes(path: str, links: Sequence[Link]) -> List[ConfigurationError]:
+def _clash_errors(path: str, links: Sequence[Link]) -> list[ConfigurationError]:
     """Return an error for each line that uses the slot, key or port of an earlier line."""
     errors = []
-    ports: Dict[Tuple[str, str, int], Link] = {}
-    slots: Dict[Tuple[str, int], Link] = {}
-    keys: Dict[str, Link] = {}
+    ports: dict[tuple[str, str, int], Link] = {}
+    slots: dict[tuple[str, int], Link] = {}
+    keys: dict[str, Link] = {}
     for link in links:
         if link.type.is_disk:
-            place = int(link.address) // SLOT_BLOCKS
+            bucket = int(link.address) // SLOT_BLOCKS
             # two slots that overlap begin in the same bucket of one slot's length, or in adjacent ones
-            near = [slots.get((link.device, place + step)) for step in (-1, 0, 1)]
-            taken = [before for before in near if before is not None and slots_overlap(link, before)]
-            if taken:
-                errors.append(overlap_error(path, link, min(taken, key=lambda before: before.line)))
-            slots.setdefault((link.device, place), link)
+            nearby = [slots.get((link.device, bucket + step)) for step in (-1, 0, 1)]
+            clashes = [earlier for earlier in nearby if earlier is not None and slots_overlap(link, earlier)]
+            if clashes:
+                errors.append(overlap_error(path, link, min(clashes, key=lambda earlier: earlier.line)))
+            slots.setdefault((link.device, bucket), link)
             continue
         if link.type is LinkType.ETCD:
-            known = keys.setdefault(link.address, link)
-            if known is not link:
-                what = f"{link.address} is already that of line {known.line}: each line needs its own"
-                errors.append(ConfigurationError(path, link.line, "key", what))
+            first_user = keys.setdefault(link.address, link)
+            if first_user is not link:
+                problem = f"{link.address} is already that of line {first_user.line}: each line needs its own"
+                errors.append(ConfigurationError(path, link.line, "key", problem))
             continue
-        known = ports.setdefault((link.device, link.address, link.port), link)
-        if known is not link:
-            what = (
+        first_user = ports.setdefault((link.device, link.address, link.port), link)
+        if first_user is not link:
+            problem = (
                 f"interface {link.device}, address {link.address} and port {link.port} "
-                f"are already taken by line {known.line}: each line needs its own"
+                f"are already taken by line {first_user.line}: each line needs its own"
             )
-            errors.append(ConfigurationError(path, link.line, "port", what))
+            errors.append(ConfigurationError(path, link.line, "port", problem))
     return errors
 
 
-def overlap_error(path: str, link: Link, before: Link, blocks: int = SLOT_BLOCKS) -> ConfigurationError:
+def overlap_error(path: str, link: Link, earlier: Link, blocks: int = SLOT_BLOCKS) -> ConfigurationError:
     """Return the error of a slot that overlaps the slot of an earlier line."""
     # `blocks`: the size of the lower of the two slots.
-    same = f" ({before.device} is the same device)" if link.device != before.device else ""
+    same = f" ({earlier.device} is the same device)" if link.device != earlier.device else ""
     return ConfigurationError(
         path,
         link.line,
         "offset",
-        f"{link.address} overlaps the slot of line {before.line} at {before.address}{same}: a slot takes "
+        f"{link.address} overlaps the slot of line {earlier.line} at {earlier.address}{same}: a slot takes "
         f"{blocks} blocks of {BLOCK_BYTES} bytes, so offsets are at least {blocks} apart",
     )

@@ -1,7 +1,7 @@
 """The native codec: encodes heartbeats as encrypted datagrams, and decodes or rejects datagrams.
 
 Answers: may we believe these bytes, and what do they say? Any bytes give a `Beat`, a
-`PieceKept` or a `Rejected`; nothing a peer or a stranger sends raises.
+`PartialTable` or a `Rejected`; nothing a peer or a stranger sends raises.
 
 A datagram, version 1, numbers big-endian:
 
@@ -15,13 +15,13 @@ The sealing key is derived (HKDF-SHA256) from the cluster's key for one cluster,
 session is 16 random bytes of one `Sealer`, whose counter is the nonce: two nodes, two links, two lives of a
 daemon, or a reinstalled node never use a nonce twice. A machine that is restored from a memory snapshot
 continues unnoticed with an old counter, and perhaps with old random bytes. So the counter ends in
-`MIXED_BITS` bits of a hash of the plaintext: different content gets a different nonce.
+`NONCE_HASH_BITS` bits of a hash of the plaintext: different content gets a different nonce.
 
 Every datagram carries a whole head, so that a beat whose table lost a piece is still a beat. Where not all
 hearings fit, it names some of the peers, and the next beat the others (`hearing_turns`).
 Pieces of one table (same session, digest and length) may come with different beats: on disk
 one piece is written at a time, each with the newest head. An `Opener` gives, for a beat with
-a table in several pieces, a steady `Beat` (table None) for the first datagram, `PieceKept`
+a table in several pieces, a steady `Beat` (table None) for the first datagram, `PartialTable`
 for those between, and for the one that completes the table the beat *again*, with its table:
 the one case in which a sequence is handed over twice.
 
@@ -41,7 +41,7 @@ import struct
 from collections import OrderedDict
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import TYPE_CHECKING, List, Mapping, Optional, Tuple, Union
+from typing import TYPE_CHECKING, Mapping, Optional, Union
 
 from opensvc_hb.core.messages import Beat, link_tag
 from opensvc_hb.errors import HbError
@@ -49,7 +49,7 @@ from opensvc_hb.links import beat_bytes, table_bytes
 from opensvc_hb.links.beat_bytes import MalformedError
 from opensvc_hb.links.cipher import TAG_BYTES, Cipher, derive
 from opensvc_hb.links.documents import Documents
-from opensvc_hb.links.hearing_turns import HearingTurns
+from opensvc_hb.links.hearing_turns import AckRotation
 from opensvc_hb.links.table_assembly import TableAssembly
 from opensvc_hb.links.table_bytes import TABLE_COMPRESSED_MAX_BYTES, TableDecoder, TableEncoder
 
@@ -64,16 +64,16 @@ DATAGRAM_MAX_BYTES = 1200
 # datagrams.
 PIECE_MIN_BYTES = 256
 SESSION_BYTES = 16
-MIXED_BITS = 30  # the counter's other 34 bits last ten years at 50 datagrams a second
+NONCE_HASH_BITS = 30  # the counter's other 34 bits last ten years at 50 datagrams a second
 SESSIONS_MAX = 16  # derived keys kept by an opener: a peer's sessions follow each other, so a few are enough
 
-_CLEAR = struct.Struct("!4sBBH8sI16sQ")
+_CLEAR_HEADER = struct.Struct("!4sBBH8sI16sQ")
 _HEAD_LENGTH = struct.Struct("!H")
 _PIECE = struct.Struct("!II")
 _NONCE = struct.Struct("!IQ")
 NAME_LENGTH_AT, CLUSTER_TAG_AT, LINK_TAG_AT = 5, 8, 16
-NAME_AT = _CLEAR.size  # this and the line above: offsets in a datagram
-SHORTEST_BYTES = _CLEAR.size + 1 + _HEAD_LENGTH.size + TAG_BYTES
+NAME_AT = _CLEAR_HEADER.size  # this and the line above: offsets in a datagram
+DATAGRAM_MIN_BYTES = _CLEAR_HEADER.size + 1 + _HEAD_LENGTH.size + TAG_BYTES
 
 
 class RejectReason(str, enum.Enum):
@@ -90,7 +90,7 @@ class RejectReason(str, enum.Enum):
     NOT_AUTHENTIC = "not authentic"
     MALFORMED = "malformed"
     REPLAYED = "replayed"
-    CALL = "call of a machine just switched on"  # a name query: another machine may have its name
+    NAME_QUERY = "call of a machine just switched on"  # a name query: another machine may have its name
     FLOOD = "flood"  # dropped unread by the kernel's filter, after many invalid datagrams
     # On a link that accepts only native beats: the other node runs the C program.
     OPENHA = "OpenHA's structure"
@@ -112,11 +112,11 @@ _NOT_AUTHENTIC = Rejected(RejectReason.NOT_AUTHENTIC, "does not open with the cl
 
 
 @dataclass(frozen=True)
-class PieceKept:
+class PartialTable:
     """An authentic piece of a table that is still incomplete; its heartbeat was delivered earlier."""
 
 
-Opened = Union[Beat, PieceKept, Rejected]
+OpenResult = Union[Beat, PartialTable, Rejected]
 
 
 @dataclass(frozen=True)
@@ -152,33 +152,38 @@ class Sealer:
         assert len(session) == SESSION_BYTES, "a session has 16 bytes"
         self._sender = sender.encode()
         self._counter = 0
-        self._key_id = keyring.sealing.id
+        self._key_id = keyring.sealing_key.id
         self._cluster_tag = keyring.cluster_tag
         self._link_tag = link_tag(link_id)
         self.session = session
-        self._cipher = _derive(keyring, keyring.sealing, self._sender, self._link_tag, session)
-        secret = keyring.sealing.secret
-        self._mixing_key = hashlib.blake2b(session, key=secret, person=b"hb beat nonce").digest()
+        self._cipher = _cipher(keyring, keyring.sealing_key, self._sender, self._link_tag, session)
+        secret = keyring.sealing_key.secret
+        self._nonce_key = hashlib.blake2b(session, key=secret, person=b"hb beat nonce").digest()
         self._tables = TableEncoder() if tables is None else tables
-        self._opens = b"".join(keyring.marks.values())
-        self._around_bytes = around_bytes(sender)
+        self._fingerprints = b"".join(keyring.fingerprints.values())
+        self._overhead_bytes = overhead_bytes(sender)
         self._documents, self._table_digest = documents or Documents(), b""
 
     def seal(
         self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES, most: int = 16
-    ) -> List[bytes]:
+    ) -> list[bytes]:
         """Return a beat's datagrams, none longer than `limit_bytes`; `most` of them carry the document."""
         # Raises BeatTooLargeError: no datagram of that size can hold a head, or its table is beyond every
         # limit.
         is_new, self._table_digest = beat.table_digest != self._table_digest, beat.table_digest
-        head, room_bytes = beat_bytes.encode_head(beat, self._opens), limit_bytes - self._around_bytes
+        head, room_bytes = (
+            beat_bytes.encode_head(beat, self._fingerprints),
+            limit_bytes - self._overhead_bytes,
+        )
         pieces = self._documents.pieces(self._link_tag, beat, room_bytes - _PIECE.size - len(head))
         # A new table never waits for the document. An older release rejects a piece as a replay unless it
         # seems to begin another table, so the length that is claimed changes with each datagram.
         claimed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + it for it in pieces)
-        datagrams = [self._seal(head, it) for it in islice(claimed, 0 if is_new or beat.calls else most)]
+        datagrams = [
+            self._seal(head, it) for it in islice(claimed, 0 if is_new or beat.is_name_query else most)
+        ]
         if not with_table or beat.table is None:
-            return datagrams or [self._seal(self._head(beat, room_bytes, limit_bytes), b"")]
+            return datagrams or [self._seal(self._encode_head(beat, room_bytes, limit_bytes), b"")]
         start = 0
         while True:
             datagram, start = self.seal_piece(beat, start, limit_bytes)
@@ -186,30 +191,30 @@ class Sealer:
             if start == 0:
                 return datagrams
 
-    def seal_piece(self, beat: Beat, start: int, limit_bytes: int) -> Tuple[bytes, int]:
+    def seal_piece(self, beat: Beat, start: int, limit_bytes: int) -> tuple[bytes, int]:
         """Return a datagram with the piece of the table at `start`, and the offset of the next piece."""
         # The next start is 0 when this piece was the last one. `start` must come from a piece of the same
         # table (same digest), or be 0.
         assert beat.table is not None, "a steady beat has no pieces"
         table = self._compressed(beat)
-        room = limit_bytes - self._around_bytes - _PIECE.size
-        beside_bytes = min(len(table), PIECE_MIN_BYTES if len(beat.hearings) > 1 else 1)
-        head = self._head(beat, room - beside_bytes, -limit_bytes)
+        room = limit_bytes - self._overhead_bytes - _PIECE.size
+        piece_bytes = min(len(table), PIECE_MIN_BYTES if len(beat.acks) > 1 else 1)
+        head = self._encode_head(beat, room - piece_bytes, -limit_bytes)
         piece = table[start : start + room - len(head)]
         end = start + len(piece)
         datagram = self._seal(head, _PIECE.pack(len(table), start) + piece)
         return datagram, end if end < len(table) else 0
 
-    def _head(self, beat: Beat, room_bytes: int, kind: int) -> bytes:
-        """Encode the head of a heartbeat with as many peers as fit; see `HearingTurns`."""
-        head = beat_bytes.encode_head(beat, self._opens)
+    def _encode_head(self, beat: Beat, room_bytes: int, kind: int) -> bytes:
+        """Encode the head of a heartbeat with as many peers as fit; see `AckRotation`."""
+        head = beat_bytes.encode_head(beat, self._fingerprints)
         if len(head) <= room_bytes:
             return head
-        room_bytes -= len(head) - sum(map(beat_bytes.hearing_bytes, beat.hearings))
-        named = self._tables.turns.setdefault(kind, HearingTurns()).named(beat, room_bytes)
-        if not named:
-            raise BeatTooLargeError(f"what is heard of {len(beat.hearings)} peers has no room in a beat")
-        return beat_bytes.encode_head(replace(beat, hearings=named), self._opens)
+        room_bytes -= len(head) - sum(map(beat_bytes.ack_size, beat.acks))
+        acks = self._tables.rotations.setdefault(kind, AckRotation()).select(beat, room_bytes)
+        if not acks:
+            raise BeatTooLargeError(f"what is heard of {len(beat.acks)} peers has no room in a beat")
+        return beat_bytes.encode_head(replace(beat, acks=acks), self._fingerprints)
 
     def _compressed(self, beat: Beat) -> bytes:
         assert beat.table is not None, "only a beat with a table is asked for it"
@@ -218,12 +223,12 @@ class Sealer:
             raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
         return table
 
-    def _seal(self, head: bytes, behind_head: bytes) -> bytes:
-        plain = _HEAD_LENGTH.pack(len(head)) + head + behind_head
+    def _seal(self, head: bytes, tail: bytes) -> bytes:
+        plain = _HEAD_LENGTH.pack(len(head)) + head + tail
         self._counter += 1
-        counter = self._counter << MIXED_BITS | self._mixed(plain)
+        counter = self._counter << NONCE_HASH_BITS | self._nonce_hash(plain)
         clear = (
-            _CLEAR.pack(
+            _CLEAR_HEADER.pack(
                 MAGIC,
                 FORMAT_VERSION,
                 len(self._sender),
@@ -237,10 +242,10 @@ class Sealer:
         )
         return clear + self._cipher.seal(_NONCE.pack(0, counter), plain, clear)
 
-    def _mixed(self, plain: bytes) -> int:
-        """Return a keyed hash of the plaintext, `MIXED_BITS` long; without the key it reveals nothing."""
-        digest = hashlib.blake2b(plain, digest_size=8, key=self._mixing_key).digest()
-        return int.from_bytes(digest, "big") >> 64 - MIXED_BITS
+    def _nonce_hash(self, plain: bytes) -> int:
+        """Return a keyed hash of the plaintext, `NONCE_HASH_BITS` long; without the key it reveals nothing."""
+        digest = hashlib.blake2b(plain, digest_size=8, key=self._nonce_key).digest()
+        return int.from_bytes(digest, "big") >> 64 - NONCE_HASH_BITS
 
 
 class Opener:
@@ -264,42 +269,42 @@ class Opener:
         self._sender_bytes = link.node.encode()
         self._node_bytes = node.encode()
         self._floor = floors.get(link.node, 0)
-        self._ciphers: OrderedDict[Tuple[int, bytes], Cipher] = OrderedDict()
-        self._last: Optional[Tuple[int, int]] = None
+        self._ciphers: OrderedDict[tuple[int, bytes], Cipher] = OrderedDict()
+        self._last: Optional[tuple[int, int]] = None
         self._last_is_complete = True
         self._assembly: Optional[TableAssembly] = None
         self._tables = TableDecoder() if tables is None else tables
 
-    def begin_again(self) -> None:
+    def reset(self) -> None:
         """Forget the accepted heartbeats, but keep the lowest acceptable incarnation."""
         self._last, self._last_is_complete, self._assembly = None, True, None
 
-    def open(self, data: bytes) -> Opened:
+    def open(self, data: bytes) -> OpenResult:
         """Verify and decrypt a datagram. Cheap checks come first: junk costs about a microsecond."""
-        rejected = self._refuse_clear(data)
+        rejected = self._check_header(data)
         if rejected is not None:
             return rejected
-        _, _, name_length, key_id, _, _, session, counter = _CLEAR.unpack_from(data)
-        plain = self._decrypt(data, _CLEAR.size + name_length, key_id, session, counter)
+        _, _, name_length, key_id, _, _, session, counter = _CLEAR_HEADER.unpack_from(data)
+        plain = self._decrypt(data, _CLEAR_HEADER.size + name_length, key_id, session, counter)
         if plain is None:
             return _NOT_AUTHENTIC
         try:
-            beat, behind_head = _split(plain, self.sender)
-            return self._accept(beat, session, behind_head)
+            beat, tail = _split_head(plain, self.sender)
+            return self._accept(beat, session, tail)
         except (MalformedError, struct.error) as error:
             return Rejected(RejectReason.MALFORMED, str(error))
 
-    def _refuse_clear(self, data: bytes) -> Optional[Rejected]:
+    def _check_header(self, data: bytes) -> Optional[Rejected]:
         """Return why the unencrypted header is rejected; None if the datagram is worth decrypting."""
-        malformed = _refuse_form(data)
+        malformed = _check_format(data)
         if malformed is not None:
             return malformed
-        _, _, name_length, key_id, cluster_tag, tag, _, _ = _CLEAR.unpack_from(data)
+        _, _, name_length, key_id, cluster_tag, tag, _, _ = _CLEAR_HEADER.unpack_from(data)
         if cluster_tag != self._cluster_tag:
-            return _foreign(cluster_tag)
+            return _foreign_cluster(cluster_tag)
         if tag != self._link_tag:
             return Rejected(RejectReason.OTHER_LINK, f"a beat of another link (tag {tag:08x})")
-        sender = data[_CLEAR.size : _CLEAR.size + name_length]
+        sender = data[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length]
         if sender != self._sender_bytes:
             if sender == self._node_bytes:
                 return Rejected(RejectReason.OWN_BEAT, "our own beat came back")
@@ -316,24 +321,24 @@ class Opener:
         self, data: bytes, clear_length: int, key_id: int, session: bytes, counter: int
     ) -> Optional[bytes]:
         """Return the decrypted data, None if it is not authentic."""
-        known = self._ciphers.get((key_id, session))
-        cipher = known
+        cached = self._ciphers.get((key_id, session))
+        cipher = cached
         if cipher is None:
             key = self._keyring.key(key_id)
             assert key is not None, "the clear part was checked before"
-            cipher = _derive(self._keyring, key, self._sender_bytes, self._link_tag, session)
+            cipher = _cipher(self._keyring, key, self._sender_bytes, self._link_tag, session)
         plain = cipher.open(_NONCE.pack(0, counter), data[clear_length:], data[:clear_length])
-        if plain is not None and known is None:
+        if plain is not None and cached is None:
             # Only ciphers that have opened a datagram are cached, so that junk cannot evict them.
             self._ciphers[(key_id, session)] = cipher
             if len(self._ciphers) > SESSIONS_MAX:
                 self._ciphers.popitem(last=False)
         return plain
 
-    def _accept(self, beat: Beat, session: bytes, behind_head: bytes) -> Opened:
+    def _accept(self, beat: Beat, session: bytes, tail: bytes) -> OpenResult:
         """Apply the replay rules, then add the piece of a table that follows the head."""
-        if beat.calls:
-            return Rejected(RejectReason.CALL, f"{beat.sender} was switched on, and listens")
+        if beat.is_name_query:
+            return Rejected(RejectReason.NAME_QUERY, f"{beat.sender} was switched on, and listens")
         position = (beat.incarnation, beat.sequence)
         if beat.incarnation < self._floor:
             return Rejected(
@@ -343,27 +348,27 @@ class Opener:
         is_new = self._last is None or position > self._last
         if not is_new and (position != self._last or self._last_is_complete):
             return self._replayed(position)
-        if not behind_head:
+        if not tail:
             if not is_new:
                 return self._replayed(position)
             self._last, self._last_is_complete = position, True
             return beat
-        total, start = _PIECE.unpack_from(behind_head)
-        if start == 0 and behind_head[_PIECE.size :].startswith(b"\0"):
-            self._documents.add_piece(beat, behind_head[_PIECE.size :])
+        total, start = _PIECE.unpack_from(tail)
+        if start == 0 and tail[_PIECE.size :].startswith(b"\0"):
+            self._documents.add_piece(beat, tail[_PIECE.size :])
             self._last, self._last_is_complete = position, False
-            return beat if is_new else PieceKept()
+            return beat if is_new else PartialTable()
         key = (session, beat.table_digest, total)
         assembly = self._assembly
         if assembly is None or assembly.key != key:
             assembly = TableAssembly(key, total)
-        added = assembly.add(start, behind_head[_PIECE.size :])
+        added = assembly.add(start, tail[_PIECE.size :])
         if not is_new and not added:
             return self._replayed(position)
         self._assembly = assembly
         self._last, self._last_is_complete = position, False
-        if assembly.have_bytes < total:
-            return beat if is_new else PieceKept()
+        if assembly.received_bytes < total:
+            return beat if is_new else PartialTable()
         self._assembly = None
         self._last_is_complete = True
         try:
@@ -374,33 +379,33 @@ class Opener:
                 return beat
             return Rejected(RejectReason.MALFORMED, str(error))
 
-    def _replayed(self, position: Tuple[int, int]) -> Rejected:
+    def _replayed(self, position: tuple[int, int]) -> Rejected:
         assert self._last is not None, "the first beat is no replay"
         text = "incarnation {} sequence {} is not above {} sequence {}".format(*position, *self._last)
         return Rejected(RejectReason.REPLAYED, text)
 
 
-def around_bytes(sender: str) -> int:
+def overhead_bytes(sender: str) -> int:
     """Return the overhead of a datagram: all bytes except the heartbeat's head and table."""
-    return _CLEAR.size + len(sender.encode()) + _HEAD_LENGTH.size + TAG_BYTES
+    return _CLEAR_HEADER.size + len(sender.encode()) + _HEAD_LENGTH.size + TAG_BYTES
 
 
-def hearings_room_bytes(beat: Beat, limit_bytes: int = DATAGRAM_MAX_BYTES) -> int:
-    """Return how many bytes a heartbeat without a table has left for its `Hearing` records."""
-    rest = len(beat_bytes.encode_head(replace(beat, hearings=()), b"k" * _NONCE.size))
-    return limit_bytes - around_bytes(beat.sender) - rest
+def ack_room_bytes(beat: Beat, limit_bytes: int = DATAGRAM_MAX_BYTES) -> int:
+    """Return how many bytes a heartbeat without a table has left for its `Ack` records."""
+    fixed_bytes = len(beat_bytes.encode_head(replace(beat, acks=()), b"k" * _NONCE.size))
+    return limit_bytes - overhead_bytes(beat.sender) - fixed_bytes
 
 
 def sealing_key_id(datagram: bytes) -> int:
-    return int(_CLEAR.unpack_from(datagram)[3])
+    return int(_CLEAR_HEADER.unpack_from(datagram)[3])
 
 
 def read_clear_header(data: bytes) -> Union[ClearHeader, Rejected]:
-    malformed = _refuse_form(data)
+    malformed = _check_format(data)
     if malformed is not None:
         return malformed
-    _, _, name_length, key_id, cluster_tag, tag, session, counter = _CLEAR.unpack_from(data)
-    sender = data[_CLEAR.size : _CLEAR.size + name_length].decode("utf-8", "replace")
+    _, _, name_length, key_id, cluster_tag, tag, session, counter = _CLEAR_HEADER.unpack_from(data)
+    sender = data[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length].decode("utf-8", "replace")
     return ClearHeader(key_id, cluster_tag, tag, session, counter, sender)
 
 
@@ -412,30 +417,30 @@ def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
     if isinstance(header, Rejected):
         return header
     if header.cluster_tag != keyring.cluster_tag:
-        return _foreign(header.cluster_tag)
+        return _foreign_cluster(header.cluster_tag)
     key = keyring.key(header.key_id)
     if key is None:
         return _unknown_key(header.key_id)
-    name_end = _CLEAR.size + data[NAME_LENGTH_AT]
-    cipher = _derive(keyring, key, data[_CLEAR.size : name_end], header.link_tag, header.session)
+    name_end = _CLEAR_HEADER.size + data[NAME_LENGTH_AT]
+    cipher = _cipher(keyring, key, data[_CLEAR_HEADER.size : name_end], header.link_tag, header.session)
     plain = cipher.open(_NONCE.pack(0, header.counter), data[name_end:], data[:name_end])
     if plain is None:
         return _NOT_AUTHENTIC
     try:
-        beat, behind_head = _split(plain, header.sender)
-        if not behind_head:
+        beat, tail = _split_head(plain, header.sender)
+        if not tail:
             return beat
-        total, start = _PIECE.unpack_from(behind_head)
-        piece = behind_head[_PIECE.size :]
-        is_whole = start == 0 and len(piece) == total
-        return replace(beat, table=table_bytes.TableDecoder().decode(piece)) if is_whole else beat
+        total, start = _PIECE.unpack_from(tail)
+        piece = tail[_PIECE.size :]
+        is_complete = start == 0 and len(piece) == total
+        return replace(beat, table=table_bytes.TableDecoder().decode(piece)) if is_complete else beat
     except (MalformedError, struct.error) as error:
         return Rejected(RejectReason.MALFORMED, str(error))
 
 
-def _refuse_form(data: bytes) -> Optional[Rejected]:
+def _check_format(data: bytes) -> Optional[Rejected]:
     """Return why the bytes are not a native datagram of any cluster; None if they may be one."""
-    if len(data) < SHORTEST_BYTES:
+    if len(data) < DATAGRAM_MIN_BYTES:
         return Rejected(RejectReason.TOO_SHORT, f"{len(data)} bytes are too few for a beat")
     if not data.startswith(MAGIC):
         return Rejected(RejectReason.NOT_OURS, "does not begin like a beat")
@@ -445,7 +450,7 @@ def _refuse_form(data: bytes) -> Optional[Rejected]:
     return None
 
 
-def _foreign(cluster_tag: bytes) -> Rejected:
+def _foreign_cluster(cluster_tag: bytes) -> Rejected:
     return Rejected(RejectReason.FOREIGN_CLUSTER, f"of the cluster with tag {cluster_tag.hex()}")
 
 
@@ -453,7 +458,7 @@ def _unknown_key(key_id: int) -> Rejected:
     return Rejected(RejectReason.UNKNOWN_KEY, f"sealed with key {key_id}, which we do not have")
 
 
-def _split(plain: bytes, sender: str) -> Tuple[Beat, bytes]:
+def _split_head(plain: bytes, sender: str) -> tuple[Beat, bytes]:
     """Split a decrypted datagram into the heartbeat without its table, and the remaining bytes."""
     # Raises MalformedError or struct.error for invalid bytes.
     (head_length,) = _HEAD_LENGTH.unpack_from(plain)
@@ -461,7 +466,7 @@ def _split(plain: bytes, sender: str) -> Tuple[Beat, bytes]:
     return beat_bytes.decode_head(plain[_HEAD_LENGTH.size : head_end], sender), plain[head_end:]
 
 
-def _derive(keyring: Keyring, key: ClusterKey, sender: bytes, tag: int, session: bytes) -> Cipher:
+def _cipher(keyring: Keyring, key: ClusterKey, sender: bytes, tag: int, session: bytes) -> Cipher:
     """Derive the cipher of one session from the key, the cluster, the sender and the link."""
     # AES-GCM rather than ChaCha20: hosts in FIPS mode have it too.
     # Each part with its length in front: no two different lists give the same bytes.

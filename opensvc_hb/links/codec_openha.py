@@ -18,18 +18,18 @@ An `OpenHaWriter` or `OpenHaReader` belongs to the thread of one link.
 
 from __future__ import annotations
 
-from typing import Callable, List, Optional, Sequence, Tuple, Union
+from typing import Callable, Optional, Sequence, Union
 
 from opensvc_hb.core.config import Link
-from opensvc_hb.core.events import LegacyBeat
+from opensvc_hb.core.events import OpenHaBeatReceived
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.core.states import State
-from opensvc_hb.links.codec_native import MAGIC, Opened, Opener, Rejected, RejectReason, Sealer
+from opensvc_hb.links.codec_native import MAGIC, Opener, OpenResult, Rejected, RejectReason, Sealer
 from opensvc_hb.links.openha_host import Host
 from opensvc_hb.links.openha_packet import (
+    PACKET_BYTES,
     SERVICES_MAX,
-    STRUCTURE_BYTES,
-    Structure,
+    OpenHaPacket,
     decode,
     encode,
     native_part,
@@ -42,13 +42,13 @@ NATIVE_MAX_BYTES = 968
 
 UNKNOWN_IS_SENT_AS = State.STARTING
 
-Result = Union[Opened, LegacyBeat]
+ReadResult = Union[OpenResult, OpenHaBeatReceived]
 
 # Returns the names of our services in their configured order; any thread may call it.
 ServiceOrder = Callable[[], Sequence[str]]
 
 # Reasons that reject a native beat, but not the OpenHA packet before it.
-_DISBELIEVED = (
+_UNREADABLE_REASONS = (
     RejectReason.TOO_SHORT,
     RejectReason.UNKNOWN_KEY,
     RejectReason.FOREIGN_CLUSTER,
@@ -58,12 +58,12 @@ _DISBELIEVED = (
 )
 
 
-def is_disbelieved(result: Result) -> bool:
+def is_unreadable(result: ReadResult) -> bool:
     """Tell whether a native heartbeat is unreadable, so that the OpenHA packet is used instead."""
-    return isinstance(result, Rejected) and result.reason in _DISBELIEVED
+    return isinstance(result, Rejected) and result.reason in _UNREADABLE_REASONS
 
 
-class StructureWriter:
+class OpenHaWriter:
     """Builds the OpenHA packets for one of our links."""
 
     # `order`: names of our services, in file order.
@@ -71,15 +71,15 @@ class StructureWriter:
         self._link = link
         self._host = host
         self._order = order
-        self._had_services = False
+        self._has_sent_services = False
 
-    def structure(self, beat: Beat) -> bytes:
+    def packet(self, beat: Beat) -> bytes:
         """Return the OpenHA packet with the service states of this heartbeat."""
         services = self._services(beat)
-        self._had_services = self._had_services or bool(services)
+        self._has_sent_services = self._has_sent_services or bool(services)
         is_disk = self._link.type.is_disk
         return encode(
-            Structure(
+            OpenHaPacket(
                 node=self._host.name,
                 services=services,
                 elapsed=self._host.elapsed(),
@@ -88,33 +88,33 @@ class StructureWriter:
                 port="" if is_disk else str(self._link.port),
                 address="" if is_disk else self._link.address,
                 # For a disk, C sets this field when it copies the first service.
-                up=int(self._had_services or not is_disk),
+                up=int(self._has_sent_services or not is_disk),
             )
         )
 
-    def _services(self, beat: Beat) -> Tuple[Tuple[str, State], ...]:
+    def _services(self, beat: Beat) -> tuple[tuple[str, State], ...]:
         """Return the names and states of services: first in the configured order, then the unlisted."""
         states = {entry.service: entry.state.openha for entry in beat.table or ()}
         listed = self._order()
         names = [*listed, *(name for name in states if name not in listed)]
-        known = ((name, states.get(name, State.UNKNOWN)) for name in names[:SERVICES_MAX])
-        return tuple((name, UNKNOWN_IS_SENT_AS if s is State.UNKNOWN else s) for name, s in known)
+        pairs = ((name, states.get(name, State.UNKNOWN)) for name in names[:SERVICES_MAX])
+        return tuple((name, UNKNOWN_IS_SENT_AS if state is State.UNKNOWN else state) for name, state in pairs)
 
 
-class StructureSealer:
+class OpenHaSealer:
     """Builds the datagrams for one of our links: OpenHA packets, optionally with a native heartbeat."""
 
     # `sealer`: seals the native beats; None sends only OpenHA packets.
-    def __init__(self, writer: StructureWriter, sealer: Optional[Sealer]) -> None:
+    def __init__(self, writer: OpenHaWriter, sealer: Optional[Sealer]) -> None:
         self._writer = writer
         self._sealer = sealer
 
-    def seal(self, beat: Beat, with_table: bool, limit_bytes: int) -> List[bytes]:
-        structure = self._writer.structure(beat)
+    def seal(self, beat: Beat, with_table: bool, limit_bytes: int) -> list[bytes]:
+        packet = self._writer.packet(beat)
         if self._sealer is None:
-            return [structure]
+            return [packet]
         natives = self._sealer.seal(beat, with_table, min(limit_bytes, NATIVE_MAX_BYTES))
-        return [structure + native for native in natives]
+        return [packet + native for native in natives]
 
 
 class NativeReader:
@@ -126,20 +126,20 @@ class NativeReader:
     def __init__(self, opener: Opener) -> None:
         self._opener = opener
 
-    def read(self, data: bytes) -> Tuple[Result, ...]:
+    def read(self, data: bytes) -> tuple[ReadResult, ...]:
         opened = self._opener.open(native_part(data))
-        if len(data) == STRUCTURE_BYTES and isinstance(opened, Rejected):
-            structure = decode(data)
-            if isinstance(structure, Structure) and structure.node.lower() == self._opener.sender:
-                return (Rejected(RejectReason.OPENHA, f"{structure.node!a} runs the C program"),)
+        if len(data) == PACKET_BYTES and isinstance(opened, Rejected):
+            packet = decode(data)
+            if isinstance(packet, OpenHaPacket) and packet.node.lower() == self._opener.sender:
+                return (Rejected(RejectReason.OPENHA, f"{packet.node!a} runs the C program"),)
         return (opened,)
 
-    def begin_again(self) -> None:
+    def reset(self) -> None:
         """Forget the accepted heartbeats."""
-        self._opener.begin_again()
+        self._opener.reset()
 
 
-class StructureReader:
+class OpenHaReader:
     """Reads the OpenHA packets that arrive on one link of another node."""
 
     # `node`: this node. `opener`: opens the native beats after packets; None leaves them unread.
@@ -148,36 +148,34 @@ class StructureReader:
         self._node = node
         self._opener = opener
 
-    def read(self, data: bytes) -> Tuple[Result, ...]:
+    def read(self, data: bytes) -> tuple[ReadResult, ...]:
         """Decode the native heartbeat, or else the OpenHA packet; rejections are returned as well."""
         # A native beat without a packet is accepted too, if this link reads native beats.
-        structure, native = split(data)
-        if native is None and len(data) < STRUCTURE_BYTES and data.startswith(MAGIC):
-            structure, native = b"", data
+        packet, native = split(data)
+        if native is None and len(data) < PACKET_BYTES and data.startswith(MAGIC):
+            packet, native = b"", data
         if native is None or self._opener is None:
-            return (self.claim(structure),)
+            return (self.decode_packet(packet),)
         opened = self._opener.open(native)
-        if structure and is_disbelieved(opened):
-            return (opened, self.claim(structure))
+        if packet and is_unreadable(opened):
+            return (opened, self.decode_packet(packet))
         return (opened,)
 
-    def begin_again(self) -> None:
+    def reset(self) -> None:
         """Forget the accepted native heartbeats; OpenHA packets have no sequence to forget."""
         if self._opener is not None:
-            self._opener.begin_again()
+            self._opener.reset()
 
-    def claim(self, data: bytes) -> Union[LegacyBeat, Rejected]:
+    def decode_packet(self, data: bytes) -> Union[OpenHaBeatReceived, Rejected]:
         """Return the heartbeat in an OpenHA packet; reject a malformed packet, or another sender's."""
-        structure = decode(data)
-        if isinstance(structure, Rejected):
-            return structure
-        if structure.node.lower() != self._link.node:
-            if structure.node.lower() == self._node:
+        packet = decode(data)
+        if isinstance(packet, Rejected):
+            return packet
+        if packet.node.lower() != self._link.node:
+            if packet.node.lower() == self._node:
                 return Rejected(RejectReason.OWN_BEAT, "a structure in our own name")
             return Rejected(
                 RejectReason.WRONG_SENDER,
-                f"the line is {self._link.node}'s, the structure says {structure.node!a}",
+                f"the line is {self._link.node}'s, the structure says {packet.node!a}",
             )
-        return LegacyBeat(
-            self._link.id, self._link.node, structure.services, structure.elapsed, structure.pid
-        )
+        return OpenHaBeatReceived(self._link.id, self._link.node, packet.services, packet.elapsed, packet.pid)

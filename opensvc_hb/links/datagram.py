@@ -16,13 +16,13 @@ import socket
 import struct
 import time
 from abc import abstractmethod
-from typing import Optional, Sequence, Tuple, Union
+from typing import Optional, Sequence, Union
 
-from opensvc_hb.core.arrival import EARLIER_MAX_S
+from opensvc_hb.core.arrival import BACKDATE_MAX_S
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.messages import link_tag
 from opensvc_hb.links import socket_filter
-from opensvc_hb.links.carrier import NATIVE_SHAPE, Arrival, Carrier, CarrierFormat, LinkRole, Stranger
+from opensvc_hb.links.carrier import NATIVE_FORMAT, Arrival, Carrier, CarrierFormat, ForeignKind, LinkRole
 
 LOG = logging.getLogger("opensvc_hb.links")
 
@@ -44,19 +44,19 @@ REFRESH_MAX_S = 60.0
 REFRESH_SHARE = 0.95
 
 
-def age_s(told: Sequence[Tuple[int, int, bytes]], wall_s: float) -> float:
+def datagram_age_s(ancillary: Sequence[tuple[int, int, bytes]], wall_s: float) -> float:
     """Return how long before `wall_s` the kernel received a datagram; 0 if that is unknown."""
     # The kernel stamps by the wall clock, so an age that only a change of that clock explains is ignored.
     # `ancillary`: the datagram's ancillary data. `wall_s`: the wall clock, from after the read.
-    for level, kind, data in told:
+    for level, kind, data in ancillary:
         if (level, kind, len(data)) == (socket.SOL_SOCKET, SO_TIMESTAMPNS, _TIMESPEC.size):
             seconds, nanoseconds = _TIMESPEC.unpack(data)
-            passed_s = wall_s - seconds - nanoseconds / 1e9
-            return passed_s if 0.0 <= passed_s <= EARLIER_MAX_S else 0.0
+            age = wall_s - seconds - nanoseconds / 1e9
+            return age if 0.0 <= age <= BACKDATE_MAX_S else 0.0
     return 0.0
 
 
-SocketAddress = Union[Tuple[str, int], Tuple[str, int, int, int]]
+SocketAddress = Union[tuple[str, int], tuple[str, int, int, int]]
 
 
 class SocketCarrier(Carrier):
@@ -71,20 +71,20 @@ class SocketCarrier(Carrier):
 
     def fileno(self) -> Optional[int]:
         """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
-        made = self._socket
-        number = -1 if made is None else made.fileno()
-        return None if number < 0 else number
+        sock = self._socket
+        descriptor = -1 if sock is None else sock.fileno()
+        return None if descriptor < 0 else descriptor
 
 
 class DatagramCarrier(SocketCarrier):
     """A UDP socket on one interface."""
 
-    needs_interface: Tuple[LinkRole, ...]  # the roles that use the interface that the link names
+    needs_interface: tuple[LinkRole, ...]  # the roles that use the interface that the link names
 
-    def __init__(self, link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_SHAPE) -> None:
-        super().__init__(link, cluster_tag, shape)
+    def __init__(self, link: Link, cluster_tag: bytes, wire_format: CarrierFormat = NATIVE_FORMAT) -> None:
+        super().__init__(link, cluster_tag, wire_format)
         self._interface_index = 0
-        self._unread = 0
+        self._drop_count = 0
         self.is_ipv6 = ipaddress.ip_address(link.address).version == 6
         self.refresh_every_s = min(REFRESH_MAX_S, max(REFRESH_MIN_S, REFRESH_SHARE * link.timeout_s))
 
@@ -94,55 +94,55 @@ class DatagramCarrier(SocketCarrier):
         self.note = ""
         self._interface_index = self._find_interface() if role in self.needs_interface else 0
         family = socket.AF_INET6 if self.is_ipv6 else socket.AF_INET
-        made = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
+        sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
         try:
-            made.setblocking(False)
+            sock.setblocking(False)
             if role is LinkRole.SENDER:
-                self.set_up_sender(made, self._interface_index)
+                self.set_up_sender(sock, self._interface_index)
             else:
-                made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 with contextlib.suppress(OSError):  # without timestamps a beat counts from its read
-                    made.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
-                made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-                granted = made.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
+                    sock.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+                granted = sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
                 self.backlog_max = granted // SMALLEST_CHARGE_BYTES + 1
-                self.set_up_listener(made, self._interface_index)
+                self.set_up_listener(sock, self._interface_index)
         except OSError:
-            made.close()
+            sock.close()
             raise
-        self._socket, self._unread = made, 0
+        self._socket, self._drop_count = sock, 0
 
-    def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
+    def set_up_sender(self, sock: socket.socket, interface_index: int) -> None:
         """Prepare a socket for `write`; by default routing chooses the interface."""
 
     @abstractmethod
-    def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
+    def set_up_listener(self, sock: socket.socket, interface_index: int) -> None:
         """Bind a socket to the address where the link's datagrams arrive."""
 
     def read(self) -> Optional[Arrival]:
         """Return the next datagram, None when there is none."""
         assert self._socket is not None, "opened before"
         try:
-            datagram, told, _flags, _sender = self._socket.recvmsg(READ_BYTES, _ANCILLARY_BYTES)
+            datagram, ancillary, _flags, _sender = self._socket.recvmsg(READ_BYTES, _ANCILLARY_BYTES)
         except BlockingIOError:
             return None
-        return Arrival(datagram, age_s=age_s(told, time.time()))
+        return Arrival(datagram, age_s=datagram_age_s(ancillary, time.time()))
 
-    def refuse(self, strangers: Optional[Stranger]) -> int:
+    def set_filter(self, kinds: Optional[ForeignKind]) -> int:
         """Attach a kernel filter that drops these datagrams; if that fails, they are read as before."""
-        made = self._socket
-        if made is None:
+        sock = self._socket
+        if sock is None:
             return 0
         try:
-            before, self._unread = self._unread, socket_filter.unread(made)
-            if strangers is None:
-                socket_filter.detach(made)
-                return (self._unread - before) % (1 << 32)
-            link, has_structures = self.link, self.shape.has_structures
-            allowed = socket_filter.program(
-                self.cluster_tag, link_tag(link.id), link.node, strangers, has_structures
+            previous, self._drop_count = self._drop_count, socket_filter.drop_count(sock)
+            if kinds is None:
+                socket_filter.detach(sock)
+                return (self._drop_count - previous) % (1 << 32)
+            link, accepts_openha = self.link, self.wire_format.accepts_openha
+            program = socket_filter.build_filter(
+                self.cluster_tag, link_tag(link.id), link.node, kinds, accepts_openha
             )
-            socket_filter.attach(made, allowed)
+            socket_filter.attach(sock, program)
         except OSError as error:
             LOG.debug("%s: no filter: %s", self.link.id, error.strerror)
         return 0
@@ -160,18 +160,18 @@ class DatagramCarrier(SocketCarrier):
 
     def address(self) -> SocketAddress:
         if self.is_ipv6:
-            return (self.link.address, self.link.port, 0, self._scope())
+            return (self.link.address, self.link.port, 0, self._scope_id())
         return (self.link.address, self.link.port)
 
-    def bind_to_device(self, made: socket.socket) -> None:
+    def bind_to_device(self, sock: socket.socket) -> None:
         """Bind the socket to the link's interface; if that is not permitted, set the link's note."""
         # Kernels before 5.7 require a privilege for SO_BINDTODEVICE.
         try:
-            made.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.link.device.encode() + b"\0")
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.link.device.encode() + b"\0")
         except PermissionError:
             self.note = f"not bound to {self.link.device}: not permitted"
 
-    def _scope(self) -> int:
+    def _scope_id(self) -> int:
         """Return the interface number that a link-local address needs, 0 for other addresses."""
         address = ipaddress.ip_address(self.link.address)
         if not (address.is_link_local or address.is_multicast):

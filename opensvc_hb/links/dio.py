@@ -18,14 +18,14 @@ from typing import Callable, Iterator
 
 from opensvc_hb.core.config import Link
 from opensvc_hb.links import openha_packet
-from opensvc_hb.links.carrier import NATIVE_SHAPE, CarrierFormat, LinkRole, SlotCarrier
-from opensvc_hb.links.disk_content import in_the_way
-from opensvc_hb.links.sectors import Extent, sharing_text, whole_sectors
+from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, SlotCarrier
+from opensvc_hb.links.disk_content import foreign_data_at
+from opensvc_hb.links.sectors import Extent, conflict_text, whole_sectors
 from opensvc_hb.links.slot import BLOCK_BYTES
 from opensvc_hb.linux.disk_file import DiskFile
 
 # The sector sizes of devices and file systems: 512 bytes to 64 KiB.
-SECTORS_BYTES = tuple(BLOCK_BYTES << power for power in range(8))
+SECTOR_SIZES = tuple(BLOCK_BYTES << power for power in range(8))
 
 
 class DioCarrier(SlotCarrier):
@@ -35,12 +35,12 @@ class DioCarrier(SlotCarrier):
         self,
         link: Link,
         cluster_tag: bytes,
-        shape: CarrierFormat = NATIVE_SHAPE,
+        wire_format: CarrierFormat = NATIVE_FORMAT,
         make_file: Callable[[], DiskFile] = DiskFile,  # creates the object that does the I/O
     ) -> None:
-        super().__init__(link, cluster_tag, shape)
+        super().__init__(link, cluster_tag, wire_format)
         start = int(link.address)
-        self.extent = Extent(start, start + shape.slot_blocks)
+        self.extent = Extent(start, start + wire_format.slot_blocks)
         self.position_bytes = start * BLOCK_BYTES
         self.file = make_file()
         self._sector_bytes = BLOCK_BYTES
@@ -50,7 +50,7 @@ class DioCarrier(SlotCarrier):
         self.note = ""
         self.open_device(role)
         if role is LinkRole.SENDER:
-            self._see_what_is_there()
+            self._check_before_write()
 
     def read(self) -> bytes:
         content = self.read_blocks(self.extent)
@@ -71,35 +71,35 @@ class DioCarrier(SlotCarrier):
     def close(self) -> None:
         self.file.close()
 
-    def _see_what_is_there(self) -> None:
+    def _check_before_write(self) -> None:
         """Raise OSError if the first write would damage anything but a heartbeat's slot."""
         content = self.read()
-        what = in_the_way(
-            self.read_blocks, self.extent, self.shape.neighbours, self.link.node, self.cluster_tag
+        found = foreign_data_at(
+            self.read_blocks, self.extent, self.wire_format.neighbours, self.link.node, self.cluster_tag
         )
-        if what:
+        if found:
             device = self.link.device
             raise OSError(
                 errno.EMEDIUMTYPE,
-                f"{device} holds {what}: nothing is written there. Is it the heartbeat's disk, and may that "
+                f"{device} holds {found}: nothing is written there. Is it the heartbeat's disk, and may that "
                 f"be lost? hbmgr clear-disk {device}",
             )
-        structure = openha_packet.decode(content[: openha_packet.STRUCTURE_BYTES])
-        if isinstance(structure, openha_packet.Structure) and structure.node.lower() != self.link.node:
-            self.note = f"replaced a slot: OpenHA's, of {structure.node}"
+        packet = openha_packet.decode(content[: openha_packet.PACKET_BYTES])
+        if isinstance(packet, openha_packet.OpenHaPacket) and packet.node.lower() != self.link.node:
+            self.note = f"replaced a slot: OpenHA's, of {packet.node}"
 
     def open_device(self, role: LinkRole) -> None:
         """Open the device with O_DIRECT, and determine its sector size; a listener only reads it."""
         mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
         try:
-            with self._explained("opened"):
+            with self._describe_errors("opened"):
                 self.file.open(self.link.device, mode | os.O_DIRECT)
         except OSError as error:
             if error.errno == errno.EINVAL:
                 raise self._no_direct_io() from error
             raise
         try:
-            self._fit_sectors()
+            self._detect_sector_size()
         except OSError:
             self.file.close()
             raise
@@ -107,52 +107,52 @@ class DioCarrier(SlotCarrier):
     def read_blocks(self, extent: Extent) -> bytes:
         """Return these blocks, using a single read of their sectors; fewer at the end of the disk."""
         sectors = whole_sectors(extent, self._sector_bytes)
-        before = (extent.start - sectors.start) * BLOCK_BYTES
+        skip_bytes = (extent.start - sectors.start) * BLOCK_BYTES
         content = self._read_sectors(sectors)
-        return content[before : before + (extent.end - extent.start) * BLOCK_BYTES]
+        return content[skip_bytes : skip_bytes + (extent.end - extent.start) * BLOCK_BYTES]
 
     def write_slot(self, content: bytes) -> int:
         """Write the slot with a single write, preserving other data in its sectors."""
         # Returns how many bytes of the slot were written.
         sectors = whole_sectors(self.extent, self._sector_bytes)
         start_bytes = sectors.start * BLOCK_BYTES
-        before = self.position_bytes - start_bytes
+        skip_bytes = self.position_bytes - start_bytes
         if sectors != self.extent:
-            around = self._read_sectors(sectors).ljust(sectors.end * BLOCK_BYTES - start_bytes, b"\0")
-            content = around[:before] + content + around[before + self.slot_bytes :]
-        with self._explained("written"):
+            sector_data = self._read_sectors(sectors).ljust(sectors.end * BLOCK_BYTES - start_bytes, b"\0")
+            content = sector_data[:skip_bytes] + content + sector_data[skip_bytes + self.slot_bytes :]
+        with self._describe_errors("written"):
             count = self.file.write(start_bytes, content)
-        return max(0, min(count - before, self.slot_bytes))
+        return max(0, min(count - skip_bytes, self.slot_bytes))
 
     def _read_sectors(self, sectors: Extent) -> bytes:
-        with self._explained("read"):
+        with self._describe_errors("read"):
             length = (sectors.end - sectors.start) * BLOCK_BYTES
             return self.file.read(sectors.start * BLOCK_BYTES, length)
 
-    def _fit_sectors(self) -> None:
+    def _detect_sector_size(self) -> None:
         """Find the smallest sector size that works; raise OSError if another slot shares a sector."""
-        for self._sector_bytes in SECTORS_BYTES:
+        for self._sector_bytes in SECTOR_SIZES:
             try:
                 self.read_blocks(self.extent)
             except OSError as error:
                 if error.errno != errno.EINVAL:
                     raise
                 continue
-            text = sharing_text(self.extent, self.shape.neighbours, self._sector_bytes)
+            text = conflict_text(self.extent, self.wire_format.neighbours, self._sector_bytes)
             if text:
                 raise OSError(errno.EADDRINUSE, f"{self.link.device}: the slot at {text}")
             return
         raise self._no_direct_io()
 
     def _no_direct_io(self) -> OSError:
-        what = f"{self.link.device}: no direct I/O: use a block device, or a file on ext4 or xfs"
-        return OSError(errno.EINVAL, what)
+        problem = f"{self.link.device}: no direct I/O: use a block device, or a file on ext4 or xfs"
+        return OSError(errno.EINVAL, problem)
 
     @contextlib.contextmanager
-    def _explained(self, done: str) -> Iterator[None]:
+    def _describe_errors(self, operation: str) -> Iterator[None]:
         """Give an error a sentence that names what was tried and why it failed."""
         try:
             yield
         except OSError as error:
             why = os.strerror(error.errno or errno.EIO)
-            raise OSError(error.errno, f"{self.link.device} cannot be {done}: {why}") from error
+            raise OSError(error.errno, f"{self.link.device} cannot be {operation}: {why}") from error

@@ -43,29 +43,29 @@ class DiskCarrier(DioCarrier):
         """Read by direct I/O if possible; otherwise drop the cached pages, then read."""
         if not self._is_buffered:
             return super().read_blocks(extent)
-        with self._explained("read"):
-            self._forget(extent)
+        with self._describe_errors("read"):
+            self._drop_cache(extent)
             return self.file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
 
     def write_slot(self, content: bytes) -> int:
         """Write by direct I/O if possible; otherwise write, sync, and drop the cached pages."""
         if not self._is_buffered:
             return super().write_slot(content)
-        with self._explained("written"):
-            self._forget(self.extent)
+        with self._describe_errors("written"):
+            self._drop_cache(self.extent)
             written = self.file.write(self.position_bytes, content)
             self.file.sync()
-            self._forget(self.extent)
+            self._drop_cache(self.extent)
         return written
 
     def _open_buffered(self, role: LinkRole) -> None:
         mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
         self._is_buffered = True
         self.note = BUFFERED_NOTE
-        with self._explained("opened"):
+        with self._describe_errors("opened"):
             self.file.open(self.link.device, mode)
 
-    def _forget(self, extent: Extent) -> None:
+    def _drop_cache(self, extent: Extent) -> None:
         """Drop the pages of these blocks from the cache; pages are dropped whole or not at all."""
         pages = whole_sectors(extent, PAGE_BYTES)
-        self.file.forget(pages.start * BLOCK_BYTES, (pages.end - pages.start) * BLOCK_BYTES)
+        self.file.drop_cache(pages.start * BLOCK_BYTES, (pages.end - pages.start) * BLOCK_BYTES)

@@ -10,7 +10,7 @@ import json
 import struct
 import threading
 import zlib
-from typing import Any, Callable, Dict, Iterator, Tuple
+from typing import Any, Callable, Iterator
 
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.links.table_assembly import TableAssembly
@@ -28,9 +28,9 @@ class Documents:
         self.own = (0, b"")  # the version, and the compressed document
         self._on_arrival = on_arrival
         self._lock = threading.Lock()
-        self._assemblies: Dict[str, Tuple[Tuple[int, int], TableAssembly]] = {}
-        self._received: Dict[str, Tuple[int, bytes]] = {}
-        self._positions: Dict[int, Tuple[Tuple[int, int], int, int]] = {}  # document, offset, due sequence
+        self._assemblies: dict[str, tuple[tuple[int, int], TableAssembly]] = {}
+        self._received: dict[str, tuple[int, bytes]] = {}
+        self._positions: dict[int, tuple[tuple[int, int], int, int]] = {}  # document, offset, due sequence
 
     def publish(self, document: Any) -> bool:
         """Replace this node's document; return False, and change nothing, if the new one is too large."""
@@ -39,7 +39,7 @@ class Documents:
         self.own = (self.own[0] + 1, data) if fits and data != self.own[1] else self.own
         return fits
 
-    def received(self) -> Dict[str, Tuple[int, Any]]:
+    def received(self) -> dict[str, tuple[int, Any]]:
         """Return each peer's document, with the incarnation that sent it."""
         return {node: (number, json.loads(plain)) for node, (number, plain) in self._received.copy().items()}
 
@@ -52,7 +52,7 @@ class Documents:
                 self._assemblies[beat.sender] = (number, TableAssembly((b"", b"", total), total))
             newest, assembly = self._assemblies[beat.sender]
             is_new = newest == number and assembly.add(start, piece[HEADER.size :])
-            if is_new and assembly.have_bytes == total:
+            if is_new and assembly.received_bytes == total:
                 self._received[beat.sender] = (beat.incarnation, decompressed(assembly.joined()))
                 self._on_arrival()
 

@@ -22,11 +22,11 @@ import os
 import stat
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Dict, List, Optional, Tuple
+from typing import TYPE_CHECKING, Optional
 
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.ini import Configuration, Entry
-from opensvc_hb.linux.limited import finished
+from opensvc_hb.linux.limited import run_bounded
 from opensvc_hb.values import one_word
 
 if TYPE_CHECKING:
@@ -57,15 +57,15 @@ class Access:
         try:
             context = ssl.create_default_context(cafile=self.ca or None)
         except (OSError, ValueError) as error:
-            raise _unusable(self.ca, "certificates in PEM format", error) from None
+            raise _unusable_error(self.ca, "certificates in PEM format", error) from None
         if self.certificate:
             try:
                 # a key with a password of its own must be refused, not asked for on a terminal
                 context.load_cert_chain(self.certificate, self.key or None, password=lambda: b"")
             except (OSError, ValueError) as error:
-                what = "certificate with its key, in PEM format and without a password"
-                raise _unusable(
-                    " with ".join(filter(None, (self.certificate, self.key))), what, error
+                expected = "certificate with its key, in PEM format and without a password"
+                raise _unusable_error(
+                    " with ".join(filter(None, (self.certificate, self.key))), expected, error
                 ) from None
         return context
 
@@ -75,10 +75,10 @@ class Access:
             try:
                 data = Path(self.password_file).read_bytes()
             except OSError as error:
-                what = f"{self.password_file} cannot be read: {error.strerror}"
-                raise AccessError(error.errno, what) from None
-            return _password_of(data, f"{self.password_file} is empty")
-        return _printed_by(self.password_script)
+                problem = f"{self.password_file} cannot be read: {error.strerror}"
+                raise AccessError(error.errno, problem) from None
+            return _password_in(data, f"{self.password_file} is empty")
+        return _run_password_script(self.password_script)
 
 
 class AccessError(OSError):
@@ -88,88 +88,88 @@ class AccessError(OSError):
 NO_ACCESS = Access()  # for an etcd without authentication
 
 
-def _unusable(path: str, what: str, error: Exception) -> AccessError:
+def _unusable_error(path: str, expected: str, error: Exception) -> AccessError:
     """Return an error that explains why files cannot be used, because OpenSSL's texts do not help."""
     missing = isinstance(error, OSError) and error.errno in (errno.ENOENT, errno.EACCES)
-    why = os.strerror(error.errno or 0) if missing and isinstance(error, OSError) else f"holds no {what}"
+    why = os.strerror(error.errno or 0) if missing and isinstance(error, OSError) else f"holds no {expected}"
     return AccessError(errno.EINVAL, f"{path}: {why}")
 
 
-def _printed_by(script: str) -> str:
+def _run_password_script(script: str) -> str:
     import subprocess
 
     try:
-        ended = finished([script], SCRIPT_LIMIT_S, undecoded="surrogateescape", stderr=subprocess.DEVNULL)
+        done = run_bounded([script], SCRIPT_LIMIT_S, undecoded="surrogateescape", stderr=subprocess.DEVNULL)
     except subprocess.TimeoutExpired:
         raise AccessError(errno.ETIMEDOUT, f"{script} did not end within {SCRIPT_LIMIT_S:g} s") from None
     except OSError as error:
         raise AccessError(error.errno, f"{script} cannot be run: {error.strerror or error}") from None
-    if ended.returncode:
-        raise AccessError(errno.EIO, f"{script} ended with status {ended.returncode}")
-    return _password_of(ended.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
+    if done.returncode:
+        raise AccessError(errno.EIO, f"{script} ended with status {done.returncode}")
+    return _password_in(done.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
 
 
-def _password_of(data: bytes, otherwise: str) -> str:
+def _password_in(data: bytes, empty_text: str) -> str:
     """Return the first line without BOM and line ending; raises AccessError if it is empty."""
     line = data.partition(b"\n")[0].removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
     if not line:
-        raise AccessError(errno.EINVAL, otherwise)
+        raise AccessError(errno.EINVAL, empty_text)
     return line.decode("utf-8", "surrogateescape")
 
 
-def read_access(file: Configuration) -> Tuple[Access, List[ConfigurationError], List[ConfigurationError]]:
+def read_access(file: Configuration) -> tuple[Access, list[ConfigurationError], list[ConfigurationError]]:
     """Return the settings of the section, its errors, and which files cannot be used now."""
     # Unusable files may appear later: a daemon starts without them, and the link is DOWN.
-    errors: List[ConfigurationError] = []
-    unusable: List[ConfigurationError] = []
-    entries: Dict[str, Entry] = {entry.key: entry for entry in file.entries(SECTION)}
+    errors: list[ConfigurationError] = []
+    unusable: list[ConfigurationError] = []
+    entries: dict[str, Entry] = {entry.key: entry for entry in file.entries(SECTION)}
 
-    def error(keyword: str, what: str) -> ConfigurationError:
+    def error(keyword: str, problem: str) -> ConfigurationError:
         line = entries[keyword].line if keyword in entries else file.section_lines.get(SECTION, 0)
-        return ConfigurationError(str(file.path), line, f"{SECTION}.{keyword}", what)
+        return ConfigurationError(str(file.path), line, f"{SECTION}.{keyword}", problem)
 
-    said: Dict[str, str] = {}
+    values: dict[str, str] = {}
     for keyword, entry in entries.items():
         try:
-            said[keyword] = one_word(entry.value)
+            values[keyword] = one_word(entry.value)
         except ValueError as reason:
             errors.append(error(keyword, str(reason)))
     if errors:
         return NO_ACCESS, errors, []
-    for keyword, value in said.items():
+    for keyword, value in values.items():
         if keyword == "password":
             errors.append(error(keyword, "belongs into a file of its own: name that by password_file"))
         elif keyword not in _KEYWORDS:
             errors.append(error(keyword, f"unknown keyword (have {', '.join(_KEYWORDS)})"))
         elif keyword != "user" and value and not value.startswith("/"):
-            said_there = "what stands there" if keyword.startswith("password") else f"'{value}'"
-            errors.append(error(keyword, f"{said_there} is no absolute path"))
-    if said.get("key") and not said.get("certificate"):
+            shown = "what stands there" if keyword.startswith("password") else f"'{value}'"
+            errors.append(error(keyword, f"{shown} is no absolute path"))
+    if values.get("key") and not values.get("certificate"):
         errors.append(error("key", "is of no use without certificate"))
-    passwords = [word for word in ("password_file", "password_script") if said.get(word)]
-    if said.get("user") and len(passwords) != 1:
+    passwords = [name for name in ("password_file", "password_script") if values.get(name)]
+    if values.get("user") and len(passwords) != 1:
         errors.append(error("user", "one of password_file and password_script is needed"))
-    if passwords and not said.get("user"):
+    if passwords and not values.get("user"):
         errors.append(error(passwords[0], "is of no use without user"))
     if errors:
         return NO_ACCESS, errors, []
-    access = Access(**said)
+    access = Access(**values)
     for keyword in ("ca", "certificate", "key", *passwords):
-        why = _trouble(said.get(keyword, ""), keyword)
+        why = _file_problem(values.get(keyword, ""), keyword)
         if why:
             unusable.append(error(keyword, why))
     if not unusable and (access.ca or access.certificate) and os.geteuid() == 0:
         try:
             access.context()
-        except OSError as trouble:
+        except OSError as failure:
             keyword = (
-                "ca" if access.ca and str(trouble.strerror).startswith(f"{access.ca}:") else "certificate"
+                "ca" if access.ca and str(failure.strerror).startswith(f"{access.ca}:") else "certificate"
             )
-            unusable.append(error(keyword, str(trouble.strerror)))
+            unusable.append(error(keyword, str(failure.strerror)))
     return access, [], unusable
 
 
-def _trouble(path: str, keyword: str) -> Optional[str]:
+def _file_problem(path: str, keyword: str) -> Optional[str]:
     """Return why a file cannot be used, None if it can."""
     if not path:
         return None

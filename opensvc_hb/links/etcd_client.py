@@ -23,11 +23,11 @@ import os
 import socket
 import ssl
 import time
-from typing import Any, Callable, Dict, List, Mapping, Optional, Sequence
+from typing import Any, Callable, Mapping, Optional, Sequence
 from urllib.parse import urlsplit
 
 from opensvc_hb.links.etcd_access import Access, AccessError
-from opensvc_hb.links.etcd_memory import Memory
+from opensvc_hb.links.etcd_memory import EtcdIdentity
 from opensvc_hb.linux.limited import LimitedStream, TooLongError
 
 ROUND_PAUSE_S = 0.2  # the pause after all URLs have failed
@@ -35,9 +35,9 @@ ANSWER_BYTES_MAX = 4 << 20  # twice etcd's usual limit for one request
 _UNAVAILABLE = (4, 14)
 # `_UNAVAILABLE`: gRPC codes after which another member, or a retry, may succeed. These texts mean the same,
 # but have other codes from etcd 3.6 on: the member is being added, or has just started.
-_NOT_THIS_ONE = ("not supported for learner", "not capable")
-_AUTH_TOKEN = ("invalid auth token", "auth store is old", "user name is empty")
-_IN_WORDS = (
+_TRY_ANOTHER_TEXTS = ("not supported for learner", "not capable")
+_BAD_TOKEN_TEXTS = ("invalid auth token", "auth store is old", "user name is empty")
+_EXPLANATIONS = (
     ("space exceeded", "its database is full, and takes no more writes: see docs/vote.md"),
     ("no leader", "it has no leader: too few of its members reach each other"),
     ("leader changed", "it has no leader: too few of its members reach each other"),
@@ -48,23 +48,23 @@ _IN_WORDS = (
 )
 
 
-_HUNG_UP = {
+_HANG_UP_TEXTS = {
     "http": "hung up; if it speaks TLS, write https:// in the monitor file",
     "https": "hung up; it may want a certificate that it knows: see [etcd] in hb.conf",
 }
-LATE = "does not answer in time"
+TIMEOUT_TEXT = "does not answer in time"
 
 
 class RefusedError(OSError):
     """Etcd has refused the request, and any other member would refuse it as well."""
 
     # `server_message`: etcd's own error text.
-    def __init__(self, words: str, said: str = "") -> None:
-        super().__init__(errno.EACCES, words)
-        self.said = said
+    def __init__(self, explanation: str, server_message: str = "") -> None:
+        super().__init__(errno.EACCES, explanation)
+        self.server_message = server_message
 
 
-class StrayError(RefusedError):
+class ClusterError(RefusedError):
     """This URL leads to a different etcd cluster than the other URLs."""
 
 
@@ -75,36 +75,36 @@ class EtcdClient:
         self,
         urls: Sequence[str],  # the members, in no order of preference
         access: Access,  # certificates and credentials
-        within_s: float,  # time limit of a request with all retries; name resolution may exceed it
+        timeout_s: float,  # time limit of a request with all retries; name resolution may exceed it
         # cached addresses by host name; a name is resolved again if its addresses fail
-        addresses: Optional[Dict[str, List[str]]] = None,
-        named: Sequence[str] = (),  # URLs that must be members of the same etcd; () for `urls`
-        memory: Optional[Memory] = None,  # what is known about the etcd that answered before
+        addresses: Optional[dict[str, list[str]]] = None,
+        member_urls: Sequence[str] = (),  # URLs that must be members of the same etcd; () for `urls`
+        identity: Optional[EtcdIdentity] = None,  # what is known about the etcd that answered before
         distrust_s: float = math.inf,  # how long a replaced etcd is refused
         clock: Callable[[], float] = time.monotonic,  # monotonic seconds
     ) -> None:
         self._urls = tuple(urls)
-        self._named = tuple(named) or self._urls
+        self._members = tuple(member_urls) or self._urls
         self._access = access
-        self._within_s = within_s
+        self._within_s = timeout_s
         self._clock = clock
-        self._at = 0
+        self._url_index = 0
         self._connection: Optional[http.client.HTTPConnection] = None
         self._context: Optional[ssl.SSLContext] = None
         self._addresses = {} if addresses is None else addresses
         self._token: Optional[str] = None  # None: not requested yet; "": etcd needs no login
-        self._memory = memory or Memory()
+        self._identity = identity or EtcdIdentity()
         self._distrust_s = distrust_s
 
     @property
     def url(self) -> str:
-        return self._urls[self._at]
+        return self._urls[self._url_index]
 
     @property
-    def certificate_ends(self) -> str:
+    def certificate_expiry(self) -> str:
         """Return when the server's certificate expires, in ssl's format; "" without TLS."""
-        reached = self._connection.sock if self._connection is not None else None
-        certificate: Optional[Mapping[str, Any]] = getattr(reached, "getpeercert", dict)()
+        sock = self._connection.sock if self._connection is not None else None
+        certificate: Optional[Mapping[str, Any]] = getattr(sock, "getpeercert", dict)()
         return str((certificate or {}).get("notAfter", ""))
 
     def close(self) -> None:
@@ -113,140 +113,140 @@ class EtcdClient:
             self._connection.close()
             self._connection = None
 
-    def ask(self, path: str, question: Mapping[str, Any]) -> Dict[str, Any]:
+    def request(self, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
         """Send a request, trying each URL in turn; raises OSError with a one-line message."""
         deadline = self._clock() + self._within_s
         attempt_s = self._within_s / max(2, len(self._urls))
-        is_alone = len(self._urls) == 1
-        troubles: Dict[str, str] = {}
+        has_one_url = len(self._urls) == 1
+        errors: dict[str, str] = {}
         failed = 0
-        strays: Dict[str, StrayError] = {}
+        foreign: dict[str, ClusterError] = {}
         while True:
-            is_kept = self._connection is not None
+            is_reused = self._connection is not None
             # A new connection may have to log in, which takes long on a busy etcd: a retry would start all
             # over.
-            limit = deadline if is_alone and not is_kept else min(deadline, self._clock() + attempt_s)
+            limit = deadline if has_one_url and not is_reused else min(deadline, self._clock() + attempt_s)
             try:
-                return self._ask_here(path, question, limit)
-            except StrayError as error:
-                words, strays[self.url] = str(error.strerror), error
-                troubles[self.url] = words.partition(": ")[2]
-                if len(strays) == len(self._urls):
+                return self._request_current(path, body, limit)
+            except ClusterError as error:
+                explanation, foreign[self.url] = str(error.strerror), error
+                errors[self.url] = explanation.partition(": ")[2]
+                if len(foreign) == len(self._urls):
                     self.close()
                     raise
             except (RefusedError, AccessError):
                 self.close()
                 raise
             except (OSError, http.client.HTTPException, ValueError, TypeError, RecursionError) as error:
-                words = _in_words(error, urlsplit(self.url).scheme)
-                if words != LATE or self.url not in troubles:
-                    troubles[self.url] = words
+                explanation = _explain_error(error, urlsplit(self.url).scheme)
+                if explanation != TIMEOUT_TEXT or self.url not in errors:
+                    errors[self.url] = explanation
             self.close()
-            if is_kept and words != LATE:
+            if is_reused and explanation != TIMEOUT_TEXT:
                 continue  # the connection was closed since the last answer, as by a restart
-            self._at = (self._at + 1) % len(self._urls)
+            self._url_index = (self._url_index + 1) % len(self._urls)
             failed += 1
             if failed % len(self._urls) == 0:
                 self._addresses.clear()
                 time.sleep(max(0.0, min(ROUND_PAUSE_S, deadline - self._clock())))
             if self._clock() >= deadline:
-                raise OSError(errno.EIO, "; ".join(f"{url}: {troubles[url]}" for url in sorted(troubles)))
+                raise OSError(errno.EIO, "; ".join(f"{url}: {errors[url]}" for url in sorted(errors)))
 
-    def _ask_here(self, path: str, question: Mapping[str, Any], deadline: float) -> Dict[str, Any]:
+    def _request_current(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
         """Send a request to the current URL, with a token if there is a user; renew an expired token."""
         if self._connection is None or self._connection.sock is None:
             self._connect(deadline)
-            if len(self._named) > 1:
+            if len(self._members) > 1:
                 self._count_members(deadline)
-        answer = self._ask_as_user(path, question, deadline)
-        self._compare(answer["header"])
-        return answer
+        reply = self._request_as_user(path, body, deadline)
+        self._check_identity(reply["header"])
+        return reply
 
-    def _ask_as_user(self, path: str, question: Mapping[str, Any], deadline: float) -> Dict[str, Any]:
+    def _request_as_user(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
         if self._access.user and self._token is None:
             self._token = self._new_token(deadline)
         try:
-            return self._post(path, question, deadline)
+            return self._post(path, body, deadline)
         except RefusedError as error:
-            if not self._access.user or not any(text in error.said for text in _AUTH_TOKEN):
+            if not self._access.user or not any(text in error.server_message for text in _BAD_TOKEN_TEXTS):
                 raise
         self._token = self._new_token(deadline)
-        return self._post(path, question, deadline)
+        return self._post(path, body, deadline)
 
     def _connect(self, deadline: float) -> None:
         parts = urlsplit(self.url)
         host, port = parts.hostname or "", parts.port or 0
-        reached = self._reach(host, port, deadline)
+        sock = self._open_socket(host, port, deadline)
         if parts.scheme == "https":
             if self._context is None:
                 self._context = self._access.context()
             try:
-                reached.settimeout(self._left_s(deadline))
-                reached = self._context.wrap_socket(reached, server_hostname=host)
+                sock.settimeout(self._remaining_s(deadline))
+                sock = self._context.wrap_socket(sock, server_hostname=host)
             except BaseException:
-                reached.close()
+                sock.close()
                 raise
         self._connection = http.client.HTTPConnection(host, port)
-        self._connection.sock = reached
+        self._connection.sock = sock
 
     def _count_members(self, deadline: float) -> None:
         """Raise StrayError unless this etcd has a member for each URL, or most URLs lead to it."""
         try:
-            answer = self._ask_as_user("cluster/member/list", {}, deadline)
+            reply = self._request_as_user("cluster/member/list", {}, deadline)
         except RefusedError as error:
-            if "permission denied" in error.said:
+            if "permission denied" in error.server_message:
                 return  # releases 3.4.42, 3.5.28 and 3.6.9 list members only for root
             raise
-        count = len(answer.get("members", ()))
-        if count < len(self._named) and not self._leads_most(answer["header"]["cluster_id"], deadline):
+        count = len(reply.get("members", ()))
+        if count < len(self._members) and not self._has_url_majority(reply["header"]["cluster_id"], deadline):
             size = f"{count} member{'s' if count > 1 else ''}"
-            what = f"an etcd of {size}, while {len(self._named)} URLs are named"
-            raise StrayError(f"{self.url}: {what}: all must be members of one, or both nodes may win")
+            text = f"an etcd of {size}, while {len(self._members)} URLs are named"
+            raise ClusterError(f"{self.url}: {text}: all must be members of one, or both nodes may win")
 
-    def _leads_most(self, cluster: str, deadline: float) -> bool:
+    def _has_url_majority(self, cluster: str, deadline: float) -> bool:
         """Tell whether more than half of the URLs lead to this etcd."""
-        others = [url for url in self._named if url != self.url]
-        agree = 1
-        for place, url in enumerate(others):
-            if 2 * agree > len(self._named):
+        others = [url for url in self._members if url != self.url]
+        agreeing = 1
+        for index, url in enumerate(others):
+            if 2 * agreeing > len(self._members):
                 break
             # share the time: a URL may hang, and the real request is still to come
-            limit_s = self._left_s(deadline) / (len(others) - place + 1)
+            limit_s = self._remaining_s(deadline) / (len(others) - index + 1)
             other = EtcdClient([url], self._access, limit_s, clock=self._clock)
             with contextlib.suppress(OSError), contextlib.closing(other):
-                agree += other.ask("cluster/member/list", {})["header"]["cluster_id"] == cluster
-        return 2 * agree > len(self._named)
+                agreeing += other.request("cluster/member/list", {})["header"]["cluster_id"] == cluster
+        return 2 * agreeing > len(self._members)
 
-    def _reach(self, host: str, port: int, deadline: float) -> socket.socket:
+    def _open_socket(self, host: str, port: int, deadline: float) -> socket.socket:
         """Connect to a host, trying each of its addresses; the name is resolved unless it is cached."""
         if host not in self._addresses:
             found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             self._addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in found))
         addresses = self._addresses[host]
-        for place, address in enumerate(addresses, start=1):
-            limit_s = self._left_s(deadline) / (len(addresses) - place + 1)
+        for index, address in enumerate(addresses, start=1):
+            limit_s = self._remaining_s(deadline) / (len(addresses) - index + 1)
             try:
-                reached = socket.create_connection((address, port), limit_s)
+                sock = socket.create_connection((address, port), limit_s)
             except OSError:
-                if place == len(addresses):
+                if index == len(addresses):
                     raise
                 continue
-            reached.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return reached
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            return sock
         raise OSError(errno.EADDRNOTAVAIL, "has no address")
 
     def _new_token(self, deadline: float) -> str:
         """Return a token for our user; "" if etcd requires no authentication."""
         self._token = None
-        who = {"name": self._access.user, "password": self._access.password()}
+        credentials = {"name": self._access.user, "password": self._access.password()}
         try:
-            return str(self._post("auth/authenticate", who, deadline).get("token", ""))
+            return str(self._post("auth/authenticate", credentials, deadline).get("token", ""))
         except RefusedError as error:
-            if "authentication is not enabled" in error.said:
+            if "authentication is not enabled" in error.server_message:
                 return ""
             raise
 
-    def _post(self, path: str, question: Mapping[str, Any], deadline: float) -> Dict[str, Any]:
+    def _post(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
         connection = self._connection
         assert connection is not None, "connected before anything is asked"
         headers = {"Content-Type": "application/json"}
@@ -254,65 +254,65 @@ class EtcdClient:
             headers["Authorization"] = self._token
         if connection.sock is None:
             raise http.client.NotConnected  # the previous response closed the connection
-        connection.sock.settimeout(self._left_s(deadline))
-        kind = functools.partial(_Response, lambda: self._left_s(deadline))
-        connection.response_class = kind  # type: ignore[assignment]  # it is called as the class is
-        connection.request("POST", f"/v3/{path}", json.dumps(question), headers)
+        connection.sock.settimeout(self._remaining_s(deadline))
+        factory = functools.partial(_Response, lambda: self._remaining_s(deadline))
+        connection.response_class = factory  # type: ignore[assignment]  # it is called as the class is
+        connection.request("POST", f"/v3/{path}", json.dumps(body), headers)
         with connection.getresponse() as response:
             if (response.length or 0) > ANSWER_BYTES_MAX:
                 raise TooLongError(ANSWER_BYTES_MAX)
             content = response.read()
         if response.status == http.client.OK:
-            answer = json.loads(content)
-            if isinstance(answer, dict) and isinstance(answer.get("header"), dict):
-                return answer
+            reply = json.loads(content)
+            if isinstance(reply, dict) and isinstance(reply.get("header"), dict):
+                return reply
             raise ValueError("no answer of an etcd")
         raise self._refusal(response.status, content)
 
     def _refusal(self, status: int, content: bytes) -> OSError:
         """Return the exception for an HTTP status other than 200."""
         try:
-            said = json.loads(content)
-            text = str(said["message"] if "message" in said else said["error"])  # older ones have both
-            code = int(said.get("code", 0))
+            body = json.loads(content)
+            text = str(body["message"] if "message" in body else body["error"])  # older ones have both
+            code = int(body.get("code", 0))
         except (ValueError, KeyError, TypeError):
             return OSError(
                 errno.EPROTO, f"no etcd of version 3.4 or newer answers there (HTTP status {status})"
             )
-        words = next((words for part, words in _IN_WORDS if part in text), text)
-        if code in _UNAVAILABLE or any(part in text for part in _NOT_THIS_ONE):
-            return OSError(errno.EAGAIN, words)
-        return RefusedError(f"{self.url}: {words}", text)
+        explanation = next((explanation for part, explanation in _EXPLANATIONS if part in text), text)
+        if code in _UNAVAILABLE or any(part in text for part in _TRY_ANOTHER_TEXTS):
+            return OSError(errno.EAGAIN, explanation)
+        return RefusedError(f"{self.url}: {explanation}", text)
 
-    def _compare(self, header: Mapping[str, Any]) -> None:
+    def _check_identity(self, header: Mapping[str, Any]) -> None:
         """Raise RefusedError if the etcd cluster was recently replaced, or its revision went back."""
-        if self._memory.saw(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
+        if self._identity.note_header(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
             self._addresses.clear()  # the host name may resolve differently by now
-        self.must_be_known()
+        self.require_trusted()
 
-    def must_be_known(self) -> None:
+    def require_trusted(self) -> None:
         """Raise RefusedError if a different etcd has recently replaced the known one."""
-        objection = self._memory.objection(self._distrust_s)
-        if objection:
-            raise RefusedError(f"{self.url}: {objection}: it counts after a timeout")
+        reason = self._identity.distrust_reason(self._distrust_s)
+        if reason:
+            raise RefusedError(f"{self.url}: {reason}: it counts after a timeout")
 
-    def _left_s(self, deadline: float) -> float:
+    def _remaining_s(self, deadline: float) -> float:
         left_s = deadline - self._clock()
         if left_s <= 0:
-            raise TimeoutError(errno.ETIMEDOUT, LATE)
+            raise TimeoutError(errno.ETIMEDOUT, TIMEOUT_TEXT)
         return left_s
 
 
 class _Response(http.client.HTTPResponse):
     """An HTTP response with a size limit, and one deadline for the whole response, not for each read."""
 
-    def __init__(self, left_s: Callable[[], float], end: socket.socket, method: Optional[str]) -> None:
-        super().__init__(end, method=method)
+    def __init__(self, left_s: Callable[[], float], sock: socket.socket, method: Optional[str]) -> None:
+        super().__init__(sock, method=method)
         self.fp.close()
-        self.fp = io.BufferedReader(LimitedStream(end, left_s, ANSWER_BYTES_MAX))
+        self.fp = io.BufferedReader(LimitedStream(sock, left_s, ANSWER_BYTES_MAX))
 
 
-def _in_words(error: Exception, scheme: str) -> str:
+def _explain_error(error: Exception, scheme: str) -> str:
     """Return a readable reason why no etcd answered."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is refused: {error.verify_message}"
@@ -321,16 +321,16 @@ def _in_words(error: Exception, scheme: str) -> str:
             return "does not speak TLS: write http:// in the monitor file, or have it speak TLS"
         # no reason: a write has found the connection closed, as with a broken pipe
         if not error.reason or "CERTIFICATE" in error.reason or "UNKNOWN_CA" in error.reason:
-            return _HUNG_UP["https"]
+            return _HANG_UP_TEXTS["https"]
         if "EOF" in error.reason:
             return "hung up as TLS began; if it speaks none, write http:// in the monitor file"
         return f"no TLS with it: {error.reason.replace('_', ' ').lower()}"
     if isinstance(error, (TimeoutError, socket.timeout)):  # one and the same from Python 3.10 on
-        return LATE
+        return TIMEOUT_TEXT
     if isinstance(error, socket.gaierror):
         return "nobody knows an address of that name"
     if isinstance(error, (BrokenPipeError, ConnectionResetError)):  # whichever is noticed first
-        return _HUNG_UP[scheme]
+        return _HANG_UP_TEXTS[scheme]
     if isinstance(error, OSError):
         return error.strerror or (os.strerror(error.errno) if error.errno else str(error))
     if isinstance(error, http.client.HTTPException):

@@ -12,52 +12,52 @@ Runs in: the threads of the links, under a lock that is held for a moment.
 from __future__ import annotations
 
 import threading
-from typing import Dict, List, Sequence, Tuple
+from typing import Sequence
 
-from opensvc_hb.core.messages import Beat, Hearing
-from opensvc_hb.links.beat_bytes import hearing_bytes
+from opensvc_hb.core.messages import Ack, Beat
+from opensvc_hb.links.beat_bytes import ack_size
 
-WAITS_MAX = 2  # a peer that was left out of more beats than this is as urgent as one with news
+SKIPS_MAX = 2  # a peer that was left out of more beats than this is as urgent as one with news
 
-_News = Tuple[object, ...]
+_AckContent = tuple[object, ...]
 
 
-class HearingTurns:
+class AckRotation:
     """Chooses the peers to list, in rotation, for all links of a node with the same datagram size."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._beat = (0, 0)
-        self._count = 0
-        self._named: Tuple[str, ...] = ()
-        self._last: Dict[str, Tuple[int, _News]] = {}
+        self._beat_id = (0, 0)
+        self._beat_count = 0
+        self._chosen: tuple[str, ...] = ()
+        self._last_sent: dict[str, tuple[int, _AckContent]] = {}
 
-    def named(self, beat: Beat, room_bytes: int) -> Tuple[Hearing, ...]:
-        """Return the `Hearing` records that fit into this heartbeat, in their original order."""
+    def select(self, beat: Beat, room_bytes: int) -> tuple[Ack, ...]:
+        """Return the `Ack` records that fit into this heartbeat, in their original order."""
         position = (beat.incarnation, beat.sequence)
         with self._lock:
-            if position != self._beat:
-                self._beat = position
-                self._count += 1
-                self._named = tuple(self._choose(beat.hearings, room_bytes))
-            return tuple(hearing for hearing in beat.hearings if hearing.node in self._named)
+            if position != self._beat_id:
+                self._beat_id = position
+                self._beat_count += 1
+                self._chosen = tuple(self._choose(beat.acks, room_bytes))
+            return tuple(ack for ack in beat.acks if ack.node in self._chosen)
 
-    def _choose(self, hearings: Sequence[Hearing], room_bytes: int) -> List[str]:
-        chosen: List[str] = []
-        for hearing in sorted(hearings, key=self._rank):
-            room_bytes -= hearing_bytes(hearing)
+    def _choose(self, acks: Sequence[Ack], room_bytes: int) -> list[str]:
+        chosen: list[str] = []
+        for ack in sorted(acks, key=self._rank):
+            room_bytes -= ack_size(ack)
             if room_bytes < 0:
                 break
-            chosen.append(hearing.node)
-            self._last[hearing.node] = (self._count, _news(hearing))
+            chosen.append(ack.node)
+            self._last_sent[ack.node] = (self._beat_count, _ack_content(ack))
         return chosen
 
-    def _rank(self, hearing: Hearing) -> Tuple[bool, int]:
-        at, news = self._last.get(hearing.node, (0, ()))
-        is_urgent = news != _news(hearing) or self._count - at > WAITS_MAX
-        return not is_urgent, at
+    def _rank(self, ack: Ack) -> tuple[bool, int]:
+        sent_in, content = self._last_sent.get(ack.node, (0, ()))
+        is_urgent = content != _ack_content(ack) or self._beat_count - sent_in > SKIPS_MAX
+        return not is_urgent, sent_in
 
 
-def _news(hearing: Hearing) -> _News:
-    tags = tuple(link.tag for link in hearing.links)
-    return hearing.incarnation, hearing.table_digest, hearing.taken, hearing.unseen, tags
+def _ack_content(ack: Ack) -> _AckContent:
+    tags = tuple(link.tag for link in ack.links)
+    return ack.incarnation, ack.table_digest, ack.lease_acquired, ack.slot_unreadable, tags

@@ -26,17 +26,17 @@ import secrets
 import stat
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Dict, List, Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.files import WriteError, replace_file
-from opensvc_hb.text_file import MAX_BYTES, cannot_be, columns_of, decode, within_limit
+from opensvc_hb.text_file import MAX_BYTES, character_error, check_size, decode, split_columns
 
 CLUSTER_ID_BYTES = 16
 SECRET_BYTES = 32
 KEY_ID_MAX = 65535
 KEYS_MAX = 2
-MARK_BYTES = 4
+FINGERPRINT_BYTES = 4
 FORMAT_VERSION = 1
 
 _HEX = re.compile(r"([0-9a-fA-F]{2})+")
@@ -72,9 +72,9 @@ class ClusterKey:
     secret: bytes = field(repr=False)
 
     @property
-    def mark(self) -> bytes:
+    def fingerprint(self) -> bytes:
         """A fingerprint that identifies this key without revealing it."""
-        return hashlib.blake2b(self.secret, digest_size=MARK_BYTES, person=b"hb key mark").digest()
+        return hashlib.blake2b(self.secret, digest_size=FINGERPRINT_BYTES, person=b"hb key mark").digest()
 
 
 @dataclass(frozen=True)
@@ -82,21 +82,21 @@ class Keyring:
     """The content of a key file."""
 
     cluster_id: bytes  # `CLUSTER_ID_BYTES` random bytes
-    keys: Tuple[ClusterKey, ...]  # one or two; the first seals
+    keys: tuple[ClusterKey, ...]  # one or two; the first seals
 
     @property
-    def sealing(self) -> ClusterKey:
+    def sealing_key(self) -> ClusterKey:
         return self.keys[0]
 
     @property
-    def key_ids(self) -> Tuple[int, ...]:
+    def key_ids(self) -> tuple[int, ...]:
         """The ids of the keys; the key that encrypts comes first."""
         return tuple(key.id for key in self.keys)
 
     @property
-    def marks(self) -> Dict[int, bytes]:
+    def fingerprints(self) -> dict[int, bytes]:
         """The fingerprints of the keys by id; the key that encrypts comes first."""
-        return {key.id: key.mark for key in self.keys}
+        return {key.id: key.fingerprint for key in self.keys}
 
     @property
     def cluster_tag(self) -> bytes:
@@ -115,12 +115,12 @@ class Keyring:
         return next((key for key in self.keys if key.id == key_id), None)
 
 
-def opened_by(said: bytes, marks: Mapping[int, bytes]) -> Optional[Tuple[int, ...]]:
+def accepted_key_ids(reported: bytes, fingerprints: Mapping[int, bytes]) -> Optional[tuple[int, ...]]:
     """Return the ids of our keys that a peer accepts, in the peer's order; None if it reports none."""
     # `reported`: the peer's `Beat.key_fingerprints`. `fingerprints`: ours, by id.
-    ids = {mark: key_id for key_id, mark in marks.items()}
-    places = (said[at : at + MARK_BYTES] for at in range(0, len(said), MARK_BYTES))
-    return tuple(ids[mark] for mark in places if mark in ids) if said else None
+    ids = {fingerprint: key_id for key_id, fingerprint in fingerprints.items()}
+    chunks = (reported[at : at + FINGERPRINT_BYTES] for at in range(0, len(reported), FINGERPRINT_BYTES))
+    return tuple(ids[fingerprint] for fingerprint in chunks if fingerprint in ids) if reported else None
 
 
 def generate() -> Keyring:
@@ -150,20 +150,20 @@ def parse(text: str, path: str) -> Keyring:
     # Raises ConfigurationError for the first invalid or missing line; the message never contains a secret.
     version: Optional[int] = None
     cluster_id: Optional[bytes] = None
-    keys: List[ClusterKey] = []
-    for number, columns in columns_of(text):
-        word = columns[0]
-        reason = cannot_be(" ".join(columns))
+    keys: list[ClusterKey] = []
+    for number, columns in split_columns(text):
+        keyword = columns[0]
+        reason = character_error(" ".join(columns))
         if reason:
             raise ConfigurationError(path, number, "", reason)
-        if word == "version" and len(columns) == 2 and version is None:
+        if keyword == "version" and len(columns) == 2 and version is None:
             if columns[1] != str(FORMAT_VERSION):
                 raise ConfigurationError(path, number, "version", f"only {FORMAT_VERSION} is known here")
             version = FORMAT_VERSION
-        elif word == "cluster" and len(columns) == 2 and cluster_id is None:
-            cluster_id = _bytes_of(columns[1], CLUSTER_ID_BYTES, path, number, "cluster")
-        elif word == "key" and len(columns) == 3:
-            keys.append(_key_of(columns[1], columns[2], keys, path, number))
+        elif keyword == "cluster" and len(columns) == 2 and cluster_id is None:
+            cluster_id = _parse_hex(columns[1], CLUSTER_ID_BYTES, path, number, "cluster")
+        elif keyword == "key" and len(columns) == 3:
+            keys.append(_parse_key(columns[1], columns[2], keys, path, number))
         else:
             raise ConfigurationError(
                 path,
@@ -188,7 +188,7 @@ def read(path: Path) -> Keyring:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             # Check the open file, not the path, so that nobody can swap it in between.
-            _refuse_strangers(path, os.fstat(descriptor))
+            _check_permissions(path, os.fstat(descriptor))
             content = os.read(descriptor, MAX_BYTES + 1)
         finally:
             os.close(descriptor)
@@ -198,21 +198,21 @@ def read(path: Path) -> Keyring:
         ) from None
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    return parse(decode(within_limit(content, str(path)), str(path)).text, str(path))
+    return parse(decode(check_size(content, str(path)), str(path)).text, str(path))
 
 
-def _refuse_strangers(path: Path, facts: os.stat_result) -> None:
+def _check_permissions(path: Path, info: os.stat_result) -> None:
     """Raise ConfigurationError unless this is a regular file that we own and nobody else can access."""
-    if not stat.S_ISREG(facts.st_mode):
+    if not stat.S_ISREG(info.st_mode):
         raise ConfigurationError(str(path), 0, "", "is not a regular file")
-    mode = stat.S_IMODE(facts.st_mode)
+    mode = stat.S_IMODE(info.st_mode)
     if mode & 0o077:
-        what = f"{mode:04o} lets others read the key: run `chmod 600 {path}`"
-        raise ConfigurationError(str(path), 0, "mode", what)
-    ours = os.geteuid()
-    if facts.st_uid != ours:
-        what = f"uid {facts.st_uid} is not ours ({ours}): run `chown {ours} {path}` and `chmod 600 {path}`"
-        raise ConfigurationError(str(path), 0, "owner", what)
+        text = f"{mode:04o} lets others read the key: run `chmod 600 {path}`"
+        raise ConfigurationError(str(path), 0, "mode", text)
+    uid = os.geteuid()
+    if info.st_uid != uid:
+        text = f"uid {info.st_uid} is not ours ({uid}): run `chown {uid} {path}` and `chmod 600 {path}`"
+        raise ConfigurationError(str(path), 0, "owner", text)
 
 
 def write(path: Path, keyring: Keyring, *, replace: bool = False) -> None:
@@ -228,16 +228,16 @@ def write(path: Path, keyring: Keyring, *, replace: bool = False) -> None:
     replace_file(path, render(keyring).encode("ascii"), 0o600)
 
 
-def _bytes_of(hex_text: str, size: int, path: str, number: int, where: str) -> bytes:
+def _parse_hex(hex_text: str, size: int, path: str, number: int, field_name: str) -> bytes:
     if not _HEX.fullmatch(hex_text) or len(hex_text) != 2 * size:
-        raise ConfigurationError(path, number, where, f"{2 * size} hexadecimal digits are needed")
+        raise ConfigurationError(path, number, field_name, f"{2 * size} hexadecimal digits are needed")
     return bytes.fromhex(hex_text)
 
 
-def _key_of(id_text: str, hex_text: str, before: List[ClusterKey], path: str, number: int) -> ClusterKey:
+def _parse_key(id_text: str, hex_text: str, earlier: list[ClusterKey], path: str, number: int) -> ClusterKey:
     key_id = int(id_text) if _KEY_ID.fullmatch(id_text) else 0
     if not 1 <= key_id <= KEY_ID_MAX:
         raise ConfigurationError(path, number, "key", f"id {id_text!r}: 1 to {KEY_ID_MAX} is allowed")
-    if any(key.id == key_id for key in before):
+    if any(key.id == key_id for key in earlier):
         raise ConfigurationError(path, number, "key", f"id {key_id} is there twice")
-    return ClusterKey(key_id, _bytes_of(hex_text, SECRET_BYTES, path, number, "key"))
+    return ClusterKey(key_id, _parse_hex(hex_text, SECRET_BYTES, path, number, "key"))

@@ -24,7 +24,7 @@ import hmac
 import math
 import struct
 from dataclasses import dataclass
-from typing import Dict, Union
+from typing import Union
 
 from opensvc_hb.core.messages import LeaseBlock
 from opensvc_hb.links.beat_bytes import NODE_NAME_MAX_BYTES
@@ -34,8 +34,8 @@ from opensvc_hb.links.slot import BLOCK_BYTES
 LEASE_MAGIC = b"OSHBLEAS"
 LEASE_VERSION = 1
 
-_FIXED = struct.Struct("!8sBBH8sIQQQdBB")
-_OF_BEAT = 1
+_FIXED_PART = struct.Struct("!8sBBH8sIQQQdBB")
+_FLAG_FROM_BEAT = 1
 _SEAL_BYTES = 16
 _SEAL_AT = BLOCK_BYTES - _SEAL_BYTES
 _DIGEST_BYTES = 32
@@ -51,7 +51,7 @@ class NoLease:
 
 
 @dataclass(frozen=True)
-class ClearLease:
+class UnverifiedLease:
     """The content of a lease block, not verified."""
 
     key_id: int
@@ -68,56 +68,56 @@ class LeaseSeal:
         self._keyring = keyring
         self._node = node
         self._link_tag = link_tag
-        self._keys: Dict[int, bytes] = {}
+        self._keys: dict[int, bytes] = {}
 
     def encode(self, block: LeaseBlock, datagram: bytes) -> bytes:
         """Return the lease block (`BLOCK_BYTES` long) to be written together with this datagram."""
-        names = (block.node.encode(), block.claims.encode())
+        names = (block.node.encode(), block.claimed_node.encode())
         assert block.node == self._node, "a node writes its own slot only"
         assert all(len(name) <= NODE_NAME_MAX_BYTES for name in names), "names of nodes are short"
-        key = self._keyring.sealing
-        fixed = _FIXED.pack(
+        key = self._keyring.sealing_key
+        fixed = _FIXED_PART.pack(
             LEASE_MAGIC,
             LEASE_VERSION,
-            _OF_BEAT if block.is_of_beat else 0,
+            _FLAG_FROM_BEAT if block.counts_from_beat else 0,
             key.id,
             self._keyring.cluster_tag,
             self._link_tag,
             block.incarnation,
             block.sequence,
-            block.writes,
+            block.write_count,
             block.longest_timeout_s,
             *map(len, names),
         )
-        said = (fixed + b"".join(names)).ljust(_SEAL_AT, b"\0")
-        return said + self._seal(key, said, datagram)
+        body = (fixed + b"".join(names)).ljust(_SEAL_AT, b"\0")
+        return body + self._seal(key, body, datagram)
 
     def decode(self, data: bytes, datagram: bytes) -> Union[LeaseBlock, NoLease]:
         """Verify and decode a lease block that was read with this datagram. Accepts any bytes."""
-        clear = read_clear_lease(data)
-        if isinstance(clear, NoLease):
-            return clear
-        if clear.cluster_tag != self._keyring.cluster_tag:
-            return NoLease(f"its lease is of the cluster with tag {clear.cluster_tag.hex()}")
-        if clear.block.node != self._node:
+        parsed = parse_unverified(data)
+        if isinstance(parsed, NoLease):
+            return parsed
+        if parsed.cluster_tag != self._keyring.cluster_tag:
+            return NoLease(f"its lease is of the cluster with tag {parsed.cluster_tag.hex()}")
+        if parsed.block.node != self._node:
             # The name is unauthenticated: it is shown quoted, and never used.
-            return NoLease(f"the line is {self._node}'s, its lease says {clear.block.node!a}")
-        if clear.link_tag != self._link_tag:
-            return NoLease(f"its lease is of another link (tag {clear.link_tag:08x})")
-        key = self._keyring.key(clear.key_id)
+            return NoLease(f"the line is {self._node}'s, its lease says {parsed.block.node!a}")
+        if parsed.link_tag != self._link_tag:
+            return NoLease(f"its lease is of another link (tag {parsed.link_tag:08x})")
+        key = self._keyring.key(parsed.key_id)
         if key is None:
-            return NoLease(f"its lease is sealed with key {clear.key_id}, which we do not have")
+            return NoLease(f"its lease is sealed with key {parsed.key_id}, which we do not have")
         if not hmac.compare_digest(data[_SEAL_AT:], self._seal(key, data[:_SEAL_AT], datagram)):
             return NoLease("its lease is of another write, or not authentic")
-        return clear.block
+        return parsed.block
 
-    def _seal(self, key: ClusterKey, said: bytes, datagram: bytes) -> bytes:
+    def _seal(self, key: ClusterKey, body: bytes, datagram: bytes) -> bytes:
         digest = hashlib.blake2b(datagram, digest_size=_DIGEST_BYTES).digest()
         return hashlib.blake2b(
-            said + digest, digest_size=_SEAL_BYTES, key=self._derived(key), person=_PERSON
+            body + digest, digest_size=_SEAL_BYTES, key=self._derived_key(key), person=_PERSON
         ).digest()
 
-    def _derived(self, key: ClusterKey) -> bytes:
+    def _derived_key(self, key: ClusterKey) -> bytes:
         """Return the key for this cluster, node and link, derived from a cluster key."""
         derived = self._keys.get(key.id)
         if derived is None:
@@ -129,26 +129,26 @@ class LeaseSeal:
         return derived
 
 
-def read_clear_lease(data: bytes) -> Union[ClearLease, NoLease]:
+def parse_unverified(data: bytes) -> Union[UnverifiedLease, NoLease]:
     """Decode a lease block for display, without a key and without verifying it."""
     if data == _ZEROS:
         return NoLease("written by a version without lease")
     if len(data) != BLOCK_BYTES or not data.startswith(LEASE_MAGIC):
         return NoLease("foreign content where its lease should be")
-    _, version, flags, key_id, cluster_tag, link_tag, *of_lease = _FIXED.unpack_from(data)
-    incarnation, sequence, writes, longest_timeout_s, node_length, claims_length = of_lease
+    _, version, flags, key_id, cluster_tag, link_tag, *numbers = _FIXED_PART.unpack_from(data)
+    incarnation, sequence, writes, longest_timeout_s, node_length, claimed_length = numbers
     if version != LEASE_VERSION:
         return NoLease(f"its lease is of format version {version}, {LEASE_VERSION} is known here")
-    if not 1 <= node_length <= NODE_NAME_MAX_BYTES or claims_length > NODE_NAME_MAX_BYTES:
+    if not 1 <= node_length <= NODE_NAME_MAX_BYTES or claimed_length > NODE_NAME_MAX_BYTES:
         return NoLease("its lease is malformed: a name is too long, or missing")
     if not math.isfinite(longest_timeout_s) or longest_timeout_s < 0:
         return NoLease("its lease is malformed: its timeout is not a number of seconds")
-    node_end = _FIXED.size + node_length
+    node_end = _FIXED_PART.size + node_length
     try:
-        node = data[_FIXED.size : node_end].decode()
-        claims = data[node_end : node_end + claims_length].decode()
+        node = data[_FIXED_PART.size : node_end].decode()
+        claimed = data[node_end : node_end + claimed_length].decode()
     except UnicodeDecodeError:
         return NoLease("its lease is malformed: a name is not UTF-8")
-    is_of_beat = bool(flags & _OF_BEAT)
-    block = LeaseBlock(node, incarnation, sequence, writes, longest_timeout_s, claims, is_of_beat)
-    return ClearLease(key_id, cluster_tag, link_tag, block)
+    from_beat = bool(flags & _FLAG_FROM_BEAT)
+    block = LeaseBlock(node, incarnation, sequence, writes, longest_timeout_s, claimed, from_beat)
+    return UnverifiedLease(key_id, cluster_tag, link_tag, block)

@@ -28,7 +28,7 @@ LOG = logging.getLogger("opensvc_hb.links")
 
 RETRY_MAX_S = 5.0
 _RETRY_FIRST_S = 0.05
-_DEFECT_PAUSE_S = 0.5
+_CRASH_PAUSE_S = 0.5
 
 Clock = Callable[[], float]  # seconds of CLOCK_BOOTTIME
 
@@ -53,7 +53,7 @@ class LinkCounters:
     note: str = ""  # a remark on the link's present state, for the status; "" for none
     key_id: int = 0  # the key that sealed the last beat accepted; 0 for none yet
     # when the last OpenHA packet arrived on a link that accepts only native beats; None for never
-    structure_at: Optional[float] = None
+    openha_at: Optional[float] = None
 
 
 class LinkThread(ABC):
@@ -64,10 +64,10 @@ class LinkThread(ABC):
 
     def __init__(self, carrier: LinkEnd, role: LinkRole, put: PutEvent, clock: Clock) -> None:
         link = carrier.link
-        end = "send" if role is LinkRole.SENDER else "listen"
+        direction = "send" if role is LinkRole.SENDER else "listen"
         self.link = link
         self.counters = LinkCounters(link.id, role)  # the published copy, for any thread
-        self._counted = self.counters  # the working copy, for the link's thread only
+        self._counts = self.counters  # the working copy, for the link's thread only
         self._carrier = carrier
         self._role = role
         self._put = put
@@ -76,13 +76,13 @@ class LinkThread(ABC):
         self._failures = 0
         self._retry_at = 0.0
         self._rejected: Counter[RejectReason] = Counter()
-        self._failing_with = ""
+        self._failure_reason = ""
         # a check that can veto opening the link; to be set before `start`
-        self.objection: Callable[[], str] = lambda: ""
+        self.veto: Callable[[], str] = lambda: ""
         self._stop_at = 0.0
         self._stopped = threading.Event()
         self._thread = threading.Thread(
-            target=self._run, name=f"{link.type.value}-{end} {link.device}:{link.address}", daemon=True
+            target=self._run, name=f"{link.type.value}-{direction} {link.device}:{link.address}", daemon=True
         )
 
     def start(self) -> None:
@@ -117,14 +117,14 @@ class LinkThread(ABC):
             except Exception as error:  # last resort: the thread must survive a bug
                 LOG.exception("%s: the thread failed and begins again", self.link.id)
                 self._fail(f"internal error: {error!r}")
-                if self._stopped.wait(_DEFECT_PAUSE_S):
+                if self._stopped.wait(_CRASH_PAUSE_S):
                     break
         self._close_carrier()
 
     def _open_carrier(self) -> None:
-        objection = self.objection()
-        if objection:
-            raise OSError(errno.EBUSY, objection)
+        veto_reason = self.veto()
+        if veto_reason:
+            raise OSError(errno.EBUSY, veto_reason)
         self._carrier.open(self._role)
 
     def _ensure_open(self) -> bool:
@@ -136,8 +136,8 @@ class LinkThread(ABC):
             except OSError as error:
                 # Nothing arrives over a missing interface or disk. Otherwise beats may arrive that we cannot
                 # receive.
-                is_whole = not self.link.type.is_slot and error.errno != errno.ENODEV
-                self._fail(reason_of(error), is_whole and self._role is LinkRole.LISTENER)
+                is_path_present = not self.link.type.is_slot and error.errno != errno.ENODEV
+                self._fail(error_text(error), is_path_present and self._role is LinkRole.LISTENER)
         return self._is_open
 
     def _fail(self, reason: str, is_deaf: bool = False) -> None:
@@ -145,43 +145,43 @@ class LinkThread(ABC):
         # The first retry comes with the next beat or poll, later ones after up to a quarter of the timeout: a
         # link that recovers must be heard well before it times out.
         self._close_carrier()
-        self._count(errors=self._counted.errors + 1, last_error=reason)
+        self._count(errors=self._counts.errors + 1, last_error=reason)
         longest_s = min(RETRY_MAX_S, self.link.timeout_s / 4)
         self._retry_at = self._clock() + min(longest_s, _RETRY_FIRST_S * 2 ** min(self._failures, 10))
         self._failures += 1
-        if reason != self._failing_with:
-            self._failing_with = reason
+        if reason != self._failure_reason:
+            self._failure_reason = reason
             LOG.warning("%s %s: %s", self._role.value, self.link.id, reason)
             self._put(LinkFailed(self.link.id, reason, is_deaf))
         self._publish()
 
-    def _worked(self) -> None:
+    def _on_success(self) -> None:
         self._failures = 0
-        if self._failing_with:
-            LOG.info("%s %s: works again, after: %s", self._role.value, self.link.id, self._failing_with)
-            self._failing_with = ""
+        if self._failure_reason:
+            LOG.info("%s %s: works again, after: %s", self._role.value, self.link.id, self._failure_reason)
+            self._failure_reason = ""
 
     def _close_carrier(self) -> None:
         self._is_open = False
         try:
             self._carrier.close()
         except OSError as error:
-            LOG.warning("%s %s: %s", self._role.value, self.link.id, reason_of(error))
+            LOG.warning("%s %s: %s", self._role.value, self.link.id, error_text(error))
 
     def _note(self) -> str:
         """Return a note on the link's current state; "" if there is none."""
         return self._carrier.note
 
     def _count(self, **changes: Any) -> None:
-        self._counted = replace(self._counted, **changes)
+        self._counts = replace(self._counts, **changes)
 
     def _publish(self) -> None:
         """Publish the current counters to other threads atomically."""
-        rejected, failing = MappingProxyType(dict(self._rejected)), bool(self._failing_with)
-        self.counters = replace(self._counted, rejected=rejected, failing=failing, note=self._note())
+        rejected, failing = MappingProxyType(dict(self._rejected)), bool(self._failure_reason)
+        self.counters = replace(self._counts, rejected=rejected, failing=failing, note=self._note())
 
 
-def reason_of(error: OSError) -> str:
+def error_text(error: OSError) -> str:
     """Return the error as one readable line."""
     return error.strerror or str(error) or type(error).__name__
 

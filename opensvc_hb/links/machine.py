@@ -20,21 +20,21 @@ import stat
 import struct
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, Mapping, Optional, Sequence, Tuple, Union
+from typing import Callable, Mapping, Optional, Sequence, Union
 
 from opensvc_hb.core.config import Link, LinkType, Protocol
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.links.cluster_files import overlap_error
 from opensvc_hb.links.disk import PAGE_BYTES
 from opensvc_hb.links.openha_limits import slot_blocks
-from opensvc_hb.links.sectors import Extent, next_offset, sharing_text
+from opensvc_hb.links.sectors import Extent, conflict_text, next_free_offset
 from opensvc_hb.links.slot import BLOCK_BYTES
 from opensvc_hb.linux.addresses import read_network
 from opensvc_hb.linux.kernel_files import names_in
 
-NO_DEVICE = "is neither a block device nor an image file"
-LASTING = (Path("/dev/mapper"), Path("/dev/disk/by-id"))
-_IN_ORDER = re.compile(r"/dev/(sd|vd|xvd|hd)[a-z]+\d*$|/dev/(nvme|dm-|mmcblk)\d+(n\d+)?(p\d+)?$")
+NOT_A_DEVICE = "is neither a block device nor an image file"
+STABLE_DIRS = (Path("/dev/mapper"), Path("/dev/disk/by-id"))
+_UNSTABLE_NAME = re.compile(r"/dev/(sd|vd|xvd|hd)[a-z]+\d*$|/dev/(nvme|dm-|mmcblk)\d+(n\d+)?(p\d+)?$")
 _BLKSSZGET = 0x1268  # logical sector size, from linux/fs.h
 
 
@@ -47,14 +47,14 @@ class DeviceFacts:
     size_bytes: int
     sector_bytes: int
     in_use_by: str = ""  # what else uses the device, as text; "" for nothing
-    lasting_name: str = ""  # a name that survives a boot, if the given path may not; else ""
+    stable_name: str = ""  # a name that survives a boot, if the given path may not; else ""
 
 
 @dataclass(frozen=True)
 class MachineFacts:
     """What a check looks at."""
 
-    interfaces: Mapping[str, Tuple[str, ...]]  # IP addresses, without masks and scopes, by interface name
+    interfaces: Mapping[str, tuple[str, ...]]  # IP addresses, without masks and scopes, by interface name
     # returns the facts of a device, or one line that says why there are none
     device: Callable[[str], Union[DeviceFacts, str]]
 
@@ -64,7 +64,7 @@ def this_machine() -> MachineFacts:
     network = read_network()
     interfaces = {
         interface.name: tuple(
-            str(held.address) for held in network.addresses if held.interface == interface.name
+            str(entry.address) for entry in network.addresses if entry.interface == interface.name
         )
         for interface in network.interfaces
     }
@@ -78,16 +78,16 @@ def check_machine(
     machine: Optional[MachineFacts] = None,
     protocol: Protocol = Protocol.NATIVE,
     may_be_late: Callable[[Link], bool] = lambda _link: False,
-) -> Tuple[Tuple[ConfigurationError, ...], Tuple[str, ...]]:
+) -> tuple[tuple[ConfigurationError, ...], tuple[str, ...]]:
     """Check the links against this machine; return errors and notes (`FILE:LINE: column: text`)."""
     # `may_be_late`: tells whether the device or interface of a link may be missing now.
     blocks = {link: slot_blocks(link, protocol, links) for link in links if link.type.is_disk}
-    check = _Check(node, path, this_machine() if machine is None else machine, blocks, may_be_late)
+    check = _MachineCheck(node, path, this_machine() if machine is None else machine, blocks, may_be_late)
     for link in links:
         if link.type.is_disk:
-            check.disk(link)
-        elif not link.type.is_slot and not check.is_for_another(link, links):
-            check.network(link)
+            check.check_disk(link)
+        elif not link.type.is_slot and not check.targets_other_node(link, links):
+            check.check_network(link)
     return tuple(check.errors), tuple(check.notes)
 
 
@@ -101,7 +101,7 @@ def objection(link: Link, links: Sequence[Link], node: str, protocol: Protocol) 
 
 
 @dataclass(eq=False)
-class _Check:
+class _MachineCheck:
     """One check of one file: collects errors and notes, remembers the slots seen."""
 
     node: str
@@ -111,34 +111,34 @@ class _Check:
     may_be_late: Callable[[Link], bool]
 
     def __post_init__(self) -> None:
-        self._slots: List[Tuple[Link, DeviceFacts]] = []
-        self._settled: Dict[str, List[Extent]] = {}
-        self.errors: List[ConfigurationError] = []
-        self.notes: List[str] = []
+        self._slots: list[tuple[Link, DeviceFacts]] = []
+        self._placed: dict[str, list[Extent]] = {}
+        self.errors: list[ConfigurationError] = []
+        self.notes: list[str] = []
 
-    def is_for_another(self, link: Link, links: Sequence[Link]) -> bool:
+    def targets_other_node(self, link: Link, links: Sequence[Link]) -> bool:
         """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
         own = {address for addresses in self.machine.interfaces.values() for address in addresses}
-        if link.type is not LinkType.UNICAST or link.address in own or len({it.node for it in links}) < 3:
+        if link.type is not LinkType.UNICAST or link.address in own or len({k.node for k in links}) < 3:
             return False
         return any(other.node == link.node and other.address in own for other in links)
 
-    def network(self, link: Link) -> None:
+    def check_network(self, link: Link) -> None:
         """Check the link's interface, if this node's end of the link uses it."""
         # Source: OpenHA's unicast sender leaves the interface to routing; ours does too.
         sends = link.node == self.node
         if sends and link.type is LinkType.UNICAST:
             return
-        known = self.machine.interfaces
-        if link.device not in known:
-            have = ", ".join(sorted(known))
-            self._missing(link, "interface", f"{link.device!r} does not exist on {self.node} (have {have})")
+        interfaces = self.machine.interfaces
+        if link.device not in interfaces:
+            names = ", ".join(sorted(interfaces))
+            self._missing(link, "interface", f"{link.device!r} does not exist on {self.node} (have {names})")
             return
         version = ipaddress.ip_address(link.address).version
-        addresses = [a for a in known[link.device] if ipaddress.ip_address(a).version == version]
+        addresses = [a for a in interfaces[link.device] if ipaddress.ip_address(a).version == version]
         if not addresses:
             self._missing(link, "interface", f"{link.device} has no IPv{version} address on {self.node}")
-        elif link.type is LinkType.UNICAST and not _hears(link, addresses):
+        elif link.type is LinkType.UNICAST and not _has_address(link, addresses):
             self._note(
                 link,
                 "address",
@@ -146,11 +146,11 @@ class _Check:
                 f"{self.node} will not hear {link.node} on this link",
             )
 
-    def disk(self, link: Link) -> None:
+    def check_disk(self, link: Link) -> None:
         facts = self.machine.device(link.device)
         if isinstance(facts, str):
-            tell = self._error if facts == NO_DEVICE else self._missing
-            tell(link, "device", f"{link.device} {facts}")
+            report = self._error if facts == NOT_A_DEVICE else self._missing
+            report(link, "device", f"{link.device} {facts}")
             return
         if facts.is_image:
             self._note(link, "device", f"{link.device} is an image file")
@@ -158,9 +158,9 @@ class _Check:
             self._error(
                 link, "device", f"{link.device} is {facts.in_use_by}: a link needs a device of its own"
             )
-        if facts.lasting_name:
-            what = f"{link.device} may be another disk after a boot, {facts.lasting_name} is always this one"
-            self._note(link, "device", what)
+        if facts.stable_name:
+            text = f"{link.device} may be another disk after a boot, {facts.stable_name} is always this one"
+            self._note(link, "device", text)
         slot_bytes = self.blocks[link] * BLOCK_BYTES
         end_bytes = int(link.address) * BLOCK_BYTES + slot_bytes
         if facts.size_bytes == 0:
@@ -174,40 +174,40 @@ class _Check:
                 "offset",
                 f"{link.address} lies behind the end of {link.device}: {room}",
             )
-        if self._beside(link, facts):
-            self._in_own_sectors(link, facts)
+        if self._check_overlap(link, facts):
+            self._check_sectors(link, facts)
         self._slots.append((link, facts))
 
-    def _in_own_sectors(self, link: Link, facts: DeviceFacts) -> None:
+    def _check_sectors(self, link: Link, facts: DeviceFacts) -> None:
         """Refuse a slot that shares a sector with an earlier slot, and suggest a free offset."""
         start = int(link.address)
         slot = Extent(start, start + self.blocks[link])
-        settled = self._settled.setdefault(facts.identity, [])
-        text = sharing_text(slot, settled, facts.sector_bytes)
+        placed = self._placed.setdefault(facts.identity, [])
+        text = conflict_text(slot, placed, facts.sector_bytes)
         if text:
             self._error(link, "offset", text)
-            start = next_offset(slot, settled, facts.sector_bytes)
+            start = next_free_offset(slot, placed, facts.sector_bytes)
         # record the suggested offset, so that the advice for the next line allows for it
-        settled.append(Extent(start, start + self.blocks[link]))
+        placed.append(Extent(start, start + self.blocks[link]))
 
-    def _beside(self, link: Link, facts: DeviceFacts) -> bool:
+    def _check_overlap(self, link: Link, facts: DeviceFacts) -> bool:
         """Compare the slot with earlier slots on the same device, under any of the device's names."""
         # Returns True if the slot overlaps no other.
         overlaps = False
-        for before, before_facts in self._slots:
-            if before_facts.identity != facts.identity:
+        for earlier, earlier_facts in self._slots:
+            if earlier_facts.identity != facts.identity:
                 continue
-            first, second = sorted((link, before), key=lambda one: int(one.address))
+            first, second = sorted((link, earlier), key=lambda item: int(item.address))
             if int(second.address) - int(first.address) < self.blocks[first]:
                 overlaps = True
                 # If both lines use the same name, `read_monitor` has reported the overlap already.
-                if link.device != before.device:
-                    self.errors.append(overlap_error(self.path, link, before, self.blocks[first]))
-            elif LinkType.DISK in (link.type, before.type) and self._share_page(first, second):
+                if link.device != earlier.device:
+                    self.errors.append(overlap_error(self.path, link, earlier, self.blocks[first]))
+            elif LinkType.DISK in (link.type, earlier.type) and self._share_page(first, second):
                 self._note(
                     link,
                     "offset",
-                    f"{link.address} shares a page with the slot of line {before.line}, so that buffered "
+                    f"{link.address} shares a page with the slot of line {earlier.line}, so that buffered "
                     "writes of one may undo the other's for a moment: dio has no such trouble, nor have "
                     f"offsets that are multiples of {2 * PAGE_BYTES // BLOCK_BYTES}",
                 )
@@ -218,18 +218,18 @@ class _Check:
         last_block = int(first.address) + self.blocks[first] - 1
         return last_block * BLOCK_BYTES // PAGE_BYTES == int(second.address) * BLOCK_BYTES // PAGE_BYTES
 
-    def _error(self, link: Link, where: str, what: str) -> None:
-        self.errors.append(ConfigurationError(self.path, link.line, where, what))
+    def _error(self, link: Link, column: str, problem: str) -> None:
+        self.errors.append(ConfigurationError(self.path, link.line, column, problem))
 
-    def _missing(self, link: Link, where: str, what: str) -> None:
+    def _missing(self, link: Link, column: str, problem: str) -> None:
         """Report a missing device or interface: as a note if it may appear later, else as an error."""
         if self.may_be_late(link):
-            self._note(link, where, f"{what}: the link is DOWN until that is fixed")
+            self._note(link, column, f"{problem}: the link is DOWN until that is fixed")
         else:
-            self._error(link, where, what)
+            self._error(link, column, problem)
 
-    def _note(self, link: Link, where: str, what: str) -> None:
-        self.notes.append(f"{self.path}:{link.line}: {where}: {what}")
+    def _note(self, link: Link, column: str, problem: str) -> None:
+        self.notes.append(f"{self.path}:{link.line}: {column}: {problem}")
 
 
 def device_facts(path: str) -> Union[DeviceFacts, str]:
@@ -241,18 +241,18 @@ def device_facts(path: str) -> Union[DeviceFacts, str]:
             identity = f"file {status.st_dev}:{status.st_ino}"
             return DeviceFacts(identity, True, status.st_size, BLOCK_BYTES)
         if not stat.S_ISBLK(status.st_mode):
-            return NO_DEVICE
+            return NOT_A_DEVICE
         number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
-        size_bytes, sector_bytes = _told_sizes(number) or _sizes_of(path)
+        size_bytes, sector_bytes = _sysfs_sizes(number) or _ioctl_sizes(path)
     except FileNotFoundError:
         return "does not exist"
     except OSError as error:
         return f"cannot be opened: {os.strerror(error.errno or errno.EIO)}"
-    lasting = lasting_name(path, status.st_rdev)
-    return DeviceFacts(f"block {number}", False, size_bytes, sector_bytes, _in_use_by(number), lasting)
+    stable = stable_name(path, status.st_rdev)
+    return DeviceFacts(f"block {number}", False, size_bytes, sector_bytes, _in_use_by(number), stable)
 
 
-def _told_sizes(number: str) -> Optional[Tuple[int, int]]:
+def _sysfs_sizes(number: str) -> Optional[tuple[int, int]]:
     """Return a device's size and sector size in bytes; None without sysfs, as in a container."""
     folder = Path(f"/sys/dev/block/{number}")
     disk = folder / ".." if (folder / "partition").exists() else folder
@@ -263,7 +263,7 @@ def _told_sizes(number: str) -> Optional[Tuple[int, int]]:
     return int(blocks) * BLOCK_BYTES, int(sector_bytes)
 
 
-def _sizes_of(path: str) -> Tuple[int, int]:
+def _ioctl_sizes(path: str) -> tuple[int, int]:
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         (sector_bytes,) = struct.unpack("i", fcntl.ioctl(descriptor, _BLKSSZGET, bytes(4)))
@@ -272,14 +272,14 @@ def _sizes_of(path: str) -> Tuple[int, int]:
         os.close(descriptor)
 
 
-def lasting_name(path: str, number: int, folders: Sequence[Path] = LASTING) -> str:
+def stable_name(path: str, number: int, folders: Sequence[Path] = STABLE_DIRS) -> str:
     """Return a name of a device that does not depend on the order in which disks appear."""
     # `path`: the device's present name; "" is returned if that name is stable already.
-    if not _IN_ORDER.match(path):
+    if not _UNSTABLE_NAME.match(path):
         return ""
     for folder in folders:
         names = folder.iterdir() if folder.is_dir() else ()
-        for name in sorted(names, key=lambda each: (not each.name.startswith("wwn-"), each.name)):
+        for name in sorted(names, key=lambda entry: (not entry.name.startswith("wwn-"), entry.name)):
             with contextlib.suppress(OSError):
                 if name.stat().st_rdev == number:
                     return str(name)
@@ -297,7 +297,7 @@ def _in_use_by(number: str) -> str:
     return f"part of {', '.join(holders)}" if holders else ""
 
 
-def _hears(link: Link, addresses: Sequence[str]) -> bool:
+def _has_address(link: Link, addresses: Sequence[str]) -> bool:
     """Tell whether the link's interface has the link's address; loopback has all of 127.0.0.0/8."""
     return link.address in addresses or (
         link.device == "lo" and ipaddress.ip_address(link.address).is_loopback

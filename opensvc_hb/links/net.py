@@ -29,45 +29,45 @@ class NetCarrier(DatagramCarrier):
     needs_interface = (LinkRole.SENDER, LinkRole.LISTENER)
     _refreshes = 0
 
-    def set_up_sender(self, made: socket.socket, interface_index: int) -> None:
+    def set_up_sender(self, sock: socket.socket, interface_index: int) -> None:
         """Send only on the link's interface, regardless of routing."""
-        self.bind_to_device(made)
-        if self.shape.has_own_port:
-            self._bind_to_port(made)
+        self.bind_to_device(sock)
+        if self.wire_format.has_own_port:
+            self._bind_to_port(sock)
         if self.is_ipv6:
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, interface_index)
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, TTL)
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 1)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, interface_index)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, TTL)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 1)
         else:
-            made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, self._membership(interface_index))
-            made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, TTL)
-            made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, self._membership(interface_index))
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, TTL)
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)
 
-    def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
+    def set_up_listener(self, sock: socket.socket, interface_index: int) -> None:
         """Bind to the group and join it on the interface."""
         # A link is deaf for a moment while it joins the group again, so each link does that at another time.
         assert self.refresh_every_s is not None, "set by the constructor"
         self._refreshes = link_tag(self.link.id) % int(REFRESH_MAX_S / self.refresh_every_s)
-        self.bind_to_device(made)
+        self.bind_to_device(sock)
         if not self.is_ipv6:
             # Receive only the groups that this socket joined, not those of every socket on the machine.
-            made.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
-        made.bind(self.address())
-        self._join(made, interface_index)
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
+        sock.bind(self.address())
+        self._join(sock, interface_index)
 
-    def _bind_to_port(self, made: socket.socket) -> None:
+    def _bind_to_port(self, sock: socket.socket) -> None:
         """Use the destination port as source port, as OpenHA does.
 
         No receiver requires that, so a failure only sets the link's note.
         """
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         # This socket is never read: receive no group, and buffer almost nothing else that is sent to the
         # port.
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
         if not self.is_ipv6:
-            made.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
         try:
-            made.bind(("::" if self.is_ipv6 else "0.0.0.0", self.link.port))  # noqa: S104 - as C does
+            sock.bind(("::" if self.is_ipv6 else "0.0.0.0", self.link.port))  # noqa: S104 - as C does
         except OSError as error:
             self.note = f"does not send from port {self.link.port}: {error.strerror}"
 
@@ -81,13 +81,13 @@ class NetCarrier(DatagramCarrier):
             self._leave(self._socket, self._interface_index)
             self._join(self._socket, self._interface_index)
 
-    def _join(self, made: socket.socket, interface_index: int) -> None:
+    def _join(self, sock: socket.socket, interface_index: int) -> None:
         option = socket.IPV6_JOIN_GROUP if self.is_ipv6 else socket.IP_ADD_MEMBERSHIP
-        _set_while_others_run(made, option, self._membership(interface_index))
+        _setsockopt_without_gil(sock, option, self._membership(interface_index))
 
-    def _leave(self, made: socket.socket, interface_index: int) -> None:
+    def _leave(self, sock: socket.socket, interface_index: int) -> None:
         option = socket.IPV6_LEAVE_GROUP if self.is_ipv6 else socket.IP_DROP_MEMBERSHIP
-        _set_while_others_run(made, option, self._membership(interface_index))
+        _setsockopt_without_gil(sock, option, self._membership(interface_index))
 
     def _membership(self, interface_index: int) -> bytes:
         """Return the kernel's ip_mreqn or ipv6_mreq: a group and an interface, by number."""
@@ -96,15 +96,15 @@ class NetCarrier(DatagramCarrier):
         return struct.pack("@4s4si", socket.inet_aton(self.link.address), bytes(4), interface_index)
 
 
-def _set_while_others_run(made: socket.socket, option: int, value: bytes) -> None:
+def _setsockopt_without_gil(sock: socket.socket, option: int, value: bytes) -> None:
     """Set a socket option like `setsockopt`, but release the GIL during the call."""
     # For a multicast group the kernel takes the lock that protects all interfaces of the machine. On a busy
     # machine the lock's holder may be descheduled, and `socket.setsockopt` would then block every thread of
     # this daemon, including the senders.
     import ctypes
 
-    level = socket.IPPROTO_IPV6 if made.family == socket.AF_INET6 else socket.IPPROTO_IP
+    level = socket.IPPROTO_IPV6 if sock.family == socket.AF_INET6 else socket.IPPROTO_IP
     library = ctypes.CDLL(None, use_errno=True)
-    if library.setsockopt(made.fileno(), level, option, value, len(value)) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
+    if library.setsockopt(sock.fileno(), level, option, value, len(value)) != 0:
+        error_number = ctypes.get_errno()
+        raise OSError(error_number, os.strerror(error_number))

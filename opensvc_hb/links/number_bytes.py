@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.links.beat_bytes import MalformedError
 
 _NUMBER_MAX = (1 << 64) - 1
 _NUMBER_MAX_BYTES = 10
 
 
-def number_at(data: bytes, at: int) -> Tuple[int, int]:
+def decode_varint(data: bytes, offset: int) -> tuple[int, int]:
     """Return the number at this offset, and where it ends; raises IndexError, MalformedError."""
     value = 0
-    for place in range(_NUMBER_MAX_BYTES):
-        byte = data[at + place]
-        value |= (byte & 0x7F) << (7 * place)
+    for index in range(_NUMBER_MAX_BYTES):
+        byte = data[offset + index]
+        value |= (byte & 0x7F) << (7 * index)
         if byte < 0x80:
             break
     else:
         raise MalformedError("a number is too long")
     if value > _NUMBER_MAX:
         raise MalformedError("a number is too large")
-    return value, at + place + 1
+    return value, offset + index + 1
 
 
-def number(value: int) -> bytes:
+def varint(value: int) -> bytes:
     """Return the bytes of a number of at most 64 bits."""
     assert 0 <= value <= _NUMBER_MAX, "a number of the table has 64 bits"
     if value < 0x80:

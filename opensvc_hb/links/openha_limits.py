@@ -19,7 +19,7 @@ Source: OpenHA 0.5.0: 129 services, 17 lines and slots 18 blocks apart were trie
 from __future__ import annotations
 
 import ipaddress
-from typing import Iterable, Iterator, List, Sequence, Tuple
+from typing import Iterable, Iterator, Sequence
 
 from opensvc_hb.core.config import Link, LinkType, Protocol
 from opensvc_hb.errors import ConfigurationError
@@ -59,82 +59,82 @@ def has_native_slot(link: Link, links: Sequence[Link]) -> bool:
 
 def check_links(
     links: Sequence[Link], protocol: Protocol, path: str
-) -> Tuple[Tuple[ConfigurationError, ...], Tuple[str, ...]]:
+) -> tuple[tuple[ConfigurationError, ...], tuple[str, ...]]:
     """Return errors for lines of the monitor file that OpenHA does not support, and notes."""
     # `protocol`: the configured one; NATIVE has no limits.
     if protocol is Protocol.NATIVE:
         return (), ()
-    because = f"with protocol = {protocol.value} in hb.conf"
-    errors: List[ConfigurationError] = []
-    notes: List[str] = []
+    context = f"with protocol = {protocol.value} in hb.conf"
+    errors: list[ConfigurationError] = []
+    notes: list[str] = []
     for index, link in enumerate(links):
-        for where, what in _unsupported(link, links[:index], protocol, because):
-            errors.append(ConfigurationError(path, link.line, where, what))
+        for column, problem in _unsupported_columns(link, links[:index], protocol, context):
+            errors.append(ConfigurationError(path, link.line, column, problem))
         if link.type.is_disk:
             notes.extend(_disk_notes(link, links, protocol, path))
-    errors.extend(_lines(links, path, because))
+    errors.extend(_listener_errors(links, path, context))
     return tuple(errors), tuple(notes)
 
 
-def check_services(names: Iterable[str], protocol: Protocol, path: str) -> Tuple[ConfigurationError, ...]:
+def check_services(names: Iterable[str], protocol: Protocol, path: str) -> tuple[ConfigurationError, ...]:
     """Return errors if the services are too many for an OpenHA packet, or their names too long."""
     # `protocol`: the configured one; NATIVE has no limits.
     if protocol is Protocol.NATIVE:
         return ()
-    known = list(names)
-    where = "hb.protocol"
+    services = list(names)
+    column = "hb.protocol"
     remedy = "or set protocol = native once no node runs the C program"
     errors = []
-    if len(known) > openha_packet.SERVICES_MAX:
-        what = (
+    if len(services) > openha_packet.SERVICES_MAX:
+        problem = (
             f"{protocol.value} carries {openha_packet.SERVICES_MAX} services, this node has "
-            f"{len(known)}: have fewer of them, {remedy}"
+            f"{len(services)}: have fewer of them, {remedy}"
         )
-        errors.append(ConfigurationError(path, 0, where, what))
-    for name in known:
+        errors.append(ConfigurationError(path, 0, column, problem))
+    for name in services:
         length = len(name.encode())
         if length > openha_packet.SERVICE_NAME_MAX_BYTES:
-            what = (
+            problem = (
                 f"{protocol.value} carries service names of {openha_packet.SERVICE_NAME_MAX_BYTES} bytes, "
                 f"{name} has {length}: give it a shorter one, {remedy}"
             )
-            errors.append(ConfigurationError(path, 0, where, what))
+            errors.append(ConfigurationError(path, 0, column, problem))
     return tuple(errors)
 
 
-def _unsupported(
-    link: Link, before: Sequence[Link], protocol: Protocol, because: str
-) -> Iterator[Tuple[str, str]]:
+def _unsupported_columns(
+    link: Link, earlier: Sequence[Link], protocol: Protocol, context: str
+) -> Iterator[tuple[str, str]]:
     """Yield each column of a line that OpenHA does not support, with the reason."""
     if link.type is LinkType.ETCD:
         if protocol is Protocol.OPENHA:
-            yield "type", f"etcd carries native beats only: leave this line out, {because}"
+            yield "type", f"etcd carries native beats only: leave this line out, {context}"
         return
     if link.timeout_s < TIMEOUT_MIN_S or link.timeout_s != int(link.timeout_s):
         why = f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
-        yield "timeout", f"{link.timeout_s:g} is not allowed {because}: {why}"
+        yield "timeout", f"{link.timeout_s:g} is not allowed {context}: {why}"
     if link.type.is_disk:
-        yield from (("offset", what) for what in _spacing(link, before, because))
+        yield from (("offset", problem) for problem in _spacing_errors(link, earlier, context))
     elif ipaddress.ip_address(link.address).version != 4:
-        yield "address", f"{link.address} is not an IPv4 address: the C program, {because}, knows no other"
+        yield "address", f"{link.address} is not an IPv4 address: the C program, {context}, knows no other"
 
 
-def _spacing(link: Link, before: Sequence[Link], because: str) -> Iterator[str]:
+def _spacing_errors(link: Link, earlier: Sequence[Link], context: str) -> Iterator[str]:
     """Yield an error for each earlier slot that overlaps this one only in OpenHA's larger format."""
-    for other in before:
+    for other in earlier:
         if not other.type.is_disk or other.device != link.device:
             continue
-        apart = abs(int(link.address) - int(other.address))
+        distance = abs(int(link.address) - int(other.address))
         # Closer slots overlap in every format, which `read_monitor` has reported already.
-        if slot.SLOT_BLOCKS <= apart < openha_packet.SLOT_BLOCKS:
+        if slot.SLOT_BLOCKS <= distance < openha_packet.SLOT_BLOCKS:
             yield (
-                f"{link.address} overlaps the slot of line {other.line} at {other.address}: {because} a slot "
+                f"{link.address} overlaps the slot of line {other.line} at {other.address}: {context} a slot "
                 f"takes {openha_packet.SLOT_BLOCKS} blocks of {slot.BLOCK_BYTES} bytes, so offsets are at "
                 f"least {openha_packet.SLOT_BLOCKS} apart (and {BOTH_SLOT_BLOCKS} for both formats)"
             )
 
 
-def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str) -> List[str]:
+def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str) -> list[str]:
     notes = []
     if protocol is Protocol.BOTH and not has_native_slot(link, links):
         notes.append(
@@ -149,15 +149,15 @@ def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str
     return notes
 
 
-def _lines(links: Sequence[Link], path: str, because: str) -> List[ConfigurationError]:
+def _listener_errors(links: Sequence[Link], path: str, context: str) -> list[ConfigurationError]:
     """Return an error for each node that would listen on more links than OpenHA supports."""
     errors = []
     for node in sorted({link.node for link in links}):
         others = [link for link in links if link.node != node and link.type is not LinkType.ETCD]
         if len(others) > LISTENERS_MAX:
-            what = (
-                f"{node} would listen on {len(others)} lines: {because} "
+            problem = (
+                f"{node} would listen on {len(others)} lines: {context} "
                 f"a node has at most {LISTENERS_MAX} lines of others, beyond which the C program crashes"
             )
-            errors.append(ConfigurationError(path, others[LISTENERS_MAX].line, "node", what))
+            errors.append(ConfigurationError(path, others[LISTENERS_MAX].line, "node", problem))
     return errors

@@ -15,14 +15,14 @@ import fcntl
 import ipaddress
 import socket
 import struct
-from typing import List, Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.links.carrier import Arrival, LinkRole
 from opensvc_hb.links.datagram import READ_BYTES, SocketCarrier
 from opensvc_hb.links.net import NetCarrier
 from opensvc_hb.links.socket_filter import Instruction, attach
 
-LOOK_SHARE = 0.1  # share of the timeout within which a pulled cable is noticed
+POLL_SHARE = 0.1  # share of the timeout within which a pulled cable is noticed
 
 # From linux/if_ether.h, linux/sockios.h and linux/if.h.
 _ETH_P_IP, _ETH_P_IPV6 = 0x0800, 0x86DD
@@ -31,8 +31,8 @@ _IFF_RUNNING = 0x40
 
 # BPF instructions: load at an offset, load after the IPv4 header, compare, test bits, return.
 _LOAD_BYTE, _LOAD_HALF, _LOAD_WORD = 0x30, 0x28, 0x20
-_LOAD_HALF_BEHIND, _LENGTH_OF_HEADER = 0x48, 0xB1
-_IS, _HAS, _RETURN = 0x15, 0x45, 0x06
+_LOAD_HALF_AFTER_IP, _LOAD_IP_LENGTH = 0x48, 0xB1
+_IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x15, 0x45, 0x06
 
 _UDP = 17
 _UDP_HEADER_BYTES = 8
@@ -43,24 +43,24 @@ class PacketCarrier(SocketCarrier):
     """Listens for one multicast line of our own."""
 
     def __init__(self, net: NetCarrier) -> None:
-        super().__init__(net.link, net.cluster_tag, net.shape)
+        super().__init__(net.link, net.cluster_tag, net.wire_format)
         self._net = net
-        self.looks_every_s = LOOK_SHARE * net.link.timeout_s
+        self.poll_s = POLL_SHARE * net.link.timeout_s
 
     def open(self, role: LinkRole) -> None:
         """Join the multicast group, so that switches forward it here, and listen; raises OSError."""
         self.close()
         self._net.open(role)
         self.refresh()
-        made = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC, 0)
+        sock = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC, 0)
         try:
-            made.setblocking(False)
-            attach(made, line_filter(self.link.address, self.link.port))
-            made.bind((self.link.device, _ETH_P_IPV6 if self._net.is_ipv6 else _ETH_P_IP))
+            sock.setblocking(False)
+            attach(sock, line_filter(self.link.address, self.link.port))
+            sock.bind((self.link.device, _ETH_P_IPV6 if self._net.is_ipv6 else _ETH_P_IP))
         except OSError:
-            made.close()
+            sock.close()
             raise
-        self._socket = made
+        self._socket = sock
 
     def read(self) -> Optional[Arrival]:
         """Return the next datagram that another machine sent, None when there is none."""
@@ -84,35 +84,35 @@ class PacketCarrier(SocketCarrier):
     def refresh(self) -> None:
         """Raise OSError if the interface is missing, down, or has no carrier."""
         self._net.refresh()
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asked:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             request = struct.pack("16sH14x", self.link.device.encode(), 0)
-            (flags,) = struct.unpack_from("H", fcntl.ioctl(asked, _SIOCGIFFLAGS, request), 16)
+            (flags,) = struct.unpack_from("H", fcntl.ioctl(probe, _SIOCGIFFLAGS, request), 16)
         if not flags & _IFF_RUNNING:
             raise OSError(errno.ENETDOWN, f"interface {self.link.device} has no connection")
 
 
-def line_filter(address: str, port: int) -> List[Instruction]:
+def line_filter(address: str, port: int) -> list[Instruction]:
     """Return the filter that passes whole UDP datagrams to one address and port."""
     group = ipaddress.ip_address(address)
-    checks: List[Tuple[Instruction, int]] = []  # (load instruction, required value)
+    checks: list[tuple[Instruction, int]] = []  # (load instruction, required value)
     if group.version == 4:
         checks = [((_LOAD_BYTE, 0, 0, 9), _UDP), ((_LOAD_WORD, 0, 0, 16), int(group))]
     else:
         words = struct.unpack("!4I", group.packed)
         checks = [((_LOAD_BYTE, 0, 0, 6), _UDP)]
-        checks += [((_LOAD_WORD, 0, 0, 24 + 4 * place), word) for place, word in enumerate(words)]
+        checks += [((_LOAD_WORD, 0, 0, 24 + 4 * index), word) for index, word in enumerate(words)]
         checks += [((_LOAD_HALF, 0, 0, _IPV6_HEADER_BYTES + 2), port)]
-    made = [step for load, value in checks for step in (load, (_IS, 0, 0, value))]
+    code = [step for load, value in checks for step in (load, (_IF_EQUAL, 0, 0, value))]
     if group.version == 4:
-        made += [(_LOAD_HALF, 0, 0, 6), (_HAS, 0, 0, 0x3FFF)]  # reject fragments
-        made += [(_LENGTH_OF_HEADER, 0, 0, 0), (_LOAD_HALF_BEHIND, 0, 0, 2), (_IS, 0, 0, port)]
-    refused = len(made) + 1
-    jumps = {_IS: (0, 1), _HAS: (1, 0)}
+        code += [(_LOAD_HALF, 0, 0, 6), (_IF_ANY_BIT, 0, 0, 0x3FFF)]  # reject fragments
+        code += [(_LOAD_IP_LENGTH, 0, 0, 0), (_LOAD_HALF_AFTER_IP, 0, 0, 2), (_IF_EQUAL, 0, 0, port)]
+    reject_at = len(code) + 1
+    jumps = {_IF_EQUAL: (0, 1), _IF_ANY_BIT: (1, 0)}
 
-    def aimed(place: int, step: Instruction) -> Instruction:
+    def with_jumps(index: int, step: Instruction) -> Instruction:
         if step[0] not in jumps:
             return step
-        if_true, if_false = (refused - place - 1 if to else 0 for to in jumps[step[0]])
+        if_true, if_false = (reject_at - index - 1 if is_reject else 0 for is_reject in jumps[step[0]])
         return (step[0], if_true, if_false, step[3])
 
-    return [*(aimed(*each) for each in enumerate(made)), (_RETURN, 0, 0, READ_BYTES), (_RETURN, 0, 0, 0)]
+    return [*(with_jumps(*pair) for pair in enumerate(code)), (_RETURN, 0, 0, READ_BYTES), (_RETURN, 0, 0, 0)]

@@ -27,31 +27,31 @@ def whole_sectors(slot: Extent, sector_bytes: int) -> Extent:
     return Extent(slot.start // sector_blocks * sector_blocks, -(-slot.end // sector_blocks) * sector_blocks)
 
 
-def sharing(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> Optional[Extent]:
+def sector_conflict(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> Optional[Extent]:
     """Return the first of `others` that shares a sector with `slot`; None if none does."""
     own = whole_sectors(slot, sector_bytes)
     for other in others:
-        theirs = whole_sectors(other, sector_bytes)
-        if own.start < theirs.end and theirs.start < own.end:
+        other_sectors = whole_sectors(other, sector_bytes)
+        if own.start < other_sectors.end and other_sectors.start < own.end:
             return other
     return None
 
 
-def next_offset(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> int:
+def next_free_offset(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> int:
     """Return the lowest offset, at or after the slot's own, where the slot would share no sector."""
     length = slot.end - slot.start
-    while (other := sharing(slot, others, sector_bytes)) is not None:
+    while (other := sector_conflict(slot, others, sector_bytes)) is not None:
         start = whole_sectors(other, sector_bytes).end
         slot = Extent(start, start + length)
     return slot.start
 
 
-def sharing_text(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> str:
+def conflict_text(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> str:
     """Return a message that names the slot sharing a sector, and a free offset; "" if none shares."""
-    other = sharing(slot, others, sector_bytes)
+    other = sector_conflict(slot, others, sector_bytes)
     if other is None:
         return ""
     return (
         f"{slot.start} shares a sector of {sector_bytes} bytes with the slot at {other.start}: "
-        f"the next offset that does not is {next_offset(slot, others, sector_bytes)}"
+        f"the next offset that does not is {next_free_offset(slot, others, sector_bytes)}"
     )

@@ -17,27 +17,27 @@ from typing import Optional, Union
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.links.carrier import Carrier, LinkEnd, LinkRole
 from opensvc_hb.links.codec_native import BeatTooLargeError, Sealer
-from opensvc_hb.links.codec_openha import StructureSealer
-from opensvc_hb.links.link_thread import Clock, LinkThread, PutEvent, reason_of
-from opensvc_hb.linux.wakeup import Bell
+from opensvc_hb.links.codec_openha import OpenHaSealer
+from opensvc_hb.links.link_thread import Clock, LinkThread, PutEvent, error_text
+from opensvc_hb.linux.wakeup import Wakeup
 
-LAST_WORD_WITHIN_S = 1.0
+FINAL_BEAT_WITHIN_S = 1.0
 
 # After a table a link pauses this long for each service. A peer with thousands of services must finish one
 # table before the next comes, and a thousand starts in a row should not write a thousand slots. Beats that
 # are queued meanwhile are merged.
-TABLE_REST_S = 25e-6
+TABLE_PAUSE_S = 25e-6
 
-TABLE_REST_MAX_S = 0.1
+TABLE_PAUSE_MAX_S = 0.1
 
 
 @dataclass(frozen=True)
-class Offer:
+class Outgoing:
     """A beat to be sent."""
 
     beat: Beat
     with_table: bool  # whether the beat's table is sent too
-    at: float  # clock seconds, from before the beat was queued on any link
+    queued_at: float  # clock seconds, from before the beat was queued on any link
 
 
 class Mailbox:
@@ -45,29 +45,29 @@ class Mailbox:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._bell = Bell()
-        self._waiting: Optional[Offer] = None
+        self._wakeup = Wakeup()
+        self._waiting: Optional[Outgoing] = None
         self._is_closed = False
 
-    def put(self, offer: Offer) -> None:
+    def put(self, queued: Outgoing) -> None:
         """Replace the waiting beat. Never blocks for longer than a moment."""
         # If the replaced beat was to carry the table, the new one carries it.
         with self._lock:
             replaced = self._waiting
-            if replaced is not None and replaced.with_table and not offer.with_table:
-                table = offer.beat.table
-                if table is None and replaced.beat.table_digest == offer.beat.table_digest:
+            if replaced is not None and replaced.with_table and not queued.with_table:
+                table = queued.beat.table
+                if table is None and replaced.beat.table_digest == queued.beat.table_digest:
                     table = replaced.beat.table
-                offer = Offer(replace(offer.beat, table=table), table is not None, offer.at)
-            self._waiting = offer
+                queued = Outgoing(replace(queued.beat, table=table), table is not None, queued.queued_at)
+            self._waiting = queued
         if replaced is None:  # else the wakeup is pending already, perhaps for days if a disk hangs
-            self._bell.ring()
+            self._wakeup.notify()
 
-    def take(self, timeout_s: Optional[float]) -> Optional[Offer]:
+    def take(self, timeout_s: Optional[float]) -> Optional[Outgoing]:
         """Return the newest beat, waiting for one; None after `timeout_s`, or when closed and empty."""
-        until = None if timeout_s is None else time.monotonic() + timeout_s
+        deadline = None if timeout_s is None else time.monotonic() + timeout_s
         while self._waiting is None and not self._is_closed:
-            if not self._bell.wait(None if until is None else until - time.monotonic()):
+            if not self._wakeup.wait(None if deadline is None else deadline - time.monotonic()):
                 break
         with self._lock:
             taken, self._waiting = self._waiting, None
@@ -76,7 +76,7 @@ class Mailbox:
     def close(self) -> None:
         """Let `take` return at once from now on."""
         self._is_closed = True
-        self._bell.ring()
+        self._wakeup.notify()
 
 
 class Sender(LinkThread):
@@ -85,22 +85,22 @@ class Sender(LinkThread):
     def __init__(self, carrier: LinkEnd, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, LinkRole.SENDER, put, clock)
         self._mailbox = Mailbox()
-        self._rests_until = 0.0
+        self._paused_until = 0.0
 
-    def offer(self, offer: Offer) -> None:
+    def enqueue(self, outgoing: Outgoing) -> None:
         """Send this beat as soon as the thread can. Runs in: any thread."""
-        self._mailbox.put(offer)
+        self._mailbox.put(outgoing)
 
     @abstractmethod
-    def _write(self, offer: Offer, began_at: float) -> bool:
+    def _write(self, queued: Outgoing, began_at: float) -> bool:
         """Send the beat; tell whether it was sent. Raises OSError or BeatTooLargeError."""
         # `began_at`: clock seconds, from before anything that may have blocked.
 
-    def _sends_again_in_s(self) -> Optional[float]:
+    def _next_send_in_s(self) -> Optional[float]:
         """Return the seconds until `_due_beat` is to be called if no beat is queued; None for never."""
         return None
 
-    def _overdue(self) -> Optional[Offer]:
+    def _due_beat(self) -> Optional[Outgoing]:
         """Return a beat that must be sent although no new one was queued; None if there is none."""
         return None
 
@@ -109,50 +109,50 @@ class Sender(LinkThread):
 
     def _loop(self) -> None:
         while True:
-            self._stopped.wait(max(0.0, self._rests_until - self._clock()))
-            taken = self._mailbox.take(self._sends_again_in_s())
+            self._stopped.wait(max(0.0, self._paused_until - self._clock()))
+            taken = self._mailbox.take(self._next_send_in_s())
             if self._stopped.is_set():
-                self._say_last(taken)
+                self._send_final(taken)
                 return
             if taken is None:
-                taken = self._overdue()
+                taken = self._due_beat()
             if taken is not None:
                 self._send(taken)
 
-    def _say_last(self, offer: Optional[Offer]) -> None:
+    def _send_final(self, outgoing: Optional[Outgoing]) -> None:
         """Send the heartbeat offered just before `stop`, because it may be the daemon's last one."""
         # Not if the thread hung meanwhile: the beat would be stale by now.
-        if offer is not None and self._clock() - self._stop_at < LAST_WORD_WITHIN_S:
-            self._send(offer)
+        if outgoing is not None and self._clock() - self._stop_at < FINAL_BEAT_WITHIN_S:
+            self._send(outgoing)
 
-    def _send(self, offer: Offer) -> None:
+    def _send(self, outgoing: Outgoing) -> None:
         began_at = self._clock()
         if not self._ensure_open():
             return
-        services = len(offer.beat.table or ()) if offer.with_table else 0
-        self._rests_until = began_at + min(services * TABLE_REST_S, TABLE_REST_MAX_S)
+        services = len(outgoing.beat.table or ()) if outgoing.with_table else 0
+        self._paused_until = began_at + min(services * TABLE_PAUSE_S, TABLE_PAUSE_MAX_S)
         try:
-            is_sent = self._write(offer, began_at)
+            is_sent = self._write(outgoing, began_at)
         except BeatTooLargeError as error:
             self._fail(str(error))
         except OSError as error:
-            self._fail(reason_of(error))
+            self._fail(error_text(error))
         else:
             if is_sent:
                 self._count(last_at=self._clock())
-            self._worked()
+            self._on_success()
             self._publish()
 
 
-Sealing = Union[Sealer, StructureSealer]  # makes a beat's datagrams
+AnySealer = Union[Sealer, OpenHaSealer]  # makes a beat's datagrams
 
 
 class DatagramSender(Sender):
     """Sends datagrams; all datagrams of one heartbeat are sent together."""
 
-    def __init__(self, carrier: Carrier, sealer: Sealing, put: PutEvent, clock: Clock) -> None:
+    def __init__(self, carrier: Carrier, sealer: AnySealer, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, put, clock)
-        self._path = carrier
+        self._datagrams = carrier
         self._sealer = sealer
 
     @property
@@ -160,8 +160,8 @@ class DatagramSender(Sender):
         """The session id in this sender's datagrams; b"" if it sends OpenHA packets."""
         return self._sealer.session if isinstance(self._sealer, Sealer) else b""
 
-    def _write(self, offer: Offer, began_at: float) -> bool:
-        for datagram in self._sealer.seal(offer.beat, offer.with_table, self._path.limit_bytes):
-            self._path.write(datagram)
-            self._count(sent=self._counted.sent + 1)
+    def _write(self, queued: Outgoing, began_at: float) -> bool:
+        for datagram in self._sealer.seal(queued.beat, queued.with_table, self._datagrams.limit_bytes):
+            self._datagrams.write(datagram)
+            self._count(sent=self._counts.sent + 1)
         return True

@@ -97,7 +97,7 @@ def decode_slot(data: bytes, cluster_tag: Optional[bytes]) -> Union[SlotBeat, Sl
     return SlotBeat(datagram, tag, data[LEASE_BLOCK * BLOCK_BYTES : start])
 
 
-def tag_of(header: bytes) -> Optional[bytes]:
+def cluster_tag_of(header: bytes) -> Optional[bytes]:
     """Return the cluster's tag in a slot's first block, None where another version wrote it."""
     _, version, tag, *_ = _HEADER.unpack_from(header)
     return tag if version == SLOT_VERSION else None

@@ -22,7 +22,7 @@ written for one that lives for ever; neither can happen here.
 from __future__ import annotations
 
 import hashlib
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.events import SlotView
 from opensvc_hb.core.messages import LeaseBlock
@@ -46,78 +46,78 @@ class SlotWatch:
         # The slot's content since its last change, and the view of the read that first showed it.
         self._data: Optional[bytes] = None
         self._content: Optional[SlotView] = None
-        self._accepted: Optional[Tuple[int, int, int]] = None
+        self._accepted: Optional[tuple[int, int, int]] = None
         self._accepted_digest = b""
         # The last accepted block is still the one of the first read: no newer block has been seen.
-        self._is_first_sight = True
+        self._is_provisional = True
         # The result of the newest read; None if it failed, or before the first.
         self.view: Optional[SlotView] = None
         # A node of another cluster has written the slot between the last two reads.
-        self.is_strangers = False
+        self.has_foreign_writer = False
 
     @property
     def note(self) -> str:
         """Return a note on the slot's content; "" if there is none."""
         return "" if self._content is None else self._content.problem
 
-    def saw(self, data: bytes, read_at: float, seen_at: float) -> Optional[Arrival]:
+    def on_read(self, data: bytes, read_at: float, seen_at: float) -> Optional[Arrival]:
         """Process a read; return the datagram if the slot has changed since the last read."""
         # `read_at`: clock seconds from before the read.
         arrival = None
         is_baseline, is_changed = self._data is None, data != self._data
         if is_changed:
             digest = hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
-            self._content, arrival = self._judge(data, SlotView(read_at, seen_at, digest), is_baseline)
+            self._content, arrival = self._evaluate(data, SlotView(read_at, seen_at, digest), is_baseline)
             self._data = data
         content = self._content
         assert content is not None, "judged when it was new"
         is_written = is_changed and not is_baseline
-        self.is_strangers = is_written and content.problem == SlotProblem.OTHER_CLUSTER.value
-        last, unchanged_since = self.view, seen_at
-        if last is not None and not is_changed and not content.problem:
-            unchanged_since = last.unchanged_since
+        self.has_foreign_writer = is_written and content.problem == SlotProblem.OTHER_CLUSTER.value
+        previous, unchanged_since = self.view, seen_at
+        if previous is not None and not is_changed and not content.problem:
+            unchanged_since = previous.unchanged_since
         self.view = replace(content, read_at=read_at, unchanged_since=unchanged_since)
         return arrival
 
-    def missed(self) -> None:
+    def on_read_failed(self) -> None:
         """Record that a read failed; the content seen before still counts as known."""
         self.view = None
 
-    def _judge(self, data: bytes, view: SlotView, is_baseline: bool) -> Tuple[SlotView, Optional[Arrival]]:
+    def _evaluate(self, data: bytes, view: SlotView, is_baseline: bool) -> tuple[SlotView, Optional[Arrival]]:
         """Decode and verify new content of the slot; return the result, and the datagram if any."""
         slot = decode_slot(data, self._cluster_tag)
         if isinstance(slot, SlotProblem):
             return replace(view, problem=slot.value, is_blank=slot is SlotProblem.NEVER_WRITTEN), None
         lease = self._seal.decode(slot.lease, slot.datagram)
         if isinstance(lease, NoLease):
-            self._is_first_sight = self._is_first_sight and is_baseline
+            self._is_provisional = self._is_provisional and is_baseline
             return replace(view, problem=lease.reason), Arrival(slot.datagram, is_baseline)
-        is_baseline = is_baseline or self._begins_again(lease)
-        problem = self._refuse_age(lease, view.digest, is_baseline)
-        sequence = lease.sequence if lease.is_of_beat else 0
-        told = (lease.longest_timeout_s, lease.incarnation, sequence)
-        content = SlotView(view.read_at, view.unchanged_since, view.digest, problem, *told)
+        is_baseline = is_baseline or self._is_new_baseline(lease)
+        problem = self._check_age(lease, view.digest, is_baseline)
+        sequence = lease.sequence if lease.counts_from_beat else 0
+        lease_fields = (lease.longest_timeout_s, lease.incarnation, sequence)
+        content = SlotView(view.read_at, view.unchanged_since, view.digest, problem, *lease_fields)
         return content, Arrival(slot.datagram, is_baseline)
 
-    def _begins_again(self, lease: LeaseBlock) -> bool:
+    def _is_new_baseline(self, lease: LeaseBlock) -> bool:
         """Tell whether the lease is older than the first one read, and no newer one was read since."""
-        if self._accepted is None or not self._is_first_sight or lease.incarnation < self._floor:
+        if self._accepted is None or not self._is_provisional or lease.incarnation < self._floor:
             return False
-        return (lease.incarnation, lease.sequence, lease.writes) < self._accepted
+        return (lease.incarnation, lease.sequence, lease.write_count) < self._accepted
 
-    def _refuse_age(self, lease: LeaseBlock, digest: bytes, is_baseline: bool) -> str:
+    def _check_age(self, lease: LeaseBlock, digest: bytes, is_baseline: bool) -> str:
         """Return why the block is older than the last accepted one; "" if it is not."""
         if lease.incarnation < self._floor:
             return f"of an older life: incarnation {lease.incarnation}, while {self._floor} was heard"
-        position = (lease.incarnation, lease.sequence, lease.writes)
+        position = (lease.incarnation, lease.sequence, lease.write_count)
         if is_baseline or self._accepted is None or position > self._accepted:
             self._accepted, self._accepted_digest = position, digest
-            self._is_first_sight = is_baseline
+            self._is_provisional = is_baseline
             return ""
         if digest == self._accepted_digest:
             return ""
-        return f"older than what was read: {_written(position)} is not above {_written(self._accepted)}"
+        return f"older than what was read: {_format(position)} is not above {_format(self._accepted)}"
 
 
-def _written(position: Tuple[int, int, int]) -> str:
+def _format(position: tuple[int, int, int]) -> str:
     return "incarnation {} sequence {} write {}".format(*position)

@@ -16,19 +16,18 @@ import contextlib
 import ctypes
 import socket
 import struct
-from typing import List, Tuple
 
-from opensvc_hb.links.carrier import Stranger
+from opensvc_hb.links.carrier import ForeignKind
 from opensvc_hb.links.codec_native import (
     CLUSTER_TAG_AT,
+    DATAGRAM_MIN_BYTES,
     FORMAT_VERSION,
     LINK_TAG_AT,
     MAGIC,
     NAME_AT,
     NAME_LENGTH_AT,
-    SHORTEST_BYTES,
 )
-from opensvc_hb.links.openha_packet import STRUCTURE_BYTES
+from opensvc_hb.links.openha_packet import PACKET_BYTES
 
 # From asm-generic/socket.h; the socket module does not name them.
 _SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
@@ -40,75 +39,75 @@ _IF_EQUAL, _IF_NOT_LESS, _RETURN = 0x15, 0x35, 0x06
 _LOADS = {4: _LOAD_WORD, 2: _LOAD_HALF, 1: _LOAD_BYTE}
 _INSTRUCTION = struct.Struct("HBBI")
 _UDP_HEADER_BYTES = 8
-_WHOLE = 0xFFFFFFFF
+_ACCEPT = 0xFFFFFFFF
 
 # Operation, how many to skip if true, how many if false, and a constant.
-Instruction = Tuple[int, int, int, int]
+Instruction = tuple[int, int, int, int]
 
 
-def program(
-    cluster_tag: bytes, link_tag: int, node: str, refused: Stranger, has_structures: bool
-) -> List[Instruction]:
+def build_filter(
+    cluster_tag: bytes, link_tag: int, node: str, dropped: ForeignKind, accepts_openha: bool
+) -> list[Instruction]:
     """Return the BPF filter for one link of another node."""
     # `dropped`: the kinds of datagrams to drop in addition to plain junk.
-    structure = 0 if Stranger.STRUCTURE in refused and not has_structures else _WHOLE
-    namesake = 0 if Stranger.NAMESAKE in refused else _WHOLE
-    longest = _UDP_HEADER_BYTES + STRUCTURE_BYTES
+    openha_verdict = 0 if ForeignKind.OPENHA_PACKET in dropped and not accepts_openha else _ACCEPT
+    other_key_verdict = 0 if ForeignKind.DUPLICATE_NODE in dropped else _ACCEPT
+    openha_length = _UDP_HEADER_BYTES + PACKET_BYTES
     name = node.encode()
     return [
         (_LOAD_LENGTH, 0, 0, 0),
-        (_IF_NOT_LESS, 0, 3, longest),
-        (_IF_EQUAL, 0, 1, longest),
-        (_RETURN, 0, 0, structure),
-        (_RETURN, 0, 0, _WHOLE),
-        (_IF_NOT_LESS, 1, 0, _UDP_HEADER_BYTES + SHORTEST_BYTES),
+        (_IF_NOT_LESS, 0, 3, openha_length),
+        (_IF_EQUAL, 0, 1, openha_length),
+        (_RETURN, 0, 0, openha_verdict),
+        (_RETURN, 0, 0, _ACCEPT),
+        (_IF_NOT_LESS, 1, 0, _UDP_HEADER_BYTES + DATAGRAM_MIN_BYTES),
         (_RETURN, 0, 0, 0),
-        *_refuse_unless(0, MAGIC + bytes([FORMAT_VERSION])),
+        *_drop_unless(0, MAGIC + bytes([FORMAT_VERSION])),
         *_load_and_skip(CLUSTER_TAG_AT, cluster_tag[:4], 3),
         *_load_and_skip(CLUSTER_TAG_AT + 4, cluster_tag[4:], 1),
-        (_RETURN, 0, 0, _WHOLE),
-        *_refuse_unless(LINK_TAG_AT, link_tag.to_bytes(4, "big")),
-        *_refuse_unless(NAME_LENGTH_AT, bytes([len(name)])),
-        *_refuse_unless(NAME_AT, name),
-        (_RETURN, 0, 0, namesake),
+        (_RETURN, 0, 0, _ACCEPT),
+        *_drop_unless(LINK_TAG_AT, link_tag.to_bytes(4, "big")),
+        *_drop_unless(NAME_LENGTH_AT, bytes([len(name)])),
+        *_drop_unless(NAME_AT, name),
+        (_RETURN, 0, 0, other_key_verdict),
     ]
 
 
-def _load_and_skip(at: int, wanted: bytes, skipped: int) -> List[Instruction]:
+def _load_and_skip(offset: int, wanted: bytes, skipped: int) -> list[Instruction]:
     """Compare 1, 2 or 4 bytes of the datagram; skip this many instructions if they differ."""
     value = int.from_bytes(wanted, "big")
-    return [(_LOADS[len(wanted)], 0, 0, _UDP_HEADER_BYTES + at), (_IF_EQUAL, 0, skipped, value)]
+    return [(_LOADS[len(wanted)], 0, 0, _UDP_HEADER_BYTES + offset), (_IF_EQUAL, 0, skipped, value)]
 
 
-def _refuse_unless(at: int, wanted: bytes) -> List[Instruction]:
-    """Return instructions that drop a datagram unless it has the bytes `wanted` at offset `at`."""
-    found: List[Instruction] = []
+def _drop_unless(offset: int, wanted: bytes) -> list[Instruction]:
+    """Return instructions that drop a datagram unless it has the bytes `wanted` at offset `offset`."""
+    instructions: list[Instruction] = []
     while wanted:
         size = next(size for size in _LOADS if size <= len(wanted))
         value = int.from_bytes(wanted[:size], "big")
-        found += [
-            (_LOADS[size], 0, 0, _UDP_HEADER_BYTES + at),
+        instructions += [
+            (_LOADS[size], 0, 0, _UDP_HEADER_BYTES + offset),
             (_IF_EQUAL, 1, 0, value),
             (_RETURN, 0, 0, 0),
         ]
-        at, wanted = at + size, wanted[size:]
-    return found
+        offset, wanted = offset + size, wanted[size:]
+    return instructions
 
 
-def attach(made: socket.socket, instructions: List[Instruction]) -> None:
+def attach(sock: socket.socket, instructions: list[Instruction]) -> None:
     """Attach a BPF filter to the socket, replacing any earlier filter; raises OSError."""
-    code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*each) for each in instructions))
-    made.setsockopt(
+    code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*op) for op in instructions))
+    sock.setsockopt(
         socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), ctypes.addressof(code))
     )
 
 
-def detach(made: socket.socket) -> None:
+def detach(sock: socket.socket) -> None:
     """Accept all datagrams again."""
     with contextlib.suppress(FileNotFoundError):  # no filter was attached
-        made.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
+        sock.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
 
-def unread(made: socket.socket) -> int:
+def drop_count(sock: socket.socket) -> int:
     """Return how many datagrams the kernel has dropped (by filter or full buffer), modulo 2^32."""
-    return int(_MEMINFO.unpack(made.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))[-1])
+    return int(_MEMINFO.unpack(sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))[-1])

@@ -18,19 +18,19 @@ from __future__ import annotations
 
 from typing import Optional, Union
 
-from opensvc_hb.core.events import LegacyBeat
+from opensvc_hb.core.events import OpenHaBeatReceived
 from opensvc_hb.links.codec_native import Rejected
-from opensvc_hb.links.codec_openha import StructureReader
-from opensvc_hb.links.openha_packet import STRUCTURE_BYTES, is_never_written
+from opensvc_hb.links.codec_openha import OpenHaReader
+from opensvc_hb.links.openha_packet import PACKET_BYTES, is_never_written
 
 NEVER_WRITTEN = "never written"
 
 
-class StructureWatch:
+class OpenHaSlotWatch:
     """The reads of one slot, one after the other."""
 
     # `reader`: knows which node must have written the packet. `timeout_s`: the link's timeout.
-    def __init__(self, reader: StructureReader, timeout_s: float) -> None:
+    def __init__(self, reader: OpenHaReader, timeout_s: float) -> None:
         self._reader = reader
         self._timeout_s = timeout_s
         self._read_at: Optional[float] = None
@@ -38,27 +38,27 @@ class StructureWatch:
         self._elapsed = 0
         self.note = ""  # a remark on the slot's content, for the status; "" for none
 
-    def saw(self, content: bytes, read_at: float) -> Union[LegacyBeat, Rejected, None]:
+    def on_read(self, content: bytes, read_at: float) -> Union[OpenHaBeatReceived, Rejected, None]:
         """Process a read; return its beat, or why the new content is not a beat."""
         # `content`: the slot's blocks; bytes after the packet are ignored.
         is_baseline = self._read_at is None or read_at - self._read_at > self._timeout_s
         self._read_at = read_at
-        data = content[:STRUCTURE_BYTES]
+        data = content[:PACKET_BYTES]
         if data == self._data:
             return None
         self._data = data
         if is_never_written(data):
             self.note = NEVER_WRITTEN
             return None
-        claim = self._reader.claim(data)
-        if isinstance(claim, Rejected):
-            self.note = claim.text
-            return claim
+        beat = self._reader.decode_packet(data)
+        if isinstance(beat, Rejected):
+            self.note = beat.text
+            return beat
         self.note = ""
-        is_new = claim.elapsed not in (0, self._elapsed)
-        self._elapsed = claim.elapsed
-        return claim if is_new and not is_baseline else None
+        is_new = beat.elapsed not in (0, self._elapsed)
+        self._elapsed = beat.elapsed
+        return beat if is_new and not is_baseline else None
 
-    def missed(self) -> None:
+    def on_read_failed(self) -> None:
         """Record that a read failed; the next content read may be old."""
         self._read_at = None

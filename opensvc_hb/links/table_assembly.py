@@ -8,8 +8,6 @@ Pure; used in the thread of one link.
 
 from __future__ import annotations
 
-from typing import Dict, Tuple
-
 from opensvc_hb.links.beat_bytes import MalformedError
 from opensvc_hb.links.table_bytes import TABLE_COMPRESSED_MAX_BYTES
 
@@ -19,14 +17,14 @@ class TableAssembly:
 
     # `key`: the values that all pieces of one table share. `total`: the table's compressed length, which
     # every piece states.
-    def __init__(self, key: Tuple[bytes, bytes, int], total: int) -> None:
+    def __init__(self, key: tuple[bytes, bytes, int], total: int) -> None:
         if not 1 <= total <= TABLE_COMPRESSED_MAX_BYTES:
             raise MalformedError(f"a table of {total} bytes is not allowed")
         self.key = key
         self._total = total
         self._bytes = bytearray(total)
-        self._ranges: Dict[int, int] = {}
-        self.have_bytes = 0
+        self._ranges: dict[int, int] = {}
+        self.received_bytes = 0
 
     def add(self, start: int, piece: bytes) -> bool:
         """Store a piece; tell whether it contained bytes that were missing."""
@@ -41,9 +39,9 @@ class TableAssembly:
                 start, end = min(start, known_start), max(end, known_end)
                 del self._ranges[known_start]
         self._ranges[start] = end
-        have_before = self.have_bytes
-        self.have_bytes = sum(known_end - known_start for known_start, known_end in self._ranges.items())
-        return self.have_bytes > have_before
+        received_before = self.received_bytes
+        self.received_bytes = sum(known_end - known_start for known_start, known_end in self._ranges.items())
+        return self.received_bytes > received_before
 
     def joined(self) -> bytes:
         """Return the table's bytes; missing ones are zeros."""

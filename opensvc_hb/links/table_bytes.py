@@ -22,21 +22,21 @@ from __future__ import annotations
 import threading
 import zlib
 from os.path import commonprefix
-from typing import Dict, List, Mapping, Sequence, Tuple
+from typing import Mapping, Sequence
 
 from opensvc_hb.core.messages import Entry, Table
 from opensvc_hb.core.states import State
-from opensvc_hb.links.beat_bytes import MalformedError, text_of
-from opensvc_hb.links.hearing_turns import HearingTurns
-from opensvc_hb.links.number_bytes import number, number_at
+from opensvc_hb.links.beat_bytes import MalformedError, decode_name
+from opensvc_hb.links.hearing_turns import AckRotation
+from opensvc_hb.links.number_bytes import decode_varint, varint
 from opensvc_hb.links.wish_notes import (
-    NOTE,
+    NOTE_FLAG,
     NotesDecoder,
     NotesEncoder,
-    lines_of,
-    marks_of,
-    times_of,
-    wish_of,
+    parse_digests,
+    parse_lines,
+    parse_times,
+    target_of,
 )
 
 TABLE_MAX_BYTES = 4 << 20  # limit of a table before compression; some 40,000 services with long names
@@ -52,21 +52,21 @@ _CONFIRMED = 0x20
 
 # An entry's name, the bytes behind it, its wish, its file's mark, why it cannot start, where it was switched
 # to, its request for a switch, and the numbers from its notes.
-_Key = Tuple[bytes, bytes, bytes, str, str, str, str, Tuple[int, ...]]
+_Key = tuple[bytes, bytes, bytes, str, str, str, str, tuple[int, ...]]
 
 
 class TableEncoder:
     """Encodes this node's tables, and caches the last one.
 
-    `turns` chooses the peers to list, which must also be the same on all links.
+    `rotations` chooses the peers to list, which must also be the same on all links.
     """
 
     def __init__(self) -> None:
         # by kind of datagram: all links with datagrams of one kind share one rotation
-        self.turns: Dict[int, HearingTurns] = {}
+        self.rotations: dict[int, AckRotation] = {}
         self._lock = threading.Lock()
         self._table: Table = ()
-        self._parts: List[bytes] = []
+        self._parts: list[bytes] = []
         self._notes = NotesEncoder()
         self._encoded = _compressed([])
 
@@ -74,7 +74,7 @@ class TableEncoder:
         """Return the table, compressed; equal tables give equal bytes in one process."""
         with self._lock:
             if table is not self._table:
-                self._parts = _parts(table, self._table, self._parts)
+                self._parts = _encode_entries(table, self._table, self._parts)
                 self._encoded = _compressed([*self._parts, *self._notes.encode(table)])
                 self._table = table
             return self._encoded
@@ -87,7 +87,7 @@ class TableDecoder:
         self._lock = threading.Lock()
         self._data = b""
         self._table: Table = ()
-        self._known: Dict[_Key, Entry] = {}
+        self._cache: dict[_Key, Entry] = {}
         self._notes = NotesDecoder()
 
     def decode(self, data: bytes) -> Table:
@@ -95,29 +95,29 @@ class TableDecoder:
         # Raises MalformedError if the bytes are no table.
         with self._lock:
             if data != self._data:
-                read = _entries(decompressed(data), self._known, self._notes)
-                self._data, self._table, self._known = data, tuple(entry for _key, entry in read), dict(read)
+                rows = _decode(decompressed(data), self._cache, self._notes)
+                self._data, self._table, self._cache = data, tuple(entry for _key, entry in rows), dict(rows)
             return self._table
 
 
 def _compressed(parts: Sequence[bytes]) -> bytes:
-    return zlib.compress(b"".join([number(len(parts)), *parts]), COMPRESSION_LEVEL)
+    return zlib.compress(b"".join([varint(len(parts)), *parts]), COMPRESSION_LEVEL)
 
 
-def _parts(table: Table, last: Table, last_parts: List[bytes]) -> List[bytes]:
+def _encode_entries(table: Table, last: Table, last_parts: list[bytes]) -> list[bytes]:
     """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
-    parts: List[bytes] = []
-    before = ""
+    parts: list[bytes] = []
+    previous = ""
     for at, entry in enumerate(table):
-        is_known = at < len(last) and last[at] is entry and (not at or last[at - 1].service == before)
-        parts.append(last_parts[at] if is_known else _part(before, entry))
-        before = entry.service
+        is_cached = at < len(last) and last[at] is entry and (not at or last[at - 1].service == previous)
+        parts.append(last_parts[at] if is_cached else _encode_entry(previous, entry))
+        previous = entry.service
     return parts
 
 
-def _part(before: str, entry: Entry) -> bytes:
+def _encode_entry(previous: str, entry: Entry) -> bytes:
     name = entry.service.encode()
-    shared = len(commonprefix((before.encode(), name)))  # noqa: RUF071  # names, not paths
+    shared = len(commonprefix((previous.encode(), name)))  # noqa: RUF071  # names, not paths
     flags = int(entry.state)
     flags |= _RESOURCES_UP if entry.resources_up else 0
     flags |= _CONFIRMED if entry.confirmed else 0
@@ -126,9 +126,9 @@ def _part(before: str, entry: Entry) -> bytes:
             bytes([shared, len(name) - shared]),
             name[shared:],
             bytes([flags]),
-            number(entry.state_sequence),
-            number(entry.epoch),
-            number(entry.highest_epoch),
+            varint(entry.state_sequence),
+            varint(entry.epoch),
+            varint(entry.highest_epoch),
         )
     )
 
@@ -144,56 +144,71 @@ def decompressed(data: bytes) -> bytes:
     return plain
 
 
-def _entries(plain: bytes, known: Mapping[_Key, Entry], decoder: NotesDecoder) -> List[Tuple[_Key, Entry]]:
-    """Decode the entries of a table, in order; entries found in `known` are reused."""
-    read: List[Tuple[bytes, bytes]] = []
+def _decode(plain: bytes, cache: Mapping[_Key, Entry], decoder: NotesDecoder) -> list[tuple[_Key, Entry]]:
+    """Decode the entries of a table, in order; entries found in `cache` are reused."""
+    entries: list[tuple[bytes, bytes]] = []
     notes: Mapping[int, bytes] = {}
-    before = b""
+    previous = b""
     try:
-        count, at = number_at(plain, 0)
-        for place in range(count):
+        count, at = decode_varint(plain, 0)
+        for index in range(count):
             shared, name_at = plain[at], at + 2
             name_end = name_at + plain[at + 1]
-            if plain[name_end] & NOTE:
-                notes, at = decoder.decode(plain[at:], count - place), len(plain)
+            if plain[name_end] & NOTE_FLAG:
+                notes, at = decoder.decode(plain[at:], count - index), len(plain)
                 break
-            if shared > len(before):
+            if shared > len(previous):
                 raise MalformedError("a service name refers to more than the name before")
-            before = before[:shared] + plain[name_at:name_end]
+            previous = previous[:shared] + plain[name_at:name_end]
             at = name_end + 1
-            for _number_of_three in range(3):
+            for _field in range(3):
                 while plain[at] >= 0x80:
                     at += 1
                 at += 1
-            read.append((before, plain[name_end:at]))
+            entries.append((previous, plain[name_end:at]))
     except IndexError:
         raise MalformedError("the bytes end too early") from None
     if at != len(plain):
         raise MalformedError("bytes are left behind the table")
-    count = len(read)
-    marks = marks_of(notes.get(count, b""), count)
-    reasons, handed, asks = (lines_of(notes.get(count + at, b"")) for at in (1, 3, 4))
-    columns = (times_of(notes.get(count + at, b""), count) for at in (2, 5, 6))
+    count = len(entries)
+    digests = parse_digests(notes.get(count, b""), count)
+    reasons, moves, requests = (parse_lines(notes.get(count + at, b"")) for at in (1, 3, 4))
+    columns = (parse_times(notes.get(count + at, b""), count) for at in (2, 5, 6))
     keys = [
-        (*own, notes.get(at, b""), mark, reasons.get(at, ""), handed.get(at, ""), asks.get(at, ""), numbers)
-        for at, (own, mark, numbers) in enumerate(zip(read, marks, zip(*columns)))
+        (
+            *raw,
+            notes.get(at, b""),
+            digest,
+            reasons.get(at, ""),
+            moves.get(at, ""),
+            requests.get(at, ""),
+            numbers,
+        )
+        for at, (raw, digest, numbers) in enumerate(zip(entries, digests, zip(*columns)))
     ]
-    return [(key, known.get(key) or _entry(*key)) for key in keys]
+    return [(key, cache.get(key) or _decode_entry(*key)) for key in keys]
 
 
-def _entry(
-    name: bytes, rest: bytes, wish: bytes, mark: str, unable: str, to: str, asks: str, numbers: Sequence[int]
+def _decode_entry(
+    name: bytes,
+    rest: bytes,
+    target: bytes,
+    digest: str,
+    reason: str,
+    to: str,
+    requests: str,
+    numbers: Sequence[int],
 ) -> Entry:
     """Decode one entry from its bytes (flags, then three numbers) and its notes."""
-    service = text_of(name, SERVICE_NAME_MAX_BYTES)
+    service = decode_name(name, SERVICE_NAME_MAX_BYTES)
     flags = rest[0]
     try:
         state = State(flags & _STATE_MASK)
     except ValueError:
         raise MalformedError(f"{flags & _STATE_MASK} is no state") from None
-    state_sequence, at = number_at(rest, 1)
-    epoch, at = number_at(rest, at)
-    highest_epoch, _end = number_at(rest, at)
+    state_sequence, at = decode_varint(rest, 1)
+    epoch, at = decode_varint(rest, at)
+    highest_epoch, _end = decode_varint(rest, at)
     return Entry(
         service=service,
         state=state,
@@ -202,12 +217,12 @@ def _entry(
         highest_epoch=highest_epoch,
         resources_up=bool(flags & _RESOURCES_UP),
         confirmed=bool(flags & _CONFIRMED),
-        wish=wish_of(wish),
-        file=mark,
-        unable=unable,
-        file_at=numbers[0],
+        target=target_of(target),
+        file_digest=digest,
+        problem=reason,
+        file_mtime=numbers[0],
         monitor_moves=numbers[1],
         start_failed=bool(numbers[2]),
-        handed_to=to,
-        asks=asks,
+        switchover_to=to,
+        switch_request=requests,
     )

@@ -25,13 +25,13 @@ class UnicastCarrier(DatagramCarrier):
 
     needs_interface = (LinkRole.LISTENER,)
 
-    def set_up_listener(self, made: socket.socket, interface_index: int) -> None:
+    def set_up_listener(self, sock: socket.socket, interface_index: int) -> None:
         """Bind to the line's address, which may not exist yet at boot."""
-        self.bind_to_device(made)
+        self.bind_to_device(sock)
         if self.is_ipv6:
-            made.setsockopt(socket.IPPROTO_IPV6, _IPV6_FREEBIND, 1)
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_FREEBIND, 1)
         else:
-            made.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
-        made.bind(self.address())
+            sock.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+        sock.bind(self.address())
         # If two sockets shared a unicast port, the kernel would give all datagrams to the newer one.
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)

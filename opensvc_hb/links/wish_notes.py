@@ -15,49 +15,49 @@ from __future__ import annotations
 
 from functools import lru_cache
 from itertools import chain
-from typing import Dict, List, Mapping, Optional, Sequence
+from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.core.messages import FILE_MARK_CHARS, Table
+from opensvc_hb.core.messages import FILE_DIGEST_CHARS, Table
 from opensvc_hb.core.states import State
 from opensvc_hb.core.target import TargetOrder, TargetState
 from opensvc_hb.links.beat_bytes import MalformedError
-from opensvc_hb.links.number_bytes import number, number_at
+from opensvc_hb.links.number_bytes import decode_varint, varint
 
-NOTE = 0x80  # the flag that marks a note
+NOTE_FLAG = 0x80  # the flag that marks a note
 
-_NAME = b"\x01"  # the first byte of a note's name; the text follows it
+_NAME_PREFIX = b"\x01"  # the first byte of a note's name; the text follows it
 _NAME_MAX_BYTES = 63
-_FIELDS = 5
-_NO_MARK = "." * FILE_MARK_CHARS
+_FIELD_COUNT = 5
+_NO_DIGEST = "." * FILE_DIGEST_CHARS
 _LINE_MAX = 20  # a position and a time of ten digits
-_WORDS = {word.value: word for word in TargetState}
+_TARGET_STATES = {state.value: state for state in TargetState}
 
 
 class NotesEncoder:
     """Makes the notes of one node's tables."""
 
     def __init__(self) -> None:
-        self._wishes: List[Optional[TargetOrder]] = []
-        self._notes: List[bytes] = []
+        self._targets: list[Optional[TargetOrder]] = []
+        self._notes: list[bytes] = []
 
-    def encode(self, table: Table) -> List[bytes]:
+    def encode(self, table: Table) -> list[bytes]:
         """Encode a table's notes (targets, file digests and more), split into pieces as needed."""
-        wishes = [entry.wish for entry in table]
-        if wishes != self._wishes:
-            self._notes = [note for place, wish in enumerate(wishes) if wish for note in _notes(place, wish)]
-            self._wishes = wishes
-        marks = "".join([entry.file or _NO_MARK for entry in table])
+        goals = [entry.target for entry in table]
+        if goals != self._targets:
+            self._notes = [note for index, goal in enumerate(goals) if goal for note in _encode(index, goal)]
+            self._targets = goals
+        digests = "".join([entry.file_digest or _NO_DIGEST for entry in table])
         texts = (
-            marks if any(entry.file for entry in table) else "",
-            _lines([entry.unable for entry in table]),
-            _lines([entry.file_at for entry in table]),
-            _lines([entry.handed_to for entry in table]),
-            _lines([entry.asks for entry in table]),
-            _lines([entry.monitor_moves for entry in table]),
-            _lines([int(entry.start_failed) for entry in table]),
+            digests if any(entry.file_digest for entry in table) else "",
+            _format_lines([entry.problem for entry in table]),
+            _format_lines([entry.file_mtime for entry in table]),
+            _format_lines([entry.switchover_to for entry in table]),
+            _format_lines([entry.switch_request for entry in table]),
+            _format_lines([entry.monitor_moves for entry in table]),
+            _format_lines([int(entry.start_failed) for entry in table]),
         )
-        behind = (_notes_behind(place, text) for place, text in enumerate(texts, start=len(table)))
-        return list(chain(self._notes, *behind))
+        extras = (_extra_notes(index, text) for index, text in enumerate(texts, start=len(table)))
+        return list(chain(self._notes, *extras))
 
 
 class NotesDecoder:
@@ -65,94 +65,94 @@ class NotesDecoder:
 
     def __init__(self) -> None:
         self._data = b""
-        self._said: Mapping[int, bytes] = {}
+        self._notes: Mapping[int, bytes] = {}
 
     def decode(self, data: bytes, count: int) -> Mapping[int, bytes]:
-        """Return the notes by the position of their service, for `wish_of`."""
+        """Return the notes by the position of their service, for `target_of`."""
         # Raises MalformedError or IndexError if the bytes are not valid notes.
         if data != self._data:
-            self._said = _read(data, count)
+            self._notes = _decode_notes(data, count)
             self._data = data
-        return self._said
+        return self._notes
 
 
-def wish_of(said: bytes) -> Optional[TargetOrder]:
+def target_of(note: bytes) -> Optional[TargetOrder]:
     """Return the target in a note; None if there is none, or only a later release knows it."""
-    if not said:
+    if not note:
         return None
-    count, at = number_at(said, 0)
-    fields = said[at:].decode("utf-8", "replace").split("\n")
-    if fields[0] not in _WORDS:
+    count, at = decode_varint(note, 0)
+    fields = note[at:].decode("utf-8", "replace").split("\n")
+    if fields[0] not in _TARGET_STATES:
         return None
-    if len(fields) != _FIELDS:
+    if len(fields) != _FIELD_COUNT:
         raise MalformedError("a note says no wish")
-    word, node, who, wall, reason = fields
-    return TargetOrder(_WORDS[word], count, node, who, reason, wall)
+    state, node, who, wall, reason = fields
+    return TargetOrder(_TARGET_STATES[state], count, node, who, reason, wall)
 
 
-def marks_of(said: bytes, count: int) -> List[str]:
+def parse_digests(note: bytes, count: int) -> list[str]:
     """Return the file digests of `count` services; "" for each unknown digest."""
-    text = said[1:].decode("utf-8", "replace")  # skip the count, which is 0
-    if len(text) != count * FILE_MARK_CHARS:
+    text = note[1:].decode("utf-8", "replace")  # skip the count, which is 0
+    if len(text) != count * FILE_DIGEST_CHARS:
         return [""] * count
-    marks = [text[at : at + FILE_MARK_CHARS] for at in range(0, len(text), FILE_MARK_CHARS)]
-    return ["" if mark == _NO_MARK else mark for mark in marks]
+    digests = [text[at : at + FILE_DIGEST_CHARS] for at in range(0, len(text), FILE_DIGEST_CHARS)]
+    return ["" if digest == _NO_DIGEST else digest for digest in digests]
 
 
-def lines_of(said: bytes) -> Dict[int, str]:
+def parse_lines(note: bytes) -> dict[int, str]:
     """Return texts by service position: why the service cannot start, where it was handed, what is asked."""
-    lines = (line.partition(" ") for line in said[1:].decode("utf-8", "replace").split("\n"))
-    return {int(place): why for place, _, why in lines if place.isdecimal()}
+    lines = (line.partition(" ") for line in note[1:].decode("utf-8", "replace").split("\n"))
+    return {int(position): text for position, _, text in lines if position.isdecimal()}
 
 
-def times_of(said: bytes, count: int) -> List[int]:
+def parse_times(note: bytes, count: int) -> list[int]:
     """Return a number for each of `count` services, such as its file's time; 0 for each unknown number."""
     times = [0] * count
-    for line in said[1:].decode("utf-8", "replace").split("\n"):
-        place, _, at = line.partition(" ")
-        is_right = place.isdecimal() and at.isdecimal() and len(line) <= _LINE_MAX
-        if is_right and int(place) < count:
-            times[int(place)] = int(at)
+    for line in note[1:].decode("utf-8", "replace").split("\n"):
+        position, _, at = line.partition(" ")
+        is_valid = position.isdecimal() and at.isdecimal() and len(line) <= _LINE_MAX
+        if is_valid and int(position) < count:
+            times[int(position)] = int(at)
     return times
 
 
-def _lines(values: Sequence[object]) -> str:
-    return "\n".join([f"{place} {value}" for place, value in enumerate(values) if value])
+def _format_lines(values: Sequence[object]) -> str:
+    return "\n".join([f"{position} {value}" for position, value in enumerate(values) if value])
 
 
 @lru_cache(maxsize=16)
-def _notes_behind(place: int, text: str) -> List[bytes]:
-    return _pieces(place, 0, text.encode())
+def _extra_notes(position: int, text: str) -> list[bytes]:
+    return _split_note(position, 0, text.encode())
 
 
-def _notes(place: int, wish: TargetOrder) -> List[bytes]:
-    text = "\n".join((wish.word.value, wish.node, wish.who, wish.wall, wish.reason))
-    return _pieces(place, wish.count, text.encode())
+def _encode(position: int, order: TargetOrder) -> list[bytes]:
+    text = "\n".join((order.state.value, order.node, order.who, order.wall, order.reason))
+    return _split_note(position, order.count, text.encode())
 
 
-def _pieces(place: int, count: int, text: bytes) -> List[bytes]:
-    behind = bytes([NOTE | int(State.STOPPED)]) + number(place) + number(count) + number(0)
+def _split_note(index: int, count: int, text: bytes) -> list[bytes]:
+    trailer = bytes([NOTE_FLAG | int(State.STOPPED)]) + varint(index) + varint(count) + varint(0)
     notes = []
     while text:
-        end = min(len(text), _NAME_MAX_BYTES - len(_NAME))
+        end = min(len(text), _NAME_MAX_BYTES - len(_NAME_PREFIX))
         while end < len(text) and text[end] & 0xC0 == 0x80:  # do not split a UTF-8 character
             end -= 1
-        notes.append(bytes([0, len(_NAME) + end]) + _NAME + text[:end] + behind)
+        notes.append(bytes([0, len(_NAME_PREFIX) + end]) + _NAME_PREFIX + text[:end] + trailer)
         text = text[end:]
     return notes
 
 
-def _read(data: bytes, count: int) -> Mapping[int, bytes]:
-    said: Dict[int, bytes] = {}
+def _decode_notes(data: bytes, count: int) -> Mapping[int, bytes]:
+    notes: dict[int, bytes] = {}
     at = 0
     for _ in range(count):
-        text_at, flags_at = at + 2 + len(_NAME), at + 2 + data[at + 1]
-        if data[at] or not data[flags_at] & NOTE:
+        text_at, flags_at = at + 2 + len(_NAME_PREFIX), at + 2 + data[at + 1]
+        if data[at] or not data[flags_at] & NOTE_FLAG:
             raise MalformedError("a service stands among the notes")
-        place, count_at = number_at(data, flags_at + 1)
-        _count, count_end = number_at(data, count_at)
-        _spare, at = number_at(data, count_end)
-        said[place] = said.get(place, data[count_at:count_end]) + data[text_at:flags_at]
+        position, count_at = decode_varint(data, flags_at + 1)
+        _count, count_end = decode_varint(data, count_at)
+        _spare, at = decode_varint(data, count_end)
+        notes[position] = notes.get(position, data[count_at:count_end]) + data[text_at:flags_at]
     if at != len(data):
         raise MalformedError("bytes are left behind the notes")
-    return said
+    return notes

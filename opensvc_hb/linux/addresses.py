@@ -12,7 +12,7 @@ import ipaddress
 import socket
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Iterator, Optional, Tuple, Union
+from typing import Iterator, Optional, Union
 
 from opensvc_hb.linux import netlink
 from opensvc_hb.linux.kernel_files import names_in
@@ -28,7 +28,7 @@ IFA_F_SECONDARY = 0x01
 IFA_F_PERMANENT = 0x80
 
 # The suffix of the folder SVC.addresses in the runtime directory, which has a record for each resource.
-_NOTES = ".addresses"
+_RECORDS_SUFFIX = ".addresses"
 
 
 @dataclass(frozen=True)
@@ -60,136 +60,136 @@ class InterfaceAddress:
         return f"{self.address} on {self.interface}"
 
 
-def subnet_of(held: InterfaceAddress) -> Union[ipaddress.IPv4Network, ipaddress.IPv6Network]:
-    return ipaddress.ip_network(f"{held.address}/{held.prefix_length}", strict=False)
+def subnet_of(entry: InterfaceAddress) -> Union[ipaddress.IPv4Network, ipaddress.IPv6Network]:
+    return ipaddress.ip_network(f"{entry.address}/{entry.prefix_length}", strict=False)
 
 
-def is_beside(address: Address, held: InterfaceAddress) -> bool:
-    host_bits = held.address.max_prefixlen - held.prefix_length
-    is_alike = address.version == held.address.version
-    return is_alike and int(address) >> host_bits == int(held.address) >> host_bits
+def in_subnet(address: Address, entry: InterfaceAddress) -> bool:
+    host_bits = entry.address.max_prefixlen - entry.prefix_length
+    same_family = address.version == entry.address.version
+    return same_family and int(address) >> host_bits == int(entry.address) >> host_bits
 
 
 @dataclass(frozen=True)
-class Snapshot:
+class NetState:
     """All interfaces and addresses at one moment, in the kernel's order."""
 
-    interfaces: Tuple[Interface, ...]
-    addresses: Tuple[InterfaceAddress, ...]
+    interfaces: tuple[Interface, ...]
+    addresses: tuple[InterfaceAddress, ...]
 
     def interface(self, name: str) -> Optional[Interface]:
         return next((interface for interface in self.interfaces if interface.name == name), None)
 
-    def holding(self, address: Address) -> Tuple[InterfaceAddress, ...]:
-        return tuple(held for held in self.addresses if held.address == address)
+    def entries_of(self, address: Address) -> tuple[InterfaceAddress, ...]:
+        return tuple(entry for entry in self.addresses if entry.address == address)
 
-    def place(self, address: Address, interface: str) -> Optional[InterfaceAddress]:
-        return next((held for held in self.holding(address) if held.interface == interface), None)
-
-
-CARDS_MAX = 16
-CARD_BYTES = 6
+    def entry_on(self, address: Address, interface: str) -> Optional[InterfaceAddress]:
+        return next((entry for entry in self.entries_of(address) if entry.interface == interface), None)
 
 
-def cards_of(network: Snapshot) -> bytes:
+MAC_ADDRESSES_MAX = 16
+MAC_BYTES = 6
+
+
+def mac_addresses_of(network: NetState) -> bytes:
     """Return the concatenated MAC addresses that may answer for this node, the likely ones first."""
-    speaking = {
-        held.interface
-        for held in network.addresses
-        if not (held.address.is_link_local or held.address.is_loopback)
+    with_address = {
+        entry.interface
+        for entry in network.addresses
+        if not (entry.address.is_link_local or entry.address.is_loopback)
     }
     # Linux answers for its addresses on each interface that is up, even on one without an address.
     answering = [
-        each
-        for each in network.interfaces
-        if each.has_arp and (each.name in speaking or (each.is_up and not each.is_port))
+        nic
+        for nic in network.interfaces
+        if nic.has_arp and (nic.name in with_address or (nic.is_up and not nic.is_port))
     ]
-    cards = dict.fromkeys(each.mac for each in sorted(answering, key=lambda each: each.name not in speaking))
-    return b"".join([card for card in cards if len(card) == CARD_BYTES][:CARDS_MAX])
+    macs = dict.fromkeys(nic.mac for nic in sorted(answering, key=lambda nic: nic.name not in with_address))
+    return b"".join([mac for mac in macs if len(mac) == MAC_BYTES][:MAC_ADDRESSES_MAX])
 
 
-def read_network(within_s: float = netlink.ANSWER_WITHIN_S) -> Snapshot:
+def read_network(within_s: float = netlink.REPLY_LIMIT_S) -> NetState:
     interfaces = tuple(
         Interface(
             index=index,
-            name=known.get(netlink.IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
+            name=attributes.get(netlink.IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
             is_up=bool(flags & IFF_UP),
             is_loopback=bool(flags & IFF_LOOPBACK),
             has_arp=kind == ARPHRD_ETHER and not flags & IFF_NOARP,
-            mac=known.get(netlink.IFLA_ADDRESS, b""),
+            mac=attributes.get(netlink.IFLA_ADDRESS, b""),
             has_carrier=bool(flags & IFF_LOWER_UP),
-            is_port=netlink.IFLA_MASTER in known,
+            is_port=netlink.IFLA_MASTER in attributes,
         )
-        for index, flags, kind, known in netlink.links(within_s)
+        for index, flags, kind, attributes in netlink.links(within_s)
     )
     names = {interface.index: interface.name for interface in interfaces}
-    found = (_held(body, names.get(netlink.index_in(body), "")) for body in netlink.raw_addresses(within_s))
-    return Snapshot(interfaces, tuple(held for held in found if held is not None))
+    found = (_parse(body, names.get(netlink.ifindex(body), "")) for body in netlink.raw_addresses(within_s))
+    return NetState(interfaces, tuple(entry for entry in found if entry is not None))
 
 
 @functools.lru_cache(maxsize=4096)
-def _held(body: bytes, interface: str) -> Optional[InterfaceAddress]:
+def _parse(body: bytes, interface: str) -> Optional[InterfaceAddress]:
     """Parse a netlink address message; cached, because the messages rarely change."""
-    family, _index, length, flags, known = netlink.address_in(body)
+    family, _index, length, flags, attributes = netlink.parse_address(body)
     if family not in (socket.AF_INET, socket.AF_INET6):
         return None
     return InterfaceAddress(
         interface=interface,
-        address=ipaddress.ip_address(known.get(netlink.IFA_LOCAL) or known[netlink.IFA_ADDRESS]),
+        address=ipaddress.ip_address(attributes.get(netlink.IFA_LOCAL) or attributes[netlink.IFA_ADDRESS]),
         prefix_length=length,
         is_secondary=family == socket.AF_INET and bool(flags & IFA_F_SECONDARY),
-        label=known.get(netlink.IFA_LABEL, b"").rstrip(b"\0").decode(errors="replace"),
+        label=attributes.get(netlink.IFA_LABEL, b"").rstrip(b"\0").decode(errors="replace"),
         expires=not flags & IFA_F_PERMANENT,
     )
 
 
 @dataclass(frozen=True)
-class TakenAddress:
+class IpRecord:
     """The record of an address that was added for a resource."""
 
     name: str  # as written in the service's file then: an address or a host name
     address: Address
     interface: str
-    is_here: bool = True  # False once the address was released
-    at: float = 0.0  # when the address was announced, in clock seconds
+    is_active: bool = True  # False once the address was released
+    sent_at: float = 0.0  # when the address was announced, in clock seconds
 
     def __str__(self) -> str:
         return f"{self.address} on {self.interface}"
 
 
-def note_of(runtime: str, svcname: str, rid: str) -> Path:
-    return Path(runtime) / f"{svcname}{_NOTES}" / rid
+def record_path(runtime: str, svcname: str, rid: str) -> Path:
+    return Path(runtime) / f"{svcname}{_RECORDS_SUFFIX}" / rid
 
 
-def read_note(path: Path) -> Optional[TakenAddress]:
+def read_record(path: Path) -> Optional[IpRecord]:
     """Read the record of a taken address; None if it is missing or incomplete."""
     try:
-        name, address, interface, is_here, at = path.read_text(encoding="utf-8").split()
-        return TakenAddress(name, ipaddress.ip_address(address), interface, is_here == "here", float(at))
+        name, address, interface, state, sent_at = path.read_text(encoding="utf-8").split()
+        return IpRecord(name, ipaddress.ip_address(address), interface, state == "here", float(sent_at))
     except (OSError, ValueError):
         return None
 
 
-def write_note(path: Path, taken: TakenAddress) -> None:
+def write_record(path: Path, rec: IpRecord) -> None:
     """Record a taken address; raises OSError. No fsync: a power cut also removes the address."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    new = path.with_name(f".{path.name}.new")
-    state = "here" if taken.is_here else "gone"
-    new.write_text(f"{taken.name} {taken.address} {taken.interface} {state} {taken.at}\n", encoding="utf-8")
-    new.rename(path)
+    tmp = path.with_name(f".{path.name}.new")
+    state = "here" if rec.is_active else "gone"
+    tmp.write_text(f"{rec.name} {rec.address} {rec.interface} {state} {rec.sent_at}\n", encoding="utf-8")
+    tmp.rename(path)
 
 
-def remove_note(path: Path) -> None:
+def remove_record(path: Path) -> None:
     with contextlib.suppress(OSError):
         path.unlink()
         path.parent.rmdir()
 
 
-def all_notes(runtime: str) -> Iterator[TakenAddress]:
+def all_records(runtime: str) -> Iterator[IpRecord]:
     for folder in names_in(runtime):
-        if not folder.endswith(_NOTES):
+        if not folder.endswith(_RECORDS_SUFFIX):
             continue
         for rid in names_in(f"{runtime}/{folder}"):
-            taken = None if rid.startswith(".") else read_note(Path(runtime, folder, rid))
-            if taken is not None:
-                yield taken
+            record = None if rid.startswith(".") else read_record(Path(runtime, folder, rid))
+            if record is not None:
+                yield record

@@ -14,7 +14,7 @@ from typing import Iterable, Iterator, Sequence
 from opensvc_hb.linux import mounts
 from opensvc_hb.linux.ending import ended_within
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.mounts import Mount, hidden_by, mounts_at, on_top_first, read_mounts
+from opensvc_hb.linux.mounts import Mount, hidden_by, mounts_at, read_mounts, unmount_order
 from opensvc_hb.linux.processes import with_ancestors
 from opensvc_hb.linux.written_places import is_below
 from opensvc_hb.ownership import Holding, HoldingKind
@@ -74,4 +74,4 @@ def shell_in(holdings: Iterable[Holding]) -> str:
 
 def _mounts_of(holdings: Iterable[Holding], table: Sequence[Mount]) -> Sequence[Mount]:
     points = (it.name for it in holdings if it.kind is HoldingKind.MOUNT_POINT)
-    return on_top_first(table, [mount for point in points for mount in mounts_at(table, point)])
+    return unmount_order(table, [mount for point in points for mount in mounts_at(table, point)])

@@ -5,7 +5,7 @@ urgent, into a scope that systemd leaves to it. Below that a worker makes a grou
 it while it acts. What a start brought up stays there when worker, runner and daemon are gone.
 
 Without a single tree of control groups (version 2), or such a scope, a worker asks systemd for one at each
-action. Runs in: the runner process (`groups_of_services`), its workers.
+action. Runs in: the runner process (`setup_service_groups`), its workers.
 """
 
 from __future__ import annotations
@@ -19,25 +19,25 @@ from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.scope import enter_scope, move_to_scope, under_systemd
 from opensvc_hb.ownership import scope_part
 
-_TREE = Path("/sys/fs/cgroup")
-_OWN = Path("/proc/self/cgroup")
-_MEMBERS = "cgroup.procs"
-_VERSION_2 = "0::/"
+_ROOT = Path("/sys/fs/cgroup")
+_OWN_FILE = Path("/proc/self/cgroup")
+_PROCS_FILE = "cgroup.procs"
+_V2_PREFIX = "0::/"
 _TRIES = 5
-_MYSELF = b"0"  # in `cgroup.procs`, pid 0 means the writing process
+_OWN_PID = b"0"  # in `cgroup.procs`, pid 0 means the writing process
 
 
 class ServiceGroups:
     """Groups below `home`, that of the runner; `number` tells them from another runner's."""
 
-    lets_go = True  # whether `leave` can succeed after `enter`
+    can_leave = True  # whether `leave` can succeed after `enter`
 
     def __init__(
         self, home: Path, number: int, make: Callable[[Path], None] = lambda group: group.mkdir(exist_ok=True)
     ) -> None:
-        self._home = self._place = home
+        self._home = self._current = home
         self._number = number
-        self._make = make
+        self._make_group = make
 
     def enter(self, svcname: str) -> str:
         """Move this worker into a service's group; return "", or why it is not there."""
@@ -45,7 +45,7 @@ class ServiceGroups:
         problem = ""
         for _ in range(_TRIES):
             try:
-                self._make(group)
+                self._make_group(group)
                 self._move(group)
             except OSError as error:  # the group's last process may have just removed it
                 problem = f"no control group for {svcname}: {error}"
@@ -64,53 +64,53 @@ class ServiceGroups:
 
     def _move(self, group: Path) -> None:
         """Move this process into a group, and remove the service's group that it left if now empty."""
-        left = self._place
-        if group == left:
+        previous = self._current
+        if group == previous:
             return
-        write_to(group / _MEMBERS, _MYSELF)
-        self._place = group
-        if left != self._home:
+        write_to(group / _PROCS_FILE, _OWN_PID)
+        self._current = group
+        if previous != self._home:
             with contextlib.suppress(OSError):
-                left.rmdir()
+                previous.rmdir()
 
 
-class ScopeForEach:
+class ScopePerAction:
     """A scope of systemd's for each action."""
 
-    lets_go = False
+    can_leave = False
 
     def __init__(self) -> None:
-        self._is_out = True
+        self._is_outside = True
 
     def enter(self, svcname: str) -> str:
-        self._is_out = False
+        self._is_outside = False
         return enter_scope(svcname, os.getpid())
 
     def leave(self) -> bool:
         """Tell whether the worker never entered a scope; it cannot leave one, which bears its pid."""
-        return self._is_out
+        return self._is_outside
 
 
 # Moves this worker into a service's control group, or directly from one service's to the next.
-Groups = Union[ServiceGroups, ScopeForEach]
+Groups = Union[ServiceGroups, ScopePerAction]
 
 
-def groups_of_services(
-    move: Callable[..., str] = move_to_scope, tree: Path = _TREE, own: Callable[[], str] = _OWN.read_text
+def setup_service_groups(
+    move: Callable[..., str] = move_to_scope, tree: Path = _ROOT, own: Callable[[], str] = _OWN_FILE.read_text
 ) -> Optional[Groups]:
     """Move the runner out of the daemon's control group; return how workers enter a service's group."""
     if not under_systemd():
         return None
-    if _folder(tree, own()) is None:
-        return ScopeForEach()
+    if _cgroup_folder(tree, own()) is None:
+        return ScopePerAction()
     pid = os.getpid()
-    why_not = move(f"opensvc_runner-{pid}.scope", "OpenSVC services and their actions", pid, is_ours=True)
-    home = None if why_not else _folder(tree, own())
-    return ScopeForEach() if home is None else ServiceGroups(home, pid)
+    problem = move(f"opensvc_runner-{pid}.scope", "OpenSVC services and their actions", pid, is_ours=True)
+    home = None if problem else _cgroup_folder(tree, own())
+    return ScopePerAction() if home is None else ServiceGroups(home, pid)
 
 
-def _folder(tree: Path, own: str) -> Optional[Path]:
+def _cgroup_folder(tree: Path, own: str) -> Optional[Path]:
     """Return the directory of a process's cgroup v2; None if there is none or it is not writable."""
-    paths = [line[len(_VERSION_2) :] for line in own.splitlines() if line.startswith(_VERSION_2)]
+    paths = [line[len(_V2_PREFIX) :] for line in own.splitlines() if line.startswith(_V2_PREFIX)]
     folder = tree / "".join(paths)
-    return folder if paths and os.access(folder / _MEMBERS, os.W_OK) else None
+    return folder if paths and os.access(folder / _PROCS_FILE, os.W_OK) else None

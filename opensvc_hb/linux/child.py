@@ -17,7 +17,7 @@ from typing import Callable, Mapping, Optional, Sequence
 import opensvc_hb
 from opensvc_hb.linux.lines import Channel
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.wakeup import PolledBell
+from opensvc_hb.linux.wakeup import PollableWakeup
 
 log = logging.getLogger("daemon")
 
@@ -25,19 +25,19 @@ log = logging.getLogger("daemon")
 HOME = str(Path(opensvc_hb.__file__).parent.parent)
 
 # The signature of `start_program`; tests pass a substitute.
-Start = Callable[[Sequence[str], Sequence[int], Mapping[str, str]], "subprocess.Popen[bytes]"]
+Launch = Callable[[Sequence[str], Sequence[int], Mapping[str, str]], "subprocess.Popen[bytes]"]
 
 
 def start_program(
     arguments: Sequence[str],
-    ends: Sequence[int],
+    fds: Sequence[int],
     environment: Mapping[str, str],
     stream: int = subprocess.DEVNULL,
 ) -> subprocess.Popen[bytes]:
-    """Start a program in a new session; it inherits the descriptors `ends`."""
+    """Start a program in a new session; it inherits the descriptors `fds`."""
     return subprocess.Popen(
         arguments,
-        pass_fds=ends,
+        pass_fds=fds,
         stdin=stream,
         stdout=stream,
         start_new_session=True,
@@ -58,98 +58,98 @@ class Child:
     environment: Mapping[str, str]
     # returns the lines to send now, or None if the process is not needed; it then exits after its pending
     # work. Called before the process is started, and after each `wake`.
-    says: Callable[[], Optional[bytes]]
-    heard: Callable[[bytes], None]
-    ended: Callable[[str], None]  # called if a needed process is gone, with a reason to append to its name
-    again_s: float  # the pause before a restart
-    _bell: Optional[PolledBell] = None
+    get_input: Callable[[], Optional[bytes]]
+    on_line: Callable[[bytes], None]
+    on_exit: Callable[[str], None]  # called if a needed process is gone, with a reason to append to its name
+    restart_s: float  # the pause before a restart
+    _wakeup: Optional[PollableWakeup] = None
     _is_closed = False
 
     def start(self) -> None:
         """Start the thread, which starts the process once it is needed."""
-        self._bell = PolledBell()
-        threading.Thread(target=self._run, args=(self._bell,), name=self.name, daemon=True).start()
+        self._wakeup = PollableWakeup()
+        threading.Thread(target=self._run, args=(self._wakeup,), name=self.name, daemon=True).start()
 
     def wake(self) -> None:
-        """Make the thread call `says` again; never blocks."""
-        if self._bell is not None:
-            self._bell.ring()
+        """Make the thread call `get_input` again; never blocks."""
+        if self._wakeup is not None:
+            self._wakeup.notify()
 
     def close(self) -> None:
-        """Prevent further restarts; a running process still gets the lines from `says`."""
+        """Prevent further restarts; a running process still gets the lines from `get_input`."""
         self._is_closed = True
         self.wake()
 
-    def _run(self, bell: PolledBell) -> None:
+    def _run(self, wakeup: PollableWakeup) -> None:
         try:
-            self._keep(bell)
+            self._supervise(wakeup)
         except Exception:  # the top of the thread
             log.exception("the thread that keeps a process ended: %s", " ".join(self.argv))
         finally:
-            bell.close()
+            wakeup.close()
 
-    def _keep(self, bell: PolledBell) -> None:
+    def _supervise(self, wakeup: PollableWakeup) -> None:
         while True:
-            lines = self.says()
+            lines = self.get_input()
             if lines is None and self._is_closed:
                 return
             if lines is None:
-                self._pause(bell, None)
+                self._pause(wakeup, None)
                 continue
-            ours, theirs = socket.socketpair()
+            parent_end, child_end = socket.socketpair()
             try:
-                with theirs:
-                    process = start_program(self.argv, (), self.environment, theirs.fileno())
+                with child_end:
+                    process = start_program(self.argv, (), self.environment, child_end.fileno())
             except OSError as error:
-                ours.close()
-                why = f"cannot be started: {error.strerror or error}"
+                parent_end.close()
+                reason = f"cannot be started: {error.strerror or error}"
             else:
-                why = self._talk(bell, Channel(ours), process, lines)
-            if why:
-                self.ended(why)
+                reason = self._exchange(wakeup, Channel(parent_end), process, lines)
+            if reason:
+                self.on_exit(reason)
                 if self._is_closed:
                     return
-                self._pause(bell, self.again_s)
+                self._pause(wakeup, self.restart_s)
 
-    def _talk(
-        self, bell: PolledBell, channel: Channel, process: subprocess.Popen[bytes], first: bytes
+    def _exchange(
+        self, wakeup: PollableWakeup, channel: Channel, process: subprocess.Popen[bytes], first: bytes
     ) -> str:
         """Exchange lines with a process; return how it ended, or "" once it is no longer needed."""
         lines: Optional[bytes] = first
         while not channel.at_end:
-            channel.say(lines or b"")
+            channel.send_lines(lines or b"")
             channel.flush()
-            if lines is None and not channel.waiting_bytes:
-                channel.say_no_more()
+            if lines is None and not channel.queued_bytes:
+                channel.close_write()
                 # The process may be slow to exit, or hang in the kernel.
-                threading.Thread(target=_see_off, args=(channel, process), daemon=True).start()
+                threading.Thread(target=_drain_and_reap, args=(channel, process), daemon=True).start()
                 return ""
             poll = select.poll()
-            poll.register(bell, select.POLLIN)
-            poll.register(channel, select.POLLIN | (select.POLLOUT if channel.waiting_bytes else 0))
+            poll.register(wakeup, select.POLLIN)
+            poll.register(channel, select.POLLIN | (select.POLLOUT if channel.queued_bytes else 0))
             poll.poll()
-            for line in channel.hear():
-                self.heard(line)
-            bell.hush()
-            lines = self.says()
+            for line in channel.receive_lines():
+                self.on_line(line)
+            wakeup.clear()
+            lines = self.get_input()
         channel.close()
         status = process.wait()
         return f"was killed by signal {-status}" if status < 0 else f"has ended with status {status}"
 
-    def _pause(self, bell: PolledBell, for_s: Optional[float]) -> None:
-        until = None if for_s is None else boottime() + for_s
+    def _pause(self, wakeup: PollableWakeup, duration_s: Optional[float]) -> None:
+        deadline = None if duration_s is None else boottime() + duration_s
         while not self._is_closed:
-            left_s = None if until is None else max(0.0, until - boottime())
-            has_rung = select.select([bell], [], [], left_s)[0]
-            bell.hush()
-            if until is None or not has_rung:
+            left_s = None if deadline is None else max(0.0, deadline - boottime())
+            woken = select.select([wakeup], [], [], left_s)[0]
+            wakeup.clear()
+            if deadline is None or not woken:
                 return
 
 
-def _see_off(channel: Channel, process: subprocess.Popen[bytes]) -> None:
+def _drain_and_reap(channel: Channel, process: subprocess.Popen[bytes]) -> None:
     """Discard the process's output until it ends, then reap the process."""
     while not channel.at_end:
         select.select([channel], [], [])
-        channel.hear()
+        channel.receive_lines()
     channel.close()
     process.wait()

@@ -12,12 +12,12 @@ import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Dict, Mapping, Sequence, Tuple
+from typing import Any, Mapping, Sequence
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.container_commands import COMPOSE_FILES, variables_in
+from opensvc_hb.linux.container_commands import COMPOSE_FILES, parse_variables
 from opensvc_hb.linux.containers import PROJECT, SYSTEM_SOCKET
-from opensvc_hb.linux.docker_api import answers_of_docker
+from opensvc_hb.linux.docker_api import parsing_docker_reply
 from opensvc_hb.linux.docker_engine import Container
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.limited import CommandResult
@@ -31,7 +31,7 @@ _SERVICE = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILINE)
 _PROFILES = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
 
 
-def paths_of(container: Container, label: str = "config_files") -> Tuple[str, ...]:
+def paths_of(container: Container, label: str = "config_files") -> tuple[str, ...]:
     """Return the compose files that a container was made with, or its `environment_file`s."""
     folder, names = (container.labels.get(f"{PROJECT}.{key}", "") for key in ("working_dir", label))
     return tuple(str(Path(folder, name)) for name in names.split(",") if name)
@@ -56,7 +56,7 @@ class Compose:
         return Path(self.directory or Path(self.file).parent)
 
     @property
-    def files(self) -> Tuple[str, ...]:
+    def files(self) -> tuple[str, ...]:
         """The compose files; by default those that compose reads if it finds `file` by itself."""
         if self.overrides:
             return (self.file, *(str(self.folder / name) for name in self.overrides if name != NONE))
@@ -64,15 +64,15 @@ class Compose:
         if listed[0] == self.file:
             return tuple(listed)
         file = Path(self.file)
-        usual = map(file.with_name, _OVERRIDES if file.name in COMPOSE_FILES else ())
-        return (self.file, *[str(path) for path in usual if path.exists()][:1])
+        defaults = map(file.with_name, _OVERRIDES if file.name in COMPOSE_FILES else ())
+        return (self.file, *[str(path) for path in defaults if path.exists()][:1])
 
     def _setting(self, name: str) -> str:
         texts = (text_of(self.folder / each) for each in self.env_files or (".env",))
-        return variables_in("\n".join(texts)).get(name, "")
+        return parse_variables("\n".join(texts)).get(name, "")
 
     @functools.cached_property
-    def _program(self) -> Tuple[str, ...]:
+    def _program(self) -> tuple[str, ...]:
         """The plugin `docker compose`, or else `docker-compose`, which needs no client."""
         with contextlib.suppress(ActionError):
             if self.run([self.docker, "compose", "version"], LIMIT_S).status == 0:
@@ -80,12 +80,12 @@ class Compose:
         return ("docker-compose",)
 
     @functools.cached_property
-    def is_first_version(self) -> bool:
+    def is_v1(self) -> bool:
         """Whether this is compose 1, which has neither JSON nor a dry run."""
-        is_alone = len(self._program) == 1
-        return is_alone and self.run([*self._program, "version", "--short"], LIMIT_S).stdout.startswith("1.")
+        is_binary = len(self._program) == 1
+        return is_binary and self.run([*self._program, "version", "--short"], LIMIT_S).stdout.startswith("1.")
 
-    def command(self, *words: str) -> Tuple[str, ...]:
+    def command(self, *args: str) -> tuple[str, ...]:
         """Return a command line that runs compose in the project's directory."""
         return (
             *("env", f"--chdir={self.folder}", f"PWD={self.folder}", f"DOCKER_HOST=unix://{self.socket}"),
@@ -95,25 +95,25 @@ class Compose:
             *(f"--file={path}" for path in self.files),
             *(f"--env-file={self.folder / name}" for name in self.env_files),
             *(f"--profile={name}" for name in self.profiles),
-            *words,
+            *args,
         )
 
-    def ask(self, *words: str) -> CommandResult:
-        done = self.run(self.command(*words), LIMIT_S)
-        if done.status != 0:
-            raise ActionError(f"compose cannot use {self.file}: {' '.join(done.stderr.split())[-400:]}")
-        return done
+    def query(self, *args: str) -> CommandResult:
+        result = self.run(self.command(*args), LIMIT_S)
+        if result.status != 0:
+            raise ActionError(f"compose cannot use {self.file}: {' '.join(result.stderr.split())[-400:]}")
+        return result
 
     def config(self, all_profiles: bool = False) -> Mapping[str, Any]:
         """Return the project with the services that a start runs, or with those of all profiles."""
-        if not self.is_first_version:
-            done = self.ask(*["--profile=*"] * all_profiles, "config", "--format=json")
-            with answers_of_docker():
-                found = json.loads(done.stdout.replace("$$", "$"))
-                return {**found, "services": found.get("services") or {}}
+        if not self.is_v1:
+            result = self.query(*["--profile=*"] * all_profiles, "config", "--format=json")
+            with parsing_docker_reply():
+                project = json.loads(result.stdout.replace("$$", "$"))
+                return {**project, "services": project.get("services") or {}}
         active = {*(self.profiles or self._setting("COMPOSE_PROFILES").split(","))}
-        text = re.split(r"\n(?=\S)", f"\n{self.ask('config').stdout}".partition("\nservices:")[2])[0]
-        services: Dict[str, Any] = {}
+        text = re.split(r"\n(?=\S)", f"\n{self.query('config').stdout}".partition("\nservices:")[2])[0]
+        services: dict[str, Any] = {}
         for name, lines in _SERVICE.findall(f"{text}\n"):
             profiles = re.findall(r"- '?([\w.-]+)", "".join(_PROFILES.findall(lines)))
             scale = re.search(r"^(?:    scale|      replicas): (\d+)", lines, re.MULTILINE)

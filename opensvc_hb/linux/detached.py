@@ -11,18 +11,18 @@ import sys
 from pathlib import Path
 from typing import Sequence
 
-from opensvc_hb.ownership import ROOT_MARK, marks_of
+from opensvc_hb.ownership import ROOT_TAG, action_tags
 
-_NOBODY = "(errand)"  # not a valid service name
+_NO_SERVICE = "(errand)"  # not a valid service name
 
 
-def begin_errand(code: str, arguments: Sequence[str]) -> int:
+def spawn_detached(code: str, arguments: Sequence[str]) -> int:
     """Run Python code in a detached process with only the standard library; return its pid."""
     streams = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (0, 1, 2)]
     return os.posix_spawn(
         sys.executable,
         [sys.executable, "-I", "-S", "-c", code, *arguments],
-        marks_of(Path(os.environ.get(ROOT_MARK) or "/"), _NOBODY, "stop"),
+        action_tags(Path(os.environ.get(ROOT_TAG) or "/"), _NO_SERVICE, "stop"),
         file_actions=streams,
         setsid=True,
     )

@@ -17,14 +17,14 @@ import os
 import struct
 import sys
 
-OPEN, READ, WRITE, SYNC, FORGET = range(5)
-QUESTION = struct.Struct("=BQQ")
-ANSWER = struct.Struct("=i")
-MESSAGE_BYTES_MAX = (128 << 10) + QUESTION.size
+OPEN, READ, WRITE, SYNC, DROP_CACHE = range(5)
+REQUEST = struct.Struct("=BQQ")
+REPLY = struct.Struct("=i")
+MESSAGE_BYTES_MAX = (128 << 10) + REQUEST.size
 
 _PRIORITY = 10  # the same as the daemon's heartbeat threads (`priority`)
 # MCL_CURRENT, MCL_FUTURE and MCL_ONFAULT: on a machine that swaps, a late heartbeat looks like a dead node.
-_ALL_THAT_IS_TOUCHED = 1 | 2 | 4
+_MLOCK_FLAGS = 1 | 2 | 4
 
 
 class DiskFile:
@@ -43,25 +43,25 @@ class DiskFile:
         if descriptor >= 0:
             os.close(descriptor)
 
-    def read(self, at: int, size: int) -> bytes:
+    def read(self, offset: int, size: int) -> bytes:
         """Read up to `size` bytes; if a device reports success without data, the result is zeros."""
         with memoryview(self._aligned(size)) as view:
             view[:] = bytes(size)
-            return bytes(view[: os.preadv(self._descriptor, [view], at)])
+            return bytes(view[: os.preadv(self._descriptor, [view], offset)])
 
-    def write(self, at: int, content: bytes) -> int:
+    def write(self, offset: int, content: bytes) -> int:
         """Write once; return how many bytes were written."""
         with memoryview(self._aligned(len(content))) as view:
             view[:] = content
-            return os.pwritev(self._descriptor, [view], at)
+            return os.pwritev(self._descriptor, [view], offset)
 
     def sync(self) -> None:
         """Wait until the written data are on the disk."""
         os.fdatasync(self._descriptor)
 
-    def forget(self, at: int, size: int) -> None:
+    def drop_cache(self, offset: int, size: int) -> None:
         """Drop this range from the kernel's page cache."""
-        os.posix_fadvise(self._descriptor, at, size, os.POSIX_FADV_DONTNEED)
+        os.posix_fadvise(self._descriptor, offset, size, os.POSIX_FADV_DONTNEED)
 
     def _aligned(self, size: int) -> mmap.mmap:
         """Return a page-aligned buffer, as direct I/O requires."""
@@ -75,13 +75,13 @@ def main() -> None:
     if os.geteuid() == 0:  # for other users a limit might make a later allocation fail
         import ctypes
 
-        ctypes.CDLL(None).mlockall(_ALL_THAT_IS_TOUCHED)
+        ctypes.CDLL(None).mlockall(_MLOCK_FLAGS)
     control = _socket.socket(fileno=int(sys.argv[1]))
     while True:
-        word, sent, _flags, _address = control.recvmsg(1, _socket.CMSG_SPACE(4))
-        if not word:
+        data, ancillary, _flags, _address = control.recvmsg(1, _socket.CMSG_SPACE(4))
+        if not data:
             os._exit(0)  # do not wait for hung threads
-        for _level, _type, number in sent:
+        for _level, _type, number in ancillary:
             _thread.start_new_thread(_serve, (int.from_bytes(number[:4], sys.byteorder),))
 
 
@@ -91,34 +91,34 @@ def _serve(descriptor: int) -> None:
         os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_PRIORITY))
     except OSError:
         pass  # the daemon reports a missing permission
-    end, file = _socket.socket(fileno=descriptor), DiskFile()
+    connection, file = _socket.socket(fileno=descriptor), DiskFile()
     message = memoryview(bytearray(MESSAGE_BYTES_MAX))
     try:
-        while size := end.recv_into(message):
-            end.send(_answer(file, message[:size]))
+        while size := connection.recv_into(message):
+            connection.send(_handle(file, message[:size]))
     except OSError:
         pass  # the client has closed its socket
-    end.close()
+    connection.close()
     file.close()
 
 
-def _answer(file: DiskFile, question: memoryview) -> bytes:
-    what, at, size = QUESTION.unpack_from(question)
-    content, said = bytes(question[QUESTION.size :]), b""
+def _handle(file: DiskFile, request: memoryview) -> bytes:
+    operation, offset, size = REQUEST.unpack_from(request)
+    content, payload = bytes(request[REQUEST.size :]), b""
     try:
-        if what == OPEN:
-            file.open(os.fsdecode(content), at)
-        elif what == READ:
-            said = file.read(at, size)
-        elif what == WRITE:
-            said = ANSWER.pack(file.write(at, content))
-        elif what == SYNC:
+        if operation == OPEN:
+            file.open(os.fsdecode(content), offset)
+        elif operation == READ:
+            payload = file.read(offset, size)
+        elif operation == WRITE:
+            payload = REPLY.pack(file.write(offset, content))
+        elif operation == SYNC:
             file.sync()
         else:
-            file.forget(at, size)
+            file.drop_cache(offset, size)
     except OSError as error:
-        return ANSWER.pack(error.errno or errno.EIO)
-    return ANSWER.pack(0) + said
+        return REPLY.pack(error.errno or errno.EIO)
+    return REPLY.pack(0) + payload
 
 
 if __name__ == "__main__":

@@ -16,17 +16,17 @@ import threading
 from typing import Mapping, Optional
 
 from opensvc_hb.linux import disk_file
-from opensvc_hb.linux.child import Start, start_program
-from opensvc_hb.linux.disk_file import ANSWER, FORGET, OPEN, QUESTION, READ, SYNC, WRITE, DiskFile
+from opensvc_hb.linux.child import Launch, start_program
+from opensvc_hb.linux.disk_file import DROP_CACHE, OPEN, READ, REPLY, REQUEST, SYNC, WRITE, DiskFile
 
-_END_WITHIN_S = 0.1
+_KILL_WAIT_S = 0.1
 _READ_BYTES_MAX = 128 << 10  # per request: enough for any slot, and fits in one message
 
 
-class FarDisks:
+class DiskProcess:
     """The disk I/O process, started on demand."""
 
-    def __init__(self, environment: Mapping[str, str], start: Start = start_program) -> None:
+    def __init__(self, environment: Mapping[str, str], start: Launch = start_program) -> None:
         self._environment = environment
         self._start = start
         self._lock = threading.Lock()
@@ -34,44 +34,44 @@ class FarDisks:
         self._control: Optional[socket.socket] = None
 
     def file(self) -> DiskFile:
-        return FarFile(self)
+        return DiskProcessFile(self)
 
-    def reach(self) -> socket.socket:
+    def connect(self) -> socket.socket:
         """Return a new socket to the disk process, for one file; start the process if necessary."""
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
-            with theirs, self._lock:
+            with child_end, self._lock:
                 if self._control is not None:
                     with contextlib.suppress(OSError):
-                        socket.send_fds(self._control, [b"!"], [theirs.fileno()])
-                        return ours
-                self._begin()
+                        socket.send_fds(self._control, [b"!"], [child_end.fileno()])
+                        return parent_end
+                self._spawn()
                 assert self._control is not None, "it has just begun"
-                socket.send_fds(self._control, [b"!"], [theirs.fileno()])
+                socket.send_fds(self._control, [b"!"], [child_end.fileno()])
         except OSError:
-            ours.close()
+            parent_end.close()
             raise
-        return ours
+        return parent_end
 
     def close(self) -> None:
         with self._lock:
-            self._end()
+            self._kill()
 
-    def _begin(self) -> None:
-        self._end()
-        ours, theirs = socket.socketpair()
-        with theirs:
+    def _spawn(self) -> None:
+        self._kill()
+        parent_end, child_end = socket.socketpair()
+        with child_end:
             # The options avoid needless imports; the variable makes all threads share one heap.
-            words = [sys.executable, "-I", "-S", disk_file.__file__, str(theirs.fileno())]
+            argv = [sys.executable, "-I", "-S", disk_file.__file__, str(child_end.fileno())]
             variables = {**self._environment, "MALLOC_ARENA_MAX": "1"}
             try:
-                self._process = self._start(words, [theirs.fileno()], variables)
+                self._process = self._start(argv, [child_end.fileno()], variables)
             except OSError:
-                ours.close()
+                parent_end.close()
                 raise
-        self._control = ours
+        self._control = parent_end
 
-    def _end(self) -> None:
+    def _kill(self) -> None:
         control, self._control = self._control, None
         process, self._process = self._process, None
         if control is not None:
@@ -79,61 +79,61 @@ class FarDisks:
         if process is not None:
             process.kill()
             with contextlib.suppress(subprocess.TimeoutExpired):  # the process hangs in the kernel
-                process.wait(_END_WITHIN_S)
+                process.wait(_KILL_WAIT_S)
 
 
-class FarFile(DiskFile):
+class DiskProcessFile(DiskFile):
     """A file that is read and written by the process."""
 
-    def __init__(self, disks: FarDisks) -> None:
+    def __init__(self, disks: DiskProcess) -> None:
         self._disks = disks
-        self._end: Optional[socket.socket] = None
+        self._socket: Optional[socket.socket] = None
 
     def open(self, path: str, flags: int) -> None:
         self.close()
-        self._end = self._disks.reach()
+        self._socket = self._disks.connect()
         try:
-            self._ask(OPEN, flags, 0, os.fsencode(path))
+            self._request(OPEN, flags, 0, os.fsencode(path))
         except OSError:
             self.close()
             raise
 
     def close(self) -> None:
         """Tell the process to close the file, without waiting, because the disk may hang."""
-        end, self._end = self._end, None
-        if end is not None:
-            end.close()
+        connection, self._socket = self._socket, None
+        if connection is not None:
+            connection.close()
 
-    def read(self, at: int, size: int) -> bytes:
+    def read(self, offset: int, size: int) -> bytes:
         """Read `size` bytes at `offset`; fewer at the end of the file."""
-        found = b""
-        while len(found) < size:
-            wanted = min(size - len(found), _READ_BYTES_MAX)
-            piece = self._ask(READ, at + len(found), wanted)
-            found += piece
+        data = b""
+        while len(data) < size:
+            wanted = min(size - len(data), _READ_BYTES_MAX)
+            piece = self._request(READ, offset + len(data), wanted)
+            data += piece
             if len(piece) < wanted:
                 break
-        return found
+        return data
 
-    def write(self, at: int, content: bytes) -> int:
+    def write(self, offset: int, content: bytes) -> int:
         """Write once; return how many bytes were written."""
-        return int(ANSWER.unpack(self._ask(WRITE, at, ANSWER.size, content))[0])
+        return int(REPLY.unpack(self._request(WRITE, offset, REPLY.size, content))[0])
 
     def sync(self) -> None:
-        self._ask(SYNC)
+        self._request(SYNC)
 
-    def forget(self, at: int, size: int) -> None:
-        self._ask(FORGET, at, size)
+    def drop_cache(self, offset: int, size: int) -> None:
+        self._request(DROP_CACHE, offset, size)
 
-    def _ask(self, what: int, at: int = 0, size: int = 0, content: bytes = b"") -> bytes:
-        end = self._end
-        if end is None:
+    def _request(self, operation: int, offset: int = 0, size: int = 0, content: bytes = b"") -> bytes:
+        connection = self._socket
+        if connection is None:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        end.sendall(QUESTION.pack(what, at, size) + content)
-        answer = end.recv(ANSWER.size + size)
-        if not answer:
+        connection.sendall(REQUEST.pack(operation, offset, size) + content)
+        reply = connection.recv(REPLY.size + size)
+        if not reply:
             raise OSError(errno.EIO, "the process that reads and writes disks has ended")
-        (number,) = ANSWER.unpack_from(answer)
+        (number,) = REPLY.unpack_from(reply)
         if number:
             raise OSError(number, os.strerror(number))
-        return answer[ANSWER.size :]
+        return reply[REPLY.size :]

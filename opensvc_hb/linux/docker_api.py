@@ -12,7 +12,7 @@ import json
 import os
 import re
 import socket
-from typing import Any, Callable, Iterator, Optional, Tuple
+from typing import Any, Callable, Iterator, Optional
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.limited import LimitedStream, TooLongError
@@ -20,7 +20,7 @@ from opensvc_hb.linux.processes import boottime
 
 SOCKET_PATH_BYTES_MAX = 107  # Source: unix(7), sun_path, without the terminating zero
 CONNECT_LIMIT_S = 2.0
-ANSWER_BYTES_MAX = 16 << 20  # enough for a list of thousands of containers
+REPLY_BYTES_MAX = 16 << 20  # enough for a list of thousands of containers
 _STATUS = re.compile(rb"HTTP/1\.[01] (\d{3})")
 _VERSION = re.compile(rb"^api-version: *([0-9.]+)\r?$", re.IGNORECASE | re.MULTILINE)
 _BAD_REQUEST = 400
@@ -31,7 +31,7 @@ class EngineDownError(ActionError):
     """Nobody listens on the daemon's socket."""
 
 
-class EngineSilentError(ActionError):
+class EngineTimeout(ActionError):
     """A daemon is there and does not answer in time: what it runs is not known."""
 
 
@@ -56,10 +56,10 @@ class Conversation:
         version = _VERSION.search(head)
         self._version = f"/v{version[1].decode()}" if version else ""
 
-    def ask(self, method: str, target: str, document: Any = None) -> Any:
+    def request(self, method: str, target: str, document: Any = None) -> Any:
         """Send a request and return its JSON answer; None if that is empty or a GET finds nothing."""
-        sent = "" if document is None else json.dumps(document)
-        status, _, body = self._exchange(method, self._version + target, sent)
+        payload = "" if document is None else json.dumps(document)
+        status, _, body = self._exchange(method, self._version + target, payload)
         if status == _NOT_FOUND and method == "GET":
             return None
         if status >= _BAD_REQUEST:
@@ -67,32 +67,34 @@ class Conversation:
         try:
             return json.loads(body) if body.strip() else None
         except (ValueError, RecursionError) as error:
-            raise _unknown(error) from error
+            raise _query_error(error) from error
 
-    def _exchange(self, method: str, target: str, sent: str = "") -> Tuple[int, bytes, bytes]:
+    def _exchange(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
         """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
-        kind = "Content-Type: application/json\r\n" if sent else ""
-        asked = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{kind}Content-Length: {len(sent)}\r\n\r\n"
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as asking:
+        type_line = "Content-Type: application/json\r\n" if data else ""
+        header = (
+            f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_line}Content-Length: {len(data)}\r\n\r\n"
+        )
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
             try:
-                asking.settimeout(self._left_s())
-                asking.connect(self._path)
-                asking.sendall((asked + sent).encode())
-                with LimitedStream(asking, self._left_s, ANSWER_BYTES_MAX) as arriving:
-                    answer = arriving.readall()
+                connection.settimeout(self._left_s())
+                connection.connect(self._path)
+                connection.sendall((header + data).encode())
+                with LimitedStream(connection, self._left_s, REPLY_BYTES_MAX) as stream:
+                    reply = stream.readall()
             except TooLongError as error:
-                raise _unknown(f"it {error}") from None
+                raise _query_error(f"it {error}") from None
             except (BlockingIOError, socket.timeout):
-                raise EngineSilentError(f"docker daemon does not answer within {self._limit_s:g} s") from None
+                raise EngineTimeout(f"docker daemon does not answer within {self._limit_s:g} s") from None
             except OSError as error:
                 # the connection breaks if the daemon exits; a daemon that still listens is alive
                 if not is_listening(self._path):
                     raise EngineDownError("docker daemon is not running") from None
-                raise _unknown(error) from error
-        head, _, body = answer.partition(b"\r\n\r\n")
+                raise _query_error(error) from error
+        head, _, body = reply.partition(b"\r\n\r\n")
         status = _STATUS.match(head)
         if status is None:
-            raise _unknown(f"it answers {head[:40]!r}" if head else "it hangs up")
+            raise _query_error(f"it answers {head[:40]!r}" if head else "it hangs up")
         return int(status[1]), head, body
 
     def _left_s(self) -> Optional[float]:
@@ -105,20 +107,20 @@ class Conversation:
 
 
 @contextlib.contextmanager
-def answers_of_docker() -> Iterator[None]:
+def parsing_docker_reply() -> Iterator[None]:
     """Raise EngineRefusedError if the block fails on an answer that is not in docker's format."""
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
-        raise _unknown(f"what it answers is not of docker: {error!r}") from error
+        raise _query_error(f"what it answers is not of docker: {error!r}") from error
 
 
 def is_listening(path: str) -> bool:
     """Tell whether a process listens on a Unix socket; True in case of doubt."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as asking:
-        asking.settimeout(CONNECT_LIMIT_S)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
+        connection.settimeout(CONNECT_LIMIT_S)
         try:
-            asking.connect(path)
+            connection.connect(path)
         except (ConnectionRefusedError, FileNotFoundError, NotADirectoryError):
             return False
         except OSError:
@@ -132,11 +134,11 @@ def socket_path_excess(path: str) -> int:
 
 def _refusal(body: bytes) -> EngineRefusedError:
     try:
-        told = json.loads(body)["message"]
+        message = json.loads(body)["message"]
     except (ValueError, TypeError, KeyError, RecursionError):
-        told = body.decode(errors="replace")
-    return EngineRefusedError(f"docker daemon: {' '.join(str(told).split())}")
+        message = body.decode(errors="replace")
+    return EngineRefusedError(f"docker daemon: {' '.join(str(message).split())}")
 
 
-def _unknown(why: object) -> EngineRefusedError:
-    return EngineRefusedError(f"docker daemon cannot be asked, what it runs is not known: {why}")
+def _query_error(reason: object) -> EngineRefusedError:
+    return EngineRefusedError(f"docker daemon cannot be asked, what it runs is not known: {reason}")

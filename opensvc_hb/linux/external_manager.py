@@ -16,26 +16,26 @@ from __future__ import annotations
 import enum
 import signal
 import time
-from typing import Callable, ClassVar, NamedTuple, Sequence, Tuple
+from typing import Callable, ClassVar, NamedTuple, Sequence
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.ending import KILLED_WITHIN_S, command_of, end_those, wait_for_ends
+from opensvc_hb.linux.ending import KILLED_WITHIN_S, command_of, end_after, wait_for_exit
 from opensvc_hb.linux.processes import Process, boottime, signal_process
 
-MOMENTS_S = 5.0  # the time that an urgent stop allows before it kills
+GRACE_S = 5.0  # the time that an urgent stop allows before it kills
 # The first and the longest pause between polls. The exit of a process is noticed at once.
 _PAUSE_S, _PAUSE_MAX_S = 0.02, 0.5
-_SETTLES_IN_S = (0.2, 0.8, 1.5)
+_RETRY_PAUSES_S = (0.2, 0.8, 1.5)
 SHOWN_MAX = 4
 
-Say = Callable[[str], None]
+LogLine = Callable[[str], None]
 
 
-class NotDoneError(HbError):
+class ManagerError(HbError):
     """The daemon did not carry out an order, or the result was undone; the text gives the state now."""
 
 
-class CannotStartError(NotDoneError):
+class CannotStartError(ManagerError):
     """No start can succeed on this node until a person has fixed the problem in the text."""
 
 
@@ -50,25 +50,25 @@ class ReportedState(enum.Enum):
 class ManagerReply(NamedTuple):
     """A daemon's reply; `reason` is for people, and `is_stopping` means running but already stopping."""
 
-    says: ReportedState
-    why: str = ""
-    is_ending: bool = False
+    state: ReportedState
+    reason: str = ""
+    is_stopping: bool = False
 
 
 class ExternallyManaged:
     """Something that another daemon runs; each query has a time limit of its own."""
 
     name = ""  # its name in the managing daemon
-    order_again_s: ClassVar[float] = 2.0  # repeat an ignored stop order after this long
+    repeat_stop_s: ClassVar[float] = 2.0  # repeat an ignored stop order after this long
     # True if it is down as soon as one part is down. A start then completes it, and running parts are no
     # leftovers.
     has_parts: ClassVar[bool] = False
 
-    def ask(self) -> ManagerReply:
+    def query(self) -> ManagerReply:
         """Ask the managing daemon for the state; never raises."""
         raise NotImplementedError
 
-    def processes(self) -> Tuple[Process, ...]:
+    def processes(self) -> tuple[Process, ...]:
         """Return the living processes, without asking the managing daemon."""
         raise NotImplementedError
 
@@ -76,112 +76,112 @@ class ExternallyManaged:
         """Order the start and wait until it is done; raises HbError."""
         raise NotImplementedError
 
-    def begin_stop(self, until: float) -> None:
-        """Note that a stop begins, and that the rest is killed at `until`."""
+    def begin_stop(self, deadline: float) -> None:
+        """Note that a stop begins, and that the rest is killed at `deadline`."""
 
     def order_stop(self) -> None:
         """Order the stop without waiting for it; raises HbError."""
         raise NotImplementedError
 
 
-def settled(thing: ExternallyManaged) -> ManagerReply:
+def settled_state(managed: ExternallyManaged) -> ManagerReply:
     """Return the state; if it is unknown, ask again for a few seconds."""
-    answer = thing.ask()
-    for pause_s in _SETTLES_IN_S:
-        if answer.says is not ReportedState.UNKNOWN:
+    reply = managed.query()
+    for pause_s in _RETRY_PAUSES_S:
+        if reply.state is not ReportedState.UNKNOWN:
             break
         time.sleep(pause_s)
-        answer = thing.ask()
-    return answer
+        reply = managed.query()
+    return reply
 
 
-def start(thing: ExternallyManaged, limit_s: float, say: Say) -> None:
-    """End leftover processes, then start `thing`; raises HbError if it is down afterwards."""
-    left = () if thing.has_parts else thing.processes()
+def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
+    """End leftover processes, then start `item`; raises HbError if it is down afterwards."""
+    left = () if item.has_parts else item.processes()
     if left:
-        say(f"{thing.name} is not up, and has left {named(left)}: ended first")
-        end_those(thing.processes, 0.0, MOMENTS_S, say)
-        left = thing.processes()
+        log(f"{item.name} is not up, and has left {pid_list(left)}: ended first")
+        end_after(item.processes, 0.0, GRACE_S, log)
+        left = item.processes()
         if left:
-            raise NotDoneError(f"{thing.name} is not started next to {named(left)}, which cannot be ended")
-    thing.order_start(limit_s)
-    answer = thing.ask()
-    if answer.says is ReportedState.DOWN:
-        raise NotDoneError(f"{thing.name} was started, and is not up{because(answer)}")
+            raise ManagerError(f"{item.name} is not started next to {pid_list(left)}, which cannot be ended")
+    item.order_start(limit_s)
+    reply = item.query()
+    if reply.state is ReportedState.DOWN:
+        raise ManagerError(f"{item.name} was started, and is not up{reason_suffix(reply)}")
 
 
-def stop(thing: ExternallyManaged, until: float, say: Say) -> None:
-    """Stop `thing`, and kill it at the deadline `until`; raises NotDoneError if it still runs."""
-    thing.begin_stop(until)
+def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
+    """Stop `item`, and kill it at the deadline `deadline`; raises NotDoneError if it still runs."""
+    item.begin_stop(deadline)
     problem = ""
     order_at, pause_s = 0.0, _PAUSE_S
     while True:
-        answer, left, now = thing.ask(), thing.processes(), boottime()
-        if not left and answer.says is not ReportedState.UP:
+        reply, left, now = item.query(), item.processes(), boottime()
+        if not left and reply.state is not ReportedState.UP:
             return
-        if now >= until:
+        if now >= deadline:
             break
-        if answer.says is ReportedState.DOWN and not thing.has_parts:
-            say(f"{thing.name} is down, and has left {named(left)}")
-            end_those(thing.processes, 0.0, until - now, say)
+        if reply.state is ReportedState.DOWN and not item.has_parts:
+            log(f"{item.name} is down, and has left {pid_list(left)}")
+            end_after(item.processes, 0.0, deadline - now, log)
             continue
-        if not answer.is_ending and now >= order_at:
-            problem = _ordered(thing)
-            order_at = now + thing.order_again_s
-        _rest(left, min(pause_s, until - now))
+        if not reply.is_stopping and now >= order_at:
+            problem = _try_stop(item)
+            order_at = now + item.repeat_stop_s
+        _wait(left, min(pause_s, deadline - now))
         pause_s = min(2 * pause_s, _PAUSE_MAX_S)
-    _kill(thing, left, say)
-    answer, left = thing.ask(), thing.processes()
-    if left or answer.says is ReportedState.UP:
-        what = f"of {thing.name} {named(left)} cannot be killed" if left else f"{thing.name} is still up"
-        raise NotDoneError(f"{what}{f': {problem}' if problem else because(answer)}")
+    _kill(item, left, log)
+    reply, left = item.query(), item.processes()
+    if left or reply.state is ReportedState.UP:
+        text = f"of {item.name} {pid_list(left)} cannot be killed" if left else f"{item.name} is still up"
+        raise ManagerError(f"{text}{f': {problem}' if problem else reason_suffix(reply)}")
 
 
-def held_of(thing: ExternallyManaged) -> Tuple[str, ...]:
-    """Describe the running processes of `thing`; return only its name if it is up without any."""
-    left = thing.processes()
+def active_parts(managed: ExternallyManaged) -> tuple[str, ...]:
+    """Describe the running processes of `managed`; return only its name if it is up without any."""
+    left = managed.processes()
     if left:
-        return (f"{thing.name}: {named(left)}",)
-    return (thing.name,) if thing.ask().says is ReportedState.UP else ()
+        return (f"{managed.name}: {pid_list(left)}",)
+    return (managed.name,) if managed.query().state is ReportedState.UP else ()
 
 
-def named(processes: Sequence[Process]) -> str:
+def pid_list(processes: Sequence[Process]) -> str:
     """Return a list of processes for a message; beyond the first few they are only counted."""
-    words = [f"process {each.pid} ({command_of(each.pid)})" for each in processes[:SHOWN_MAX]]
+    names = [f"process {each.pid} ({command_of(each.pid)})" for each in processes[:SHOWN_MAX]]
     more = len(processes) - SHOWN_MAX
-    return ", ".join(words) + (f" and {more} more" if more > 0 else "")
+    return ", ".join(names) + (f" and {more} more" if more > 0 else "")
 
 
-def because(answer: ManagerReply) -> str:
+def reason_suffix(reply: ManagerReply) -> str:
     """Return ": REASON" to append to a message, or "" if the reply has no reason."""
-    return f": {answer.why}" if answer.why else ""
+    return f": {reply.reason}" if reply.reason else ""
 
 
-def _ordered(thing: ExternallyManaged) -> str:
+def _try_stop(managed: ExternallyManaged) -> str:
     """Order the stop; return the error text if that fails, otherwise ""."""
     try:
-        thing.order_stop()
+        managed.order_stop()
     except HbError as error:
         return str(error)
     return ""
 
 
-def _rest(processes: Sequence[Process], limit_s: float) -> None:
+def _wait(processes: Sequence[Process], limit_s: float) -> None:
     """Wait up to `limit_s` for the processes to end; without processes just sleep."""
     if processes:
-        wait_for_ends(processes, limit_s)
+        wait_for_exit(processes, limit_s)
     else:
         time.sleep(limit_s)  # no process to wait for, and no event for the stop's next step
 
 
-def _kill(thing: ExternallyManaged, left: Sequence[Process], say: Say) -> None:
-    """Send SIGKILL repeatedly until nothing of `thing` runs, for at most KILLED_WITHIN_S."""
-    say(f"{thing.name} has not ended in its time: killed{f': {named(left)}' if left else ''}")
+def _kill(managed: ExternallyManaged, left: Sequence[Process], log: LogLine) -> None:
+    """Send SIGKILL repeatedly until nothing of `managed` runs, for at most KILLED_WITHIN_S."""
+    log(f"{managed.name} has not ended in its time: killed{f': {pid_list(left)}' if left else ''}")
     give_up_at = boottime() + KILLED_WITHIN_S
     while boottime() < give_up_at:
         for process in left:
             signal_process(process, signal.SIGKILL)
-        _rest(left, _PAUSE_S)
-        left = thing.processes()
-        if not left and thing.ask().says is not ReportedState.UP:
+        _wait(left, _PAUSE_S)
+        left = managed.processes()
+        if not left and managed.query().state is not ReportedState.UP:
             return

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from typing import Iterable, Tuple
+from typing import Iterable
 
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import text_of
@@ -19,20 +19,20 @@ def _path(runtime: str, owner: str) -> str:
     return f"{runtime}/{owner}.declared"
 
 
-def read(runtime: str, owner: str) -> Tuple[Holding, ...]:
+def read(runtime: str, owner: str) -> tuple[Holding, ...]:
     try:
-        noted = json.loads(text_of(_path(runtime, owner)) or "[]")
-        return tuple(Holding(HoldingKind[kind], name) for kind, name in noted)
+        entries = json.loads(text_of(_path(runtime, owner)) or "[]")
+        return tuple(Holding(HoldingKind[kind], name) for kind, name in entries)
     except (ValueError, KeyError, TypeError):
         return ()
 
 
-def note(runtime: str, owner: str, holdings: Iterable[Holding]) -> None:
+def record(runtime: str, owner: str, holdings: Iterable[Holding]) -> None:
     known = read(runtime, owner)
-    now = tuple(dict.fromkeys((*known, *holdings)))
-    if now != known:
+    merged = tuple(dict.fromkeys((*known, *holdings)))
+    if merged != known:
         with contextlib.suppress(OSError):  # the next status tries again
-            run_file.put(_path(runtime, owner), json.dumps([(it.kind.name, it.name) for it in now]).encode())
+            run_file.put(_path(runtime, owner), json.dumps([(h.kind.name, h.name) for h in merged]).encode())
 
 
 def forget(runtime: str, owners: Iterable[str]) -> None:

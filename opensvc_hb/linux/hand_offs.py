@@ -9,18 +9,18 @@ import contextlib
 import functools
 import re
 from pathlib import Path
-from typing import Dict, Iterator, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Iterator, NamedTuple, Optional, Sequence
 
-from opensvc_hb.linux.container_commands import container_command, variables_in
-from opensvc_hb.linux.unit_graph import is_of_node_by_name
-from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
+from opensvc_hb.linux.container_commands import container_command, parse_variables
+from opensvc_hb.linux.unit_graph import has_node_unit_name
+from opensvc_hb.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 
 _START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # or a script's own argument
 _OPTIONS = r"(?:-\S+ )*"
 _UNIT = "a section [app#N] with  unit = {0}  and  start = 0  (for a unit of the node's own: node_units = {0})"
 # By program: the pattern of the arguments that start something, capturing its name; the kind of holding; the
 # remedy.
-_MANAGERS: Dict[str, Tuple[str, Optional[HoldingKind], str]] = {
+_MANAGERS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
     "systemctl": (rf"{_OPTIONS}(?:{_START}|enable(?=.* --now)) {_OPTIONS}([^-].*)", HoldingKind.UNIT, _UNIT),
     "service": (rf"(\S+) {_START}", HoldingKind.UNIT, _UNIT),
     "virsh": (
@@ -59,7 +59,7 @@ _QUOTED = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
 _CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
 _VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
 # Scripts of packages detect that systemd runs them, so their other branches would be misleading.
-_OF_PACKAGES = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
+_PACKAGE_PATH = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
 _SCRIPT_BYTES_MAX = 1 << 18
 _DEPTH_MAX = 5
 
@@ -69,20 +69,20 @@ class HandOff(NamedTuple):
 
     source: str  # the script or unit that has the command
     program: str
-    thing: Optional[Holding] = None  # the started object, if the command names it literally
+    holding: Optional[Holding] = None  # the started object, if the command names it literally
     remedy: str = ""  # what to write so that the service owns it; "" if nothing can be declared
 
 
-class Reader:
+class HandOffScanner:
     """Follows the commands of one unit or start script, and the scripts that these call."""
 
-    def __init__(self, source: str, folder: str = "", variables: Optional[Dict[str, str]] = None) -> None:
+    def __init__(self, source: str, folder: str = "", variables: Optional[dict[str, str]] = None) -> None:
         self._source = source
-        self._is_unit = source.endswith(UNIT_KINDS)
+        self._is_unit = source.endswith(UNIT_SUFFIXES)
         self._folder = folder
         self._variables = dict(variables or {})
 
-    def of_command(self, argv: Sequence[str], depth: int = 0) -> Iterator[HandOff]:
+    def scan_argv(self, argv: Sequence[str], depth: int = 0) -> Iterator[HandOff]:
         argv = [self._expanded(word) for word in argv]
         if argv and " " in argv[0] and not argv[0].startswith("/"):  # such as $COMPOSE
             argv[:1] = argv[0].split()
@@ -94,63 +94,63 @@ class Reader:
         if program == "cd" and arguments.startswith("/"):
             self._folder = arguments
         elif _WRAPPER.fullmatch(program):
-            at = next((at for at, word in enumerate(argv) if at and _is_command(word)), len(argv))
-            is_line = " " in "".join(argv[at : at + 1])
-            yield from self._of_text(argv[at], depth) if is_line else self.of_command(argv[at:], depth + 1)
+            i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
+            is_line = " " in "".join(argv[i : i + 1])
+            yield from self._scan_text(argv[i], depth) if is_line else self.scan_argv(argv[i:], depth + 1)
         elif program in _ENGINES:
-            yield from self._of_engine(argv)
+            yield from self._scan_engine(argv)
         elif program in _MANAGERS:
-            yield from self._of_manager(program, arguments)
+            yield from self._scan_manager(program, arguments)
         elif (
             argv[0].startswith("/etc/init.d/") and not self._is_unit and Path("/run/systemd/system").is_dir()
         ):
-            yield from self._of_manager("service", f"{program} {arguments}")
-        elif argv[0].startswith("/") and not (_OF_PACKAGES.match(argv[0]) and (depth or self._is_unit)):
-            outer, self._source = self._source, argv[0]
-            yield from self._of_text(_as_shell(script_text(argv[0])), depth)
-            self._source = outer
+            yield from self._scan_manager("service", f"{program} {arguments}")
+        elif argv[0].startswith("/") and not (_PACKAGE_PATH.match(argv[0]) and (depth or self._is_unit)):
+            previous, self._source = self._source, argv[0]
+            yield from self._scan_text(_as_shell(script_text(argv[0])), depth)
+            self._source = previous
 
-    def _of_text(self, text: str, depth: int) -> Iterator[HandOff]:
-        self._variables.update((name, self._expanded(value)) for name, value in variables_in(text).items())
-        for argv in _commands_in(text):
-            yield from self.of_command(argv, depth + 1)
+    def _scan_text(self, text: str, depth: int) -> Iterator[HandOff]:
+        self._variables.update((name, self._expanded(value)) for name, value in parse_variables(text).items())
+        for argv in _split_commands(text):
+            yield from self.scan_argv(argv, depth + 1)
 
     def _expanded(self, word: str) -> str:
-        return _VARIABLE.sub(lambda found: self._variables.get(found[1] or found[2], found[0]), word)
+        return _VARIABLE.sub(lambda match: self._variables.get(match[1] or match[2], match[0]), word)
 
-    def _of_engine(self, argv: Sequence[str]) -> Iterator[HandOff]:
-        words = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
-        found = container_command(words, self._folder, self._variables)
-        if found is None:
-            if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(words)):
+    def _scan_engine(self, argv: Sequence[str]) -> Iterator[HandOff]:
+        args = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
+        cmd = container_command(args, self._folder, self._variables)
+        if cmd is None:
+            if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
                 yield HandOff(self._source, argv[0].rpartition("/")[2])
             return
-        for thing in found.started:
-            word = f"compose:{thing.name.split()[0]}" if thing.kind is HoldingKind.PROJECT else thing.name
-            yield HandOff(self._source, found.engine, thing, f"containers = {word.replace('?', 'PROJECT')}")
-        if found.is_nameless:
-            also = "" if self._source.endswith(UNIT_KINDS) else f"  and  containers = {found.engine}:NAME"
-            yield HandOff(self._source, found.engine, remedy=f"--name NAME  after '{found.engine} run'{also}")
-        elif not found.started:
-            word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{found.engine}:NAME"
-            yield HandOff(self._source, found.engine, remedy=f"containers = {word}")
+        for item in cmd.started:
+            word = f"compose:{item.name.split()[0]}" if item.kind is HoldingKind.PROJECT else item.name
+            yield HandOff(self._source, cmd.engine, item, f"containers = {word.replace('?', 'PROJECT')}")
+        if cmd.is_nameless:
+            extra = "" if self._source.endswith(UNIT_SUFFIXES) else f"  and  containers = {cmd.engine}:NAME"
+            yield HandOff(self._source, cmd.engine, remedy=f"--name NAME  after '{cmd.engine} run'{extra}")
+        elif not cmd.started:
+            word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{cmd.engine}:NAME"
+            yield HandOff(self._source, cmd.engine, remedy=f"containers = {word}")
 
-    def _of_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
+    def _scan_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
         pattern, kind, remedy = _MANAGERS[program]
-        found = re.fullmatch(pattern, arguments)
-        if found is None or "remount" in arguments:
+        match = re.fullmatch(pattern, arguments)
+        if match is None or "remount" in arguments:
             return
         if kind is None or "--user" in arguments:
             yield HandOff(self._source, program)
             return
-        for name in (word for word in found[found.lastindex or 0].split() if not word.startswith("-")):
-            is_short = kind is HoldingKind.UNIT and not name.endswith((*UNIT_KINDS, ".target"))
-            thing = Holding(kind, f"{name}.service" if is_short else name.rstrip("/"))
+        for name in (word for word in match[match.lastindex or 0].split() if not word.startswith("-")):
+            is_short = kind is HoldingKind.UNIT and not name.endswith((*UNIT_SUFFIXES, ".target"))
+            holding = Holding(kind, f"{name}.service" if is_short else name.rstrip("/"))
             if "$" in name:
                 yield HandOff(self._source, program)
-            elif kind is not HoldingKind.UNIT or not is_of_node_by_name(thing.name):
-                instead = "" if kind is HoldingKind.UNIT else "  in place of that command"
-                yield HandOff(self._source, program, thing, remedy.format(name) + instead)
+            elif kind is not HoldingKind.UNIT or not has_node_unit_name(holding.name):
+                suffix = "" if kind is HoldingKind.UNIT else "  in place of that command"
+                yield HandOff(self._source, program, holding, remedy.format(name) + suffix)
 
 
 def _is_command(word: str) -> bool:
@@ -159,17 +159,17 @@ def _is_command(word: str) -> bool:
 
 
 @functools.lru_cache(maxsize=64)
-def _commands_in(text: str) -> Tuple[Tuple[str, ...], ...]:
+def _split_commands(text: str) -> tuple[tuple[str, ...], ...]:
     """Split a shell script into simple commands, without keywords, assignments and redirections."""
-    commands: List[List[str]] = [[]]
-    substituted: List[Tuple[str, ...]] = []
+    commands: list[list[str]] = [[]]
+    substituted: list[tuple[str, ...]] = []
     is_redirected = False
     for token in _TOKEN.findall(re.sub(r"\\\r?\n|\d?>&[\d-]", " ", text)):
         if token[0] in "#;&|()`\n":
             commands.append([])
             continue
-        word = _QUOTED.sub(lambda found: found[1] or found[2] or "", token)
-        substituted += _commands_in(word.partition("$(")[2]) if "$(" in word else ()
+        word = _QUOTED.sub(lambda match: match[1] or match[2] or "", token)
+        substituted += _split_commands(word.partition("$(")[2]) if "$(" in word else ()
         was_redirected, is_redirected = is_redirected, re.fullmatch(r"\d?[<>]+", token) is not None
         is_argument = not was_redirected and not re.match(r"\d?[<>]", token)
         if is_argument and (commands[-1] or not _SKIPPED.fullmatch(word)):

@@ -9,34 +9,34 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Sequence, Tuple
+from typing import Sequence
 
 from opensvc_hb.linux.kernel_files import all_pids, names_in, open_files
 from opensvc_hb.linux.mounts import read_mounts
-from opensvc_hb.linux.processes import Process, look_at, with_ancestors
+from opensvc_hb.linux.processes import Process, read_pid, with_ancestors
 
 
-def unmounted(places: Sequence[str]) -> Tuple[str, ...]:
+def unmounted(mount_points: Sequence[str]) -> tuple[str, ...]:
     """Return the mount points on which nothing is mounted."""
-    if not places:
+    if not mount_points:
         return ()
     mounted = {mount.mount_point for mount in read_mounts()}
-    return tuple(place for place in places if place not in mounted)
+    return tuple(path for path in mount_points if path not in mounted)
 
 
-def users_of(places: Sequence[str]) -> Tuple[Process, ...]:
+def stale_users(mount_points: Sequence[str]) -> tuple[Process, ...]:
     """Return processes that have a file open below mount points on which nothing is mounted."""
-    hidden = tuple(f"{place}/" for place in unmounted(places) if names_in(place))
+    hidden = tuple(f"{path}/" for path in unmounted(mount_points) if names_in(path))
     if not hidden:
         return ()
     spared = with_ancestors(os.getpid())
-    found = (look_at(pid) for pid in all_pids() if pid not in spared and _has_open(pid, hidden))
-    return tuple(process for process in found if process is not None and process.lives)
+    processes = (read_pid(pid) for pid in all_pids() if pid not in spared and _has_open(pid, hidden))
+    return tuple(process for process in processes if process is not None and process.alive)
 
 
-def _has_open(pid: int, places: Tuple[str, ...]) -> bool:
+def _has_open(pid: int, mount_points: tuple[str, ...]) -> bool:
     for link, target in open_files(pid):
-        if target.startswith(places):
+        if target.startswith(mount_points):
             with contextlib.suppress(OSError):  # in a container the same path may be another file
                 if os.path.samestat(os.stat(link), os.stat(target)):  # noqa: PTH116  # text
                     return True

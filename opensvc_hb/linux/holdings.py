@@ -13,21 +13,21 @@ import ipaddress
 import os
 import re
 from pathlib import Path
-from typing import Callable, Dict, FrozenSet, Iterable, List, Optional, Tuple
+from typing import Callable, Iterable, Optional
 
-from opensvc_hb.linux.addresses import Snapshot, all_notes, read_network
+from opensvc_hb.linux.addresses import NetState, all_records, read_network
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.mounts import unescaped
 from opensvc_hb.linux.unit_groups import units_of, units_with_processes
 from opensvc_hb.ownership import UNIT_HOLDINGS, Holding, HoldingKind
 
 # The node's holdings of one kind, as comparable texts; None if they cannot be read.
-Names = Optional[FrozenSet[str]]
+Names = Optional[frozenset[str]]
 
-_ANSWER_S = 0.1
+_NETLINK_LIMIT_S = 0.1
 SHOWN_MAX = 6  # further holdings are only counted
 
-_ARRAY = "md-uuid-"
+_MD_UUID_PREFIX = "md-uuid-"
 
 
 class NodeHoldings:
@@ -40,7 +40,7 @@ class NodeHoldings:
         sys: str = "/sys",
         runtime: str = "",  # the folder of the agent's address records; "" for none
         # returns the node's addresses; raises OSError
-        network: Callable[[], Snapshot] = lambda: read_network(_ANSWER_S),
+        network: Callable[[], NetState] = lambda: read_network(_NETLINK_LIMIT_S),
         dev: str = "/dev",
     ) -> None:
         self._proc = Path(proc)
@@ -49,29 +49,29 @@ class NodeHoldings:
         self._runtime = runtime
         self._network = network
 
-    def still_held(self, wanted: Iterable[Holding]) -> Tuple[Holding, ...]:
+    def still_held(self, wanted: Iterable[Holding]) -> tuple[Holding, ...]:
         wanted = tuple(wanted)
-        readers: Dict[HoldingKind, Callable[[], Names]] = {
+        readers: dict[HoldingKind, Callable[[], Names]] = {
             HoldingKind.MOUNT_POINT: self._mount_points,
-            HoldingKind.ADDRESS: lambda: self._node_addresses(any(_is_name(holding) for holding in wanted)),
+            HoldingKind.ADDRESS: lambda: self._node_addresses(any(_is_host(holding) for holding in wanted)),
             HoldingKind.VOLUME_GROUP: self._volume_groups,
             HoldingKind.POOL: self._pools,
-            HoldingKind.REPLICATED_DISK: lambda: primaries(str(self._sys), str(self._dev)),
+            HoldingKind.REPLICATED_DISK: lambda: drbd_primaries(str(self._sys), str(self._dev)),
             HoldingKind.ARRAY: self._arrays,
             HoldingKind.LOOP_FILE: self._loop_files,
             **dict.fromkeys(
                 UNIT_HOLDINGS, lambda: units_with_processes(units_of(wanted), f"{self._sys}/fs/cgroup")
             ),
         }
-        read: Dict[HoldingKind, Names] = {}
-        held: List[Holding] = []
+        by_kind: dict[HoldingKind, Names] = {}
+        held: list[Holding] = []
         for holding in wanted:
-            if holding.kind not in read:
+            if holding.kind not in by_kind:
                 try:
-                    read[holding.kind] = readers[holding.kind]()
+                    by_kind[holding.kind] = readers[holding.kind]()
                 except OSError:
-                    read[holding.kind] = None
-            names = read[holding.kind]
+                    by_kind[holding.kind] = None
+            names = by_kind[holding.kind]
             if names is None or _comparable(holding) in names:
                 held.append(holding)
         return tuple(held)
@@ -85,11 +85,11 @@ class NodeHoldings:
     def _node_addresses(self, with_names: bool) -> Names:
         """Return each address with and without its interface; `with_names` adds recorded host names."""
         network = self._network()
-        addresses = [(str(held.address), held.interface) for held in network.addresses]
-        places = {f"{address} on {interface}" for address, interface in addresses}
-        notes = all_notes(self._runtime) if with_names else ()
-        named = {f"{note.name} on {note.interface}" for note in notes if note.is_here and str(note) in places}
-        return frozenset(places | named | {address for address, _ in addresses})
+        addresses = [(str(entry.address), entry.interface) for entry in network.addresses]
+        present = {f"{address} on {interface}" for address, interface in addresses}
+        records = all_records(self._runtime) if with_names else ()
+        named = {f"{rec.name} on {rec.interface}" for rec in records if rec.is_active and str(rec) in present}
+        return frozenset(present | named | {address for address, _ in addresses})
 
     def _volume_groups(self) -> Names:
         return frozenset(volume_group(device) for device in (self._sys / "block").iterdir())
@@ -107,9 +107,9 @@ class NodeHoldings:
         assembled = {each.name for each in devices if text_of(each / "md/array_state") not in ("", "clear")}
         links = self._dev / "disk/by-id"
         names = {
-            os.path.basename(os.path.realpath(links / name)): name[len(_ARRAY) :]  # noqa: PTH119
+            os.path.basename(os.path.realpath(links / name)): name[len(_MD_UUID_PREFIX) :]  # noqa: PTH119
             for name in (names_in(str(links)) if assembled else ())
-            if name.startswith(_ARRAY)
+            if name.startswith(_MD_UUID_PREFIX)
         }
         return frozenset(names[device] for device in assembled) if assembled <= names.keys() else None
 
@@ -122,12 +122,12 @@ class NodeHoldings:
 def _comparable(holding: Holding) -> str:
     """Return a holding's name in the form that `NodeHoldings` reads, with IP addresses normalised."""
     address, on, interface = holding.name.partition(" on ")
-    is_address = holding.kind is HoldingKind.ADDRESS and not _is_name(holding)
+    is_address = holding.kind is HoldingKind.ADDRESS and not _is_host(holding)
     return f"{ipaddress.ip_address(address)}{on}{interface}" if is_address else holding.name
 
 
 @functools.lru_cache(maxsize=4096)
-def _is_name(holding: Holding) -> bool:
+def _is_host(holding: Holding) -> bool:
     """Tell whether a holding is an address that is given by name."""
     try:
         ipaddress.ip_address(holding.name.partition(" on ")[0])
@@ -144,7 +144,7 @@ def volume_group(device: Path) -> str:
     return group.group().replace("--", "-") if group is not None else ""
 
 
-def primaries(sys: str, dev: str) -> Names:
+def drbd_primaries(sys: str, dev: str) -> Names:
     """Return the DRBD resources that are primary here; None if that cannot be determined.
 
     A device is read-only unless its resource is primary, and this flag can be read even if the disk hangs.
@@ -153,19 +153,19 @@ def primaries(sys: str, dev: str) -> Names:
         devices = [each for each in (Path(sys) / "block").iterdir() if each.name.startswith("drbd")]
     except OSError:
         return None
-    written = {device.name for device in devices if text_of(device / "ro") != "1"}
-    if not written:
+    writable = {device.name for device in devices if text_of(device / "ro") != "1"}
+    if not writable:
         return frozenset()
     by_name = Path(dev) / "drbd/by-res"
-    names: Dict[str, str] = {}
+    names: dict[str, str] = {}
     for name in names_in(str(by_name)):
         links = [f"{name}/{volume}" for volume in names_in(str(by_name / name))] or [name]
         names.update((os.path.basename(os.path.realpath(by_name / link)), name) for link in links)  # noqa: PTH119
-    return frozenset(names[device] for device in written) if written <= names.keys() else None
+    return frozenset(names[device] for device in writable) if writable <= names.keys() else None
 
 
 def describe(holdings: Iterable[object]) -> str:
     """Return a list of holdings for a message; beyond the first few they are only counted."""
-    words = [str(holding) for holding in holdings]
-    shown = ", ".join(words[:SHOWN_MAX])
-    return shown if len(words) <= SHOWN_MAX else f"{shown} and {len(words) - SHOWN_MAX} more"
+    names = [str(holding) for holding in holdings]
+    shown = ", ".join(names[:SHOWN_MAX])
+    return shown if len(names) <= SHOWN_MAX else f"{shown} and {len(names) - SHOWN_MAX} more"

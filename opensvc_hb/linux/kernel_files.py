@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Iterator, List, Tuple, Union
+from typing import Iterator, Union
 
 
-def names_in(folder: Union[str, Path]) -> List[str]:
+def names_in(folder: Union[str, Path]) -> list[str]:
     try:
         return os.listdir(folder)  # noqa: PTH208  # names only
     except OSError:
@@ -37,11 +37,11 @@ def write_to(path: Union[str, Path], content: bytes) -> None:
         os.close(descriptor)
 
 
-def all_pids() -> List[int]:
+def all_pids() -> list[int]:
     return [int(name) for name in names_in("/proc") if name.isdigit()]
 
 
-def open_files(pid: int) -> Iterator[Tuple[str, str]]:
+def open_files(pid: int) -> Iterator[tuple[str, str]]:
     """Yield the link in /proc and the target of each file that a process has open."""
     for name in names_in(f"/proc/{pid}/fd"):
         link = f"/proc/{pid}/fd/{name}"
@@ -49,7 +49,7 @@ def open_files(pid: int) -> Iterator[Tuple[str, str]]:
             yield link, os.readlink(link)  # noqa: PTH115  # text
 
 
-def command_line(pid: int) -> List[str]:
+def command_line(pid: int) -> list[str]:
     """Return a process's command line, which may contain passwords; empty if it has ended."""
-    words = bytes_of(f"/proc/{pid}/cmdline").decode(errors="replace").split("\0")
-    return [word for word in words if word]
+    args = bytes_of(f"/proc/{pid}/cmdline").decode(errors="replace").split("\0")
+    return [word for word in args if word]

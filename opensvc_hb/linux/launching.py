@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import os
 import signal
-from typing import Dict, Mapping, Optional, Sequence
+from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.linux.lasting_mark import hand_down
+from opensvc_hb.linux.lasting_mark import tag_child
 from opensvc_hb.linux.libc import libc
 
-_IGNORED = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these; children get the default
+_RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these; children get the default
 _CLOSE_RANGE_CLOEXEC = 4  # close_range(2): the descriptors stay open until a program is executed
 
 
-def own_environment(*added: Mapping[str, str]) -> Dict[str, str]:
+def own_environment(*added: Mapping[str, str]) -> dict[str, str]:
     variables = dict(os.environ)
-    for more in added:
-        variables.update(more)
+    for extra in added:
+        variables.update(extra)
     return variables
 
 
@@ -33,17 +33,17 @@ def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str,
             (os.POSIX_SPAWN_DUP2, output or 0, 1),
             (os.POSIX_SPAWN_DUP2, output or 0, 2),
         )
-        pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=_IGNORED)
+        pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=_RESET_SIGNALS)
     else:
         import subprocess  # imported late, because a status starts no program
 
-        written = subprocess.DEVNULL if output is None else output
+        stream = subprocess.DEVNULL if output is None else output
         process = subprocess.Popen(
-            list(argv), stdin=subprocess.DEVNULL, stdout=written, stderr=written, cwd="/", env=environment
+            list(argv), stdin=subprocess.DEVNULL, stdout=stream, stderr=stream, cwd="/", env=environment
         )
         process.returncode = 0  # keeps Popen from reaping the child: `exit_code` does
         pid = process.pid
-    hand_down(pid)
+    tag_child(pid)
     return pid
 
 

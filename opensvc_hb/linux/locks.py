@@ -12,7 +12,7 @@ import fcntl
 import os
 import stat
 from pathlib import Path
-from typing import Callable, Iterator, Optional, Tuple, Union
+from typing import Callable, Iterator, Optional, Union
 
 from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
 
@@ -22,7 +22,7 @@ OWNER_ONLY = 0o600
 def open_lock(path: Union[str, Path], mode: int = os.O_RDWR) -> int:
     """Open or create a lock file, and restrict it to its owner."""
     descriptor = os.open(path, mode | os.O_CREAT | os.O_CLOEXEC, OWNER_ONLY)
-    keep_others_out(descriptor)
+    restrict_to_owner(descriptor)
     return descriptor
 
 
@@ -41,18 +41,18 @@ def open_existing(path: Union[str, Path]) -> Optional[int]:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         return None
-    keep_others_out(descriptor)
+    restrict_to_owner(descriptor)
     return descriptor
 
 
-def keep_others_out(descriptor: int) -> None:
+def restrict_to_owner(descriptor: int) -> None:
     """Make a file unreadable for everybody but its owner."""
     if stat.S_IMODE(os.fstat(descriptor).st_mode) != OWNER_ONLY:
         with contextlib.suppress(OSError):  # another user's file, or a read-only disk
             os.fchmod(descriptor, OWNER_ONLY)
 
 
-def close_to_others(folder: Path) -> None:
+def restrict_folder(folder: Path) -> None:
     """Make the locks of a folder unreadable for everybody but their owner."""
     with contextlib.suppress(OSError):
         for path in folder.iterdir():
@@ -61,7 +61,7 @@ def close_to_others(folder: Path) -> None:
                 os.close(descriptor)
 
 
-def lock_now(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
+def try_lock(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
     """Try to take a lock without waiting; tell whether that succeeded."""
     try:
         fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
@@ -70,29 +70,29 @@ def lock_now(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
     return True
 
 
-def take_alone(path: Path, take: Callable[[int], bool] = lock_now) -> Optional[Tuple[int, int]]:
+def lock_singleton(path: Path, take: Callable[[int], bool] = try_lock) -> Optional[tuple[int, int]]:
     """Take a single-instance lock; return two descriptors that hold it, None if our other process has it.
 
     A hidden file next to `path` decides, because no other user can hold its lock.
     """
     hidden = open_lock(path.with_name(f".{path.name}"))
-    shown = None
+    visible = None
     try:
-        shown = _take_shown(path, take) if lock_now(hidden) else None
+        visible = _lock_visible(path, take) if try_lock(hidden) else None
     finally:
-        if shown is None:
+        if visible is None:
             os.close(hidden)
-    return None if shown is None else (shown, hidden)
+    return None if visible is None else (visible, hidden)
 
 
-def _take_shown(path: Path, take: Callable[[int], bool]) -> Optional[int]:
+def _lock_visible(path: Path, take: Callable[[int], bool]) -> Optional[int]:
     """Take the visible lock; if only another user holds it, replace the file and try again."""
     for is_new in (False, True):
-        with contextlib.ExitStack() as undone:
+        with contextlib.ExitStack() as cleanup:
             descriptor = open_lock(path)
-            undone.callback(os.close, descriptor)
+            cleanup.callback(os.close, descriptor)
             if take(descriptor):
-                undone.pop_all()
+                cleanup.pop_all()
                 return descriptor
             if is_new or is_held_by_ours(descriptor):
                 return None
@@ -102,21 +102,21 @@ def _take_shown(path: Path, take: Callable[[int], bool]) -> Optional[int]:
 
 def is_held_by_ours(descriptor: int) -> bool:
     """Tell whether a process of this user holds a file's lock; other users' locks are not waited for."""
-    wanted = os.fstat(descriptor)
+    target = os.fstat(descriptor)
     # proc(5): fdinfo has a line for each lock that was taken through this descriptor
-    facts = (f"/proc/{pid}/fdinfo/{it}" for pid in _own_processes() for it in _descriptors_of(pid, wanted))
-    return any("\nlock:" in text_of(path) for path in facts)
+    fdinfos = (f"/proc/{pid}/fdinfo/{fd}" for pid in _own_processes() for fd in _descriptors_of(pid, target))
+    return any("\nlock:" in text_of(path) for path in fdinfos)
 
 
 def has_open(pid: int, path: Path) -> bool:
     return any(_descriptors_of(pid, path.stat()))
 
 
-def _descriptors_of(pid: int, wanted: os.stat_result) -> Iterator[str]:
+def _descriptors_of(pid: int, target: os.stat_result) -> Iterator[str]:
     """Yield the descriptors by which a process has a file open; none if it has ended, or is not ours."""
     for name in names_in(f"/proc/{pid}/fd"):
         with contextlib.suppress(OSError):
-            if os.path.samestat(os.stat(f"/proc/{pid}/fd/{name}"), wanted):  # noqa: PTH116
+            if os.path.samestat(os.stat(f"/proc/{pid}/fd/{name}"), target):  # noqa: PTH116
                 yield name
 
 

@@ -11,10 +11,10 @@ machine's UUID.
 from __future__ import annotations
 
 import re
-from typing import Iterator, List, Tuple
+from typing import Iterator
 
 from opensvc_hb.linux.kernel_files import command_line, text_of
-from opensvc_hb.linux.processes import Process, look_at
+from opensvc_hb.linux.processes import Process, read_pid
 
 _NVRAM = re.compile(r"<nvram\b[^>]*>\s*(?:<source\b[^>]*\bfile=['\"]([^'\"]+)|([^<\s][^<]*))")
 _TPM = re.compile(r"<backend\b[^>]*\btype=['\"]emulator['\"]")
@@ -23,13 +23,13 @@ _FILE = re.compile(r"<source\b[^>]*\bfile=['\"]([^'\"]+)")
 _UUID = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
 
 
-def machine_processes(name: str, top: str = "") -> Tuple[Process, ...]:
+def machine_processes(name: str, top: str = "") -> tuple[Process, ...]:
     """Return a machine's qemu process, if it runs; not every machine has a control group of its own."""
     pid = text_of(f"{top}/run/libvirt/qemu/{name}.pid")
-    words = command_line(int(pid)) if pid.isdigit() else []
-    is_it = any(name == word or word.split(",")[0] == f"guest={name}" for word in words)
-    found = look_at(int(pid)) if is_it else None
-    return (found,) if found is not None and found.lives else ()
+    argv = command_line(int(pid)) if pid.isdigit() else []
+    is_guest = any(name == word or word.split(",")[0] == f"guest={name}" for word in argv)
+    process = read_pid(int(pid)) if is_guest else None
+    return (process,) if process is not None and process.alive else ()
 
 
 def firmware_files(definition: str) -> Iterator[str]:
@@ -41,6 +41,6 @@ def firmware_files(definition: str) -> Iterator[str]:
         yield f"/var/lib/libvirt/swtpm/{uuid[1]}"
 
 
-def disk_files(definition: str) -> List[str]:
+def disk_files(definition: str) -> list[str]:
     """Return the paths of the disk image files in a libvirt machine definition."""
     return [path for disk in _DISK.findall(definition) for path in _FILE.findall(disk)[:1]]

@@ -21,7 +21,7 @@ _M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
 _LARGE_BYTES = 128 << 10
 
 
-def give_back() -> None:
+def trim_heap() -> None:
     """Return free heap memory to the system, and make later large blocks return as soon as freed.
 
     Call this before locking memory: afterwards only large blocks can go. Source: mallopt(3), malloc_trim(3).
@@ -38,7 +38,7 @@ def lock_all() -> None:
     import ctypes  # imported late: only this function needs it
 
     library = ctypes.CDLL(None, use_errno=True)
-    give_back()
+    trim_heap()
     library.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
     def call(function: Any, *arguments: int) -> None:
@@ -47,27 +47,27 @@ def lock_all() -> None:
             raise OSError(number, os.strerror(number))
 
     try:
-        for start, end in _files():
+        for start, end in _file_mappings():
             call(library.madvise, start, end - start, _MADV_POPULATE_READ)
-        is_there = not _is_swapped()
+        is_resident = not _is_swapped()
     except OSError:  # not supported before Linux 5.14
-        is_there = False
-    if not is_there:
+        is_resident = False
+    if not is_resident:
         call(library.mlockall, _MCL_CURRENT)
     # Later mappings are locked as they are touched: otherwise each thread's stack of 8 MiB
     # would be resident from its first moment.
     call(library.mlockall, _MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT)
 
 
-def _files() -> list[tuple[int, int]]:
+def _file_mappings() -> list[tuple[int, int]]:
     """Return the start and end of each readable mapping of a file."""
-    found = []
+    mappings = []
     for line in Path("/proc/self/maps").read_text(errors="replace").splitlines():
-        addresses, rights, _offset, _device, inode, *_path = line.split(maxsplit=5)
-        if inode != "0" and rights.startswith("r"):
+        addresses, permissions, _offset, _device, inode, *_path = line.split(maxsplit=5)
+        if inode != "0" and permissions.startswith("r"):
             start, end = addresses.split("-")
-            found.append((int(start, 16), int(end, 16)))
-    return found
+            mappings.append((int(start, 16), int(end, 16)))
+    return mappings
 
 
 def _is_swapped() -> bool:

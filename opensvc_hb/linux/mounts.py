@@ -10,11 +10,11 @@ import functools
 import os
 import re
 from pathlib import Path
-from typing import Dict, FrozenSet, List, NamedTuple, Optional, Sequence, Tuple
+from typing import NamedTuple, Optional, Sequence
 
 LINKS_MAX = 40  # as many symbolic links as the kernel follows in one path
 # Mount options by which the kernel shows that a file system refuses writes after an error.
-GIVEN_UP_WORDS = frozenset({"shutdown", "emergency_ro"})
+FAILED_OPTIONS = frozenset({"shutdown", "emergency_ro"})
 # File system types that are never writable, whatever their mount options.
 READ_ONLY_TYPES = frozenset({"cramfs", "erofs", "iso9660", "romfs", "squashfs", "udf"})
 
@@ -27,20 +27,20 @@ class Mount(NamedTuple):
     device: str  # `major:minor` of the file system
     root: str  # the path inside the file system that is mounted; not `/` for a bind mount
     mount_point: str
-    options: FrozenSet[str]  # of this mount and of the file system together
+    options: frozenset[str]  # of this mount and of the file system together
     fs_type: str
     source: str
     # the kernel refuses writes after an error. A deliberate read-only remount differs: it also applies to the
     # mount.
-    is_given_up: bool = False
+    is_failed: bool = False
 
 
 @functools.lru_cache(maxsize=1)
-def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
+def parse_mountinfo(text: str) -> tuple[Mount, ...]:
     """Parse mountinfo, oldest mount first; cached, because a service may have thousands of resources."""
     mounts = []
-    options: Dict[
-        Tuple[str, str], Tuple[FrozenSet[str], bool]
+    options: dict[
+        tuple[str, str], tuple[frozenset[str], bool]
     ] = {}  # a cache: a node's mounts have few distinct options
     for line in text.splitlines():
         head, separator, tail = line.partition(" - ")
@@ -53,11 +53,11 @@ def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
             or not (fields[0].isdecimal() and fields[1].isdecimal())
         ):
             continue
-        written = (fields[5], rest[2] if len(rest) > 2 else "")
-        if written not in options:
-            of_mount, of_all = (frozenset(words.split(",")) for words in written)
-            is_refused = "ro" in of_all - of_mount or not GIVEN_UP_WORDS.isdisjoint(of_all)
-            options[written] = (of_mount | of_all, is_refused)
+        raw_options = (fields[5], rest[2] if len(rest) > 2 else "")
+        if raw_options not in options:
+            per_mount, per_fs = (frozenset(listed.split(",")) for listed in raw_options)
+            is_refused = "ro" in per_fs - per_mount or not FAILED_OPTIONS.isdisjoint(per_fs)
+            options[raw_options] = (per_mount | per_fs, is_refused)
         mounts.append(
             Mount(
                 mount_id=int(fields[0]),
@@ -65,96 +65,96 @@ def parse_mountinfo(text: str) -> Tuple[Mount, ...]:
                 device=fields[2],
                 root=unescaped(fields[3]),
                 mount_point=unescaped(fields[4]),
-                options=options[written][0],
+                options=options[raw_options][0],
                 fs_type=rest[0],
                 source=unescaped(rest[1]),
-                is_given_up=options[written][1] and rest[0] not in READ_ONLY_TYPES,
+                is_failed=options[raw_options][1] and rest[0] not in READ_ONLY_TYPES,
             )
         )
     return tuple(mounts)
 
 
-def read_mounts(proc_path: Path = Path("/proc")) -> Tuple[Mount, ...]:
+def read_mounts(proc_path: Path = Path("/proc")) -> tuple[Mount, ...]:
     """Return the mounts that this process sees now, the oldest first."""
     return parse_mountinfo((proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
 
 
-def mounts_at(mounts: Sequence[Mount], path: str) -> Tuple[Mount, ...]:
+def mounts_at(mounts: Sequence[Mount], path: str) -> tuple[Mount, ...]:
     """Return the mounts on a path, the visible one last; if there are none, resolve links and retry."""
-    here = tuple(mount for mount in mounts if mount.mount_point == path)
-    if here:
-        return here
-    followed = real_path(path, frozenset(mount.mount_point for mount in mounts))
-    return tuple(mount for mount in mounts if mount.mount_point == followed)
+    exact = tuple(mount for mount in mounts if mount.mount_point == path)
+    if exact:
+        return exact
+    resolved = real_path(path, frozenset(mount.mount_point for mount in mounts))
+    return tuple(mount for mount in mounts if mount.mount_point == resolved)
 
 
-def real_path(path: str, mount_points: FrozenSet[str], on_root_only: bool = False) -> str:
+def real_path(path: str, mount_points: frozenset[str], on_root_only: bool = False) -> str:
     """Resolve the symbolic links of an absolute path, whether it exists or not.
 
     Mount points are never accessed, since their storage may hang; with `on_root_only`, nor are paths below
     them.
     """
-    done = "/"
-    left = path.split("/")[::-1]
+    resolved = "/"
+    remaining = path.split("/")[::-1]
     links = 0
-    while left:
-        name = left.pop()
+    while remaining:
+        name = remaining.pop()
         if name in ("", "."):
             continue
         if name == "..":
-            done = os.path.dirname(done)  # noqa: PTH120 - text, never looked at
+            resolved = os.path.dirname(resolved)  # noqa: PTH120 - text, never looked at
             continue
-        place = f"{done.rstrip('/')}/{name}"
-        if place in mount_points and on_root_only:
-            return "/".join([place, *left[::-1]]).rstrip("/")
+        candidate = f"{resolved.rstrip('/')}/{name}"
+        if candidate in mount_points and on_root_only:
+            return "/".join([candidate, *remaining[::-1]]).rstrip("/")
         target = None
-        if place not in mount_points and links < LINKS_MAX:
+        if candidate not in mount_points and links < LINKS_MAX:
             with contextlib.suppress(OSError):  # not a link, or missing
-                target = os.readlink(place)  # noqa: PTH115 - text
+                target = os.readlink(candidate)  # noqa: PTH115 - text
         if target is None:
-            done = place
+            resolved = candidate
             continue
         links += 1
-        done = "/" if target.startswith("/") else done
-        left.extend(target.split("/")[::-1])
-    return done
+        resolved = "/" if target.startswith("/") else resolved
+        remaining.extend(target.split("/")[::-1])
+    return resolved
 
 
-def on_top_first(mounts: Sequence[Mount], roots: Sequence[Mount]) -> Tuple[Mount, ...]:
+def unmount_order(mounts: Sequence[Mount], roots: Sequence[Mount]) -> tuple[Mount, ...]:
     """Return `roots` and everything mounted on top of them, in the order of unmounting."""
-    on: Dict[int, List[Mount]] = {}
+    children: dict[int, list[Mount]] = {}
     for mount in mounts:
         if mount.parent_id != mount.mount_id:
-            on.setdefault(mount.parent_id, []).append(mount)
-    found: Dict[int, Mount] = {}
-    waiting = list(reversed(roots))
-    while waiting:
-        mount = waiting[-1]
-        above = [other for other in on.get(mount.mount_id, ()) if other.mount_id not in found]
+            children.setdefault(mount.parent_id, []).append(mount)
+    ordered: dict[int, Mount] = {}
+    stack = list(reversed(roots))
+    while stack:
+        mount = stack[-1]
+        above = [other for other in children.get(mount.mount_id, ()) if other.mount_id not in ordered]
         if above:
             # a mount that covers the whole parent hides the others, so it is unmounted first
-            waiting.extend(sorted(above, key=lambda other: -len(other.mount_point)))
+            stack.extend(sorted(above, key=lambda other: -len(other.mount_point)))
         else:
-            found[mount.mount_id] = waiting.pop()
-    return tuple(found.values())
+            ordered[mount.mount_id] = stack.pop()
+    return tuple(ordered.values())
 
 
 def hidden_by(mounts: Sequence[Mount], mount: Mount) -> Optional[Mount]:
     """Return the mount that hides `mount` by covering one of its parent directories, or None."""
     by_id = {each.mount_id: each for each in mounts}
-    below = set()
-    at: Optional[Mount] = mount
-    while at is not None and at.mount_id not in below:
-        below.add(at.mount_id)
-        at = by_id.get(at.parent_id)
+    ancestors = set()
+    current: Optional[Mount] = mount
+    while current is not None and current.mount_id not in ancestors:
+        ancestors.add(current.mount_id)
+        current = by_id.get(current.parent_id)
     for other in mounts:
         inside = mount.mount_point.startswith(other.mount_point.rstrip("/") + "/")
-        if inside and other.mount_id not in below and other.parent_id in below:
+        if inside and other.mount_id not in ancestors and other.parent_id in ancestors:
             return other
     return None
 
 
-def location(mounts: Sequence[Mount], path: str) -> Optional[Tuple[str, str]]:
+def locate_path(mounts: Sequence[Mount], path: str) -> Optional[tuple[str, str]]:
     """Return a path's device and its path inside that file system, as a bind mount would show them."""
     containing = [
         m for m in mounts if path == m.mount_point or path.startswith(m.mount_point.rstrip("/") + "/")
@@ -162,13 +162,13 @@ def location(mounts: Sequence[Mount], path: str) -> Optional[Tuple[str, str]]:
     if not containing:
         return None
     longest = max(len(m.mount_point) for m in containing)
-    seen = [m for m in containing if len(m.mount_point) == longest][-1]
-    inside = path[len(seen.mount_point.rstrip("/")) :].lstrip("/")
-    return seen.device, f"{seen.root.rstrip('/')}/{inside}".rstrip("/") or "/"
+    visible = [m for m in containing if len(m.mount_point) == longest][-1]
+    inside = path[len(visible.mount_point.rstrip("/")) :].lstrip("/")
+    return visible.device, f"{visible.root.rstrip('/')}/{inside}".rstrip("/") or "/"
 
 
 @functools.lru_cache(maxsize=1)
-def mount_points_of(proc_path: Path, _pid: int) -> FrozenSet[str]:
+def mount_points_of(proc_path: Path, _pid: int) -> frozenset[str]:
     """Return the mount points; they are read once per process, because the process is short-lived."""
     return frozenset(mount.mount_point for mount in read_mounts(proc_path))
 
@@ -177,4 +177,4 @@ def unescaped(field: str) -> str:
     """Replace the kernel's octal escapes, such as the one for a space."""
     if "\\" not in field:
         return field  # the fast path: a node may have thousands of mounts
-    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found.group(1), 8)), field)
+    return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match.group(1), 8)), field)

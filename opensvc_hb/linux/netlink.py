@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from typing import Dict, Iterator, List, Tuple
+from typing import Iterator
 
 NEW_ADDRESS, DELETE_ADDRESS, GET_ADDRESS, GET_LINK = 20, 21, 22, 18
 ERROR, DONE = 2, 3
@@ -30,10 +30,10 @@ _LIFETIMES = struct.Struct("=IIII")
 _FOR_EVER = 0xFFFFFFFF
 _RECEIVE_BYTES = 1 << 16  # more than the kernel puts into one datagram of a listing
 _TYPE_MASK = 0x3FFF  # without the bits that say how an attribute is nested
-ANSWER_WITHIN_S = 10.0  # only a safeguard: the kernel replies at once
+REPLY_LIMIT_S = 10.0  # only a safeguard: the kernel replies at once
 _ATTEMPTS = 10  # a listing is repeated if something changed during it
 
-Attributes = Dict[int, bytes]
+Attributes = dict[int, bytes]
 
 
 class NetlinkError(OSError):
@@ -44,29 +44,29 @@ class InterruptedListing(NetlinkError):
     """Something changed while the kernel was listing."""
 
 
-def links(within_s: float = ANSWER_WITHIN_S) -> List[Tuple[int, int, int, Attributes]]:
+def links(within_s: float = REPLY_LIMIT_S) -> list[tuple[int, int, int, Attributes]]:
     """Return (index, flags, hardware type, attributes) of every interface, in the kernel's order."""
-    found = []
+    parsed = []
     for body in _listing(GET_LINK, _LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s):
         _family, kind, index, flags, _change = _LINK.unpack_from(body)
-        found.append((index, flags, kind, attributes(body[_LINK.size :])))
-    return found
+        parsed.append((index, flags, kind, attributes(body[_LINK.size :])))
+    return parsed
 
 
-def index_in(body: bytes) -> int:
+def ifindex(body: bytes) -> int:
     return int(_ADDRESS.unpack_from(body)[4])
 
 
-def address_in(body: bytes) -> Tuple[int, int, int, int, Attributes]:
+def parse_address(body: bytes) -> tuple[int, int, int, int, Attributes]:
     """Return (family, interface index, prefix length, flags, attributes) of one of `raw_addresses`."""
     family, prefix_length, flags, _scope, index = _ADDRESS.unpack_from(body)
-    known = attributes(body[_ADDRESS.size :])
-    if IFA_FLAGS in known:
-        flags = _FLAGS.unpack(known[IFA_FLAGS])[0]
-    return family, index, prefix_length, flags, known
+    attrs = attributes(body[_ADDRESS.size :])
+    if IFA_FLAGS in attrs:
+        flags = _FLAGS.unpack(attrs[IFA_FLAGS])[0]
+    return family, index, prefix_length, flags, attrs
 
 
-def raw_addresses(within_s: float = ANSWER_WITHIN_S) -> List[bytes]:
+def raw_addresses(within_s: float = REPLY_LIMIT_S) -> list[bytes]:
     return _listing(GET_ADDRESS, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s)
 
 
@@ -83,34 +83,34 @@ def add_address(
 
     Unless `is_preferred`, it is a source address only for programs that bind it, or if there is no other.
     """
-    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _of_address(packed)
+    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _address_attributes(packed)
     body += _attribute(IFA_FLAGS, _FLAGS.pack(flags))
     if label:
         body += _attribute(IFA_LABEL, label.encode() + b"\0")
     if not is_preferred:
         body += _attribute(IFA_LIFETIMES, _LIFETIMES.pack(0, _FOR_EVER, 0, 0))
-    _asked(NEW_ADDRESS, REQUEST | ACKNOWLEDGE | CREATE | EXCLUSIVE, body)
+    _request(NEW_ADDRESS, REQUEST | ACKNOWLEDGE | CREATE | EXCLUSIVE, body)
 
 
 def delete_address(index: int, family: int, packed: bytes, prefix_length: int) -> None:
-    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _of_address(packed)
-    _asked(DELETE_ADDRESS, REQUEST | ACKNOWLEDGE, body)
+    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _address_attributes(packed)
+    _request(DELETE_ADDRESS, REQUEST | ACKNOWLEDGE, body)
 
 
 def attributes(data: bytes) -> Attributes:
     """Return a message's attributes by type; parsing stops at the first malformed attribute."""
-    found: Attributes = {}
-    at = 0
-    while at + _ATTRIBUTE.size <= len(data):
-        length, kind = _ATTRIBUTE.unpack_from(data, at)
-        if length < _ATTRIBUTE.size or at + length > len(data):
+    parsed: Attributes = {}
+    offset = 0
+    while offset + _ATTRIBUTE.size <= len(data):
+        length, kind = _ATTRIBUTE.unpack_from(data, offset)
+        if length < _ATTRIBUTE.size or offset + length > len(data):
             break
-        found[kind & _TYPE_MASK] = data[at + _ATTRIBUTE.size : at + length]
-        at += _aligned(length)
-    return found
+        parsed[kind & _TYPE_MASK] = data[offset + _ATTRIBUTE.size : offset + length]
+        offset += _aligned(length)
+    return parsed
 
 
-def _of_address(packed: bytes) -> bytes:
+def _address_attributes(packed: bytes) -> bytes:
     """Encode an address as both IFA_LOCAL and IFA_ADDRESS, which differ only on a tunnel."""
     return _attribute(IFA_LOCAL, packed) + _attribute(IFA_ADDRESS, packed)
 
@@ -124,38 +124,40 @@ def _aligned(length: int) -> int:
     return (length + 3) & ~3
 
 
-def _listing(kind: int, body: bytes, within_s: float) -> List[bytes]:
+def _listing(kind: int, body: bytes, limit_s: float) -> list[bytes]:
     for _ in range(_ATTEMPTS - 1):
         try:
-            return _asked(kind, REQUEST | DUMP, body, within_s)
+            return _request(kind, REQUEST | DUMP, body, limit_s)
         except InterruptedListing:
             continue
-    return _asked(kind, REQUEST | DUMP, body, within_s)
+    return _request(kind, REQUEST | DUMP, body, limit_s)
 
 
-def _asked(kind: int, flags: int, body: bytes, within_s: float = ANSWER_WITHIN_S) -> List[bytes]:
+def _request(kind: int, flags: int, body: bytes, limit_s: float = REPLY_LIMIT_S) -> list[bytes]:
     """Return the body of each message of the kernel's answer; raises NetlinkError if it refuses."""
-    bodies: List[bytes] = []
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE) as end:
-        end.settimeout(within_s)
-        end.bind((0, 0))
-        end.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 1, 0) + body)
+    bodies: list[bytes] = []
+    with socket.socket(
+        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE
+    ) as sock:
+        sock.settimeout(limit_s)
+        sock.bind((0, 0))
+        sock.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 1, 0) + body)
         while True:
-            for answer_kind, answer in _messages(end.recv(_RECEIVE_BYTES)):
-                if answer_kind in (ERROR, DONE):
-                    code = -_CODE.unpack_from(answer)[0] if len(answer) >= _CODE.size else 0
+            for reply_kind, reply in _messages(sock.recv(_RECEIVE_BYTES)):
+                if reply_kind in (ERROR, DONE):
+                    code = -_CODE.unpack_from(reply)[0] if len(reply) >= _CODE.size else 0
                     if code:
                         raise NetlinkError(code, os.strerror(code))
                     return bodies
-                bodies.append(answer)
+                bodies.append(reply)
 
 
-def _messages(data: bytes) -> Iterator[Tuple[int, bytes]]:
+def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the kind and the body of each message in one datagram from the kernel."""
-    at = 0
-    while at + _HEADER.size <= len(data):
-        length, kind, flags, _sequence, _port = _HEADER.unpack_from(data, at)
+    offset = 0
+    while offset + _HEADER.size <= len(data):
+        length, kind, flags, _sequence, _port = _HEADER.unpack_from(data, offset)
         if flags & DUMP_INTERRUPTED:
             raise InterruptedListing(4, "changed during the listing")
-        yield kind, data[at + _HEADER.size : at + length]
-        at += _aligned(max(length, _HEADER.size))
+        yield kind, data[offset + _HEADER.size : offset + length]
+        offset += _aligned(max(length, _HEADER.size))

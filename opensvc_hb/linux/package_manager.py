@@ -20,7 +20,7 @@ LOCKS: Mapping[str, Sequence[str]] = {
 _FLOCK = "hhqqi4x"  # `struct flock`: kind, whence, start, length, process
 
 
-def at_work() -> str:
+def busy_packager() -> str:
     """Return the name of the package manager that is running now, "" for none."""
     return next((name for name, paths in LOCKS.items() if any(map(_is_locked, paths))), "")
 
@@ -28,7 +28,7 @@ def at_work() -> str:
 def _is_locked(path: str) -> bool:
     """Tell whether somebody has an exclusive lock on a file."""
     with contextlib.suppress(OSError), Path(path).open("rb") as file:  # missing on other distributions
-        asked = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
-        kind = struct.unpack(_FLOCK, fcntl.fcntl(file, fcntl.F_GETLK, asked))[0]
+        request = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
+        kind = struct.unpack(_FLOCK, fcntl.fcntl(file, fcntl.F_GETLK, request))[0]
         return bool(kind != fcntl.F_UNLCK)
     return False

@@ -16,7 +16,7 @@ import os
 import resource
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Sequence, Tuple
+from typing import Callable, Sequence
 
 from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.memlock import lock_all
@@ -34,18 +34,18 @@ _CAP_IPC_LOCK = 14
 class Grant:
     """The result of one request to the system: whether it was granted, and how or why not (one line)."""
 
-    what: str
+    name: str
     granted: bool
     detail: str
 
 
-def _ask(what: str, detail: str, action: Callable[[], None]) -> Grant:
+def _request(name: str, detail: str, action: Callable[[], None]) -> Grant:
     try:
         action()
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-        return Grant(what, granted=False, detail=reason)
-    return Grant(what, granted=True, detail=detail)
+        return Grant(name, granted=False, detail=reason)
+    return Grant(name, granted=True, detail=detail)
 
 
 def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
@@ -54,7 +54,7 @@ def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
     def schedule() -> None:
         os.sched_setscheduler(thread_id, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(priority))
 
-    return _ask("real-time priority", f"{priority}, round robin", schedule)
+    return _request("real-time priority", f"{priority}, round robin", schedule)
 
 
 def set_priority(nice: int, process_id: int = 0) -> None:
@@ -67,7 +67,7 @@ def set_priority(nice: int, process_id: int = 0) -> None:
         write_to(f"/proc/{process_id or 'self'}/autogroup", str(nice).encode())
 
 
-def hurry_threads() -> Grant:
+def renice_threads() -> Grant:
     """Raise the priority of the ordinary threads that are started from now on.
 
     Such a thread may hold the GIL while a heartbeat thread waits for it. If this process leads its session,
@@ -80,7 +80,7 @@ def hurry_threads() -> Grant:
         else:
             os.setpriority(os.PRIO_PROCESS, 0, NICE)
 
-    return _ask("priority of the other threads", f"nice {NICE}", schedule)
+    return _request("priority of the other threads", f"nice {NICE}", schedule)
 
 
 def lock_memory() -> Grant:
@@ -91,33 +91,33 @@ def lock_memory() -> Grant:
 
     def lock() -> None:
         unlimited = resource.RLIM_INFINITY
-        if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != unlimited and not _is_above_limit():
+        if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != unlimited and not _ignores_memlock_limit():
             resource.setrlimit(resource.RLIMIT_MEMLOCK, (unlimited, unlimited))
         lock_all()
 
-    return _ask("locked memory", "all", lock)
+    return _request("locked memory", "all", lock)
 
 
-def _is_above_limit() -> bool:
+def _ignores_memlock_limit() -> bool:
     """Tell whether RLIMIT_MEMLOCK does not apply: CAP_IPC_LOCK in the initial user namespace."""
     status = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
     effective = next(line.split()[1] for line in status.splitlines() if line.startswith("CapEff:"))
-    is_first = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
-    return is_first and bool(int(effective, 16) >> _CAP_IPC_LOCK & 1)
+    is_initial_ns = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
+    return is_initial_ns and bool(int(effective, 16) >> _CAP_IPC_LOCK & 1)
 
 
-def shield_from_memory_killer() -> Grant:
+def protect_from_oom() -> Grant:
     """Exempt this process and its children from the OOM killer."""
-    return _ask("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
+    return _request("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
 
 
-def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> Tuple[Grant, ...]:
+def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> tuple[Grant, ...]:
     """Request real-time priority, OOM protection and, unless `before` has that result, locked memory."""
-    asked = before or (lock_memory(),)
-    return (make_thread_realtime(priority), *asked, shield_from_memory_killer())
+    memory = before or (lock_memory(),)
+    return (make_thread_realtime(priority), *memory, protect_from_oom())
 
 
-def become_ordinary() -> Tuple[Grant, ...]:
+def drop_priority() -> tuple[Grant, ...]:
     """Return to ordinary priority, in a child that works for a service."""
 
     def schedule() -> None:
@@ -125,8 +125,8 @@ def become_ordinary() -> Tuple[Grant, ...]:
         os.setpriority(os.PRIO_PROCESS, 0, 0)
 
     return (
-        _ask("ordinary scheduling", "nice 0", schedule),
-        _ask("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
+        _request("ordinary scheduling", "nice 0", schedule),
+        _request("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
     )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from typing import FrozenSet, Iterable, List, Mapping, NamedTuple, Optional
+from typing import Iterable, Mapping, NamedTuple, Optional
 
 # The system's program directories. The PATH of cron, systemd or a user may lack some of them.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -33,7 +33,7 @@ class Process(NamedTuple):
     pid: int
     session: int
     started_ticks: int
-    lives: bool
+    alive: bool
     parent: int = 0
     name: str = ""
 
@@ -41,7 +41,7 @@ class Process(NamedTuple):
 Processes = Mapping[int, Process]
 
 
-def look_at(pid: int) -> Optional[Process]:
+def read_pid(pid: int) -> Optional[Process]:
     """Return the process with this pid, None if there is none.
 
     Its name in /proc/PID/stat may hold any character, so fields count from the last parenthesis.
@@ -58,42 +58,42 @@ def look_at(pid: int) -> Optional[Process]:
     fields = text[end + 2 :].split()
     name = text[text.find(b"(") + 1 : end].decode(errors="replace")
     # a zombie with several threads is alive: only its main thread has exited
-    lives = fields[0] not in (b"Z", b"X") or int(fields[17]) > 1
-    return Process(pid, int(fields[3]), int(fields[19]), lives, int(fields[1]), name)
+    is_alive = fields[0] not in (b"Z", b"X") or int(fields[17]) > 1
+    return Process(pid, int(fields[3]), int(fields[19]), is_alive, int(fields[1]), name)
 
 
 def list_processes() -> Processes:
-    found = (look_at(int(name)) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208  # names only
-    return {process.pid: process for process in found if process is not None}
+    processes = (read_pid(int(name)) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208  # names only
+    return {process.pid: process for process in processes if process is not None}
 
 
-def with_ancestors(pid: int) -> FrozenSet[int]:
+def with_ancestors(pid: int) -> frozenset[int]:
     """Return the pids of a process and all its ancestors, which that process must never kill."""
-    line = {0, 1}
-    while pid not in line:
-        line.add(pid)
-        process = look_at(pid)
+    pids = {0, 1}
+    while pid not in pids:
+        pids.add(pid)
+        process = read_pid(pid)
         pid = process.parent if process is not None else 0
-    return frozenset(line)
+    return frozenset(pids)
 
 
-def with_descendants(pids: Iterable[int], processes: Processes) -> List[int]:
+def with_descendants(pids: Iterable[int], processes: Processes) -> list[int]:
     """Return these pids and those of all their descendants, parents first."""
     tree = list(pids)
-    for known in tree:  # the list grows during the loop
-        tree += [each.pid for each in processes.values() if each.parent == known and each.pid not in tree]
+    for parent in tree:  # the list grows during the loop
+        tree += [each.pid for each in processes.values() if each.parent == parent and each.pid not in tree]
     return tree
 
 
-def signal_process(process: Process, number: int) -> None:
+def signal_process(process: Process, signum: int) -> None:
     try:
         handle = os.pidfd_open(process.pid)
     except OSError:
         return
     try:
-        now = look_at(process.pid)
-        if now is not None and now.started_ticks == process.started_ticks:
-            signal.pidfd_send_signal(handle, number)
+        current = read_pid(process.pid)
+        if current is not None and current.started_ticks == process.started_ticks:
+            signal.pidfd_send_signal(handle, signum)
     except OSError:
         pass  # the process exited between the check and the signal
     finally:

@@ -7,12 +7,12 @@ import os
 import shutil
 from typing import Sequence
 
-_ASKED_BYTES = 1 << 17  # per request: the kernel reads only the beginning of a larger range
+_CHUNK_BYTES = 1 << 17  # per request: the kernel reads only the beginning of a larger range
 
 
 def read_ahead(programs: Sequence[str]) -> None:
     """Start reading these programs, given by name or path, into the page cache; do not wait."""
     for path in map(shutil.which, programs):
         with contextlib.suppress(OSError), open(path or "", "rb", buffering=0) as file:  # noqa: PTH123  # text
-            for at in range(0, os.fstat(file.fileno()).st_size, _ASKED_BYTES):
-                os.posix_fadvise(file.fileno(), at, _ASKED_BYTES, os.POSIX_FADV_WILLNEED)
+            for offset in range(0, os.fstat(file.fileno()).st_size, _CHUNK_BYTES):
+                os.posix_fadvise(file.fileno(), offset, _CHUNK_BYTES, os.POSIX_FADV_WILLNEED)

@@ -12,13 +12,13 @@ import math
 from collections import abc
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache
-from typing import Any, Callable, Dict, Mapping, Tuple, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Callable, Mapping, TypeVar, Union, get_args, get_origin, get_type_hints
 
 Record = TypeVar("Record")
-_WORDS = {int: "a whole number", float: "a number", str: "a text", bool: "true or false"}
+_TYPE_NAMES = {int: "a whole number", float: "a number", str: "a text", bool: "true or false"}
 
 
-def plain(record: Any) -> Any:
+def to_json_value(record: Any) -> Any:
     """Convert an enum, mapping or dataclass for `json.dumps`, as its `default` function."""
     if isinstance(record, enum.Enum):
         return record.name
@@ -44,7 +44,7 @@ def _reader(kind: Any) -> Callable[[Any], Any]:
     if origin is abc.Mapping:
         read = _reader(parts[1])
         text = _reader(str)
-        return lambda value: {text(name): read(item) for name, item in _a(dict, value, "an object").items()}
+        return lambda value: {text(name): read(item) for name, item in _as(dict, value, "an object").items()}
     if issubclass(kind, enum.Enum):
         return lambda value: _member(kind, value)
     if issubclass(kind, tuple):
@@ -53,14 +53,14 @@ def _reader(kind: Any) -> Callable[[Any], Any]:
     return _record_reader(kind) if is_dataclass(kind) else lambda value: _scalar(kind, value)
 
 
-def _tuple_reader(parts: Tuple[Any, ...]) -> Callable[[Any], Any]:
+def _tuple_reader(parts: tuple[Any, ...]) -> Callable[[Any], Any]:
     if parts[-1] is Ellipsis:
         read = _reader(parts[0])
-        return lambda value: tuple(read(item) for item in _a(list, value, "a list"))
+        return lambda value: tuple(read(item) for item in _as(list, value, "a list"))
     readers = [_reader(part) for part in parts]
 
     def read_all(value: Any) -> Any:
-        if len(_a(list, value, "a list")) != len(readers):
+        if len(_as(list, value, "a list")) != len(readers):
             raise ValueError(f"not a list of {len(readers)}")
         return tuple(read(item) for read, item in zip(readers, value))
 
@@ -70,27 +70,27 @@ def _tuple_reader(parts: Tuple[Any, ...]) -> Callable[[Any], Any]:
 def _record_reader(cls: Any) -> Callable[[Any], Any]:
     types = get_type_hints(cls)
     readers = {field.name: _reader(types[field.name]) for field in fields(cls)}
-    needed = {
+    required = {
         field.name for field in fields(cls) if field.default is MISSING and field.default_factory is MISSING
     }
 
     def read(value: Any) -> Any:
-        said: Mapping[str, Any] = _a(dict, value, "an object")
-        found: Dict[str, Any] = {}
+        data: Mapping[str, Any] = _as(dict, value, "an object")
+        values: dict[str, Any] = {}
         for name, read_field in readers.items():
-            if name in said or name in needed:
+            if name in data or name in required:
                 try:
-                    found[name] = read_field(said.get(name))
+                    values[name] = read_field(data.get(name))
                 except ValueError as error:
                     raise ValueError(f"{name}: {error}") from None
-        return cls(**found)
+        return cls(**values)
 
     return read
 
 
-def _a(kind: type, value: Any, words: str) -> Any:
+def _as(kind: type, value: Any, description: str) -> Any:
     if not isinstance(value, kind):
-        raise ValueError(f"not {words}")  # noqa: TRY004  # of a line, not of a caller
+        raise ValueError(f"not {description}")  # noqa: TRY004  # of a line, not of a caller
     return value
 
 
@@ -102,14 +102,14 @@ def _member(kind: Any, value: Any) -> Any:
 
 def _scalar(kind: Any, value: Any) -> Any:
     """Validate a number, string or boolean; infinite numbers and strings with a zero byte are refused."""
-    wanted = (int, float) if kind is float else kind
-    is_one = isinstance(value, wanted) and isinstance(value, bool) == (kind is bool)
-    if is_one and kind is float:
+    accepted = (int, float) if kind is float else kind
+    is_valid = isinstance(value, accepted) and isinstance(value, bool) == (kind is bool)
+    if is_valid and kind is float:
         try:
             value = float(value)
         except OverflowError:
             value = math.inf
-        is_one = math.isfinite(value)
-    if not is_one or (kind is str and "\0" in value):
-        raise ValueError(f"not {_WORDS[kind]}")
+        is_valid = math.isfinite(value)
+    if not is_valid or (kind is str and "\0" in value):
+        raise ValueError(f"not {_TYPE_NAMES[kind]}")
     return value

@@ -14,17 +14,17 @@ _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 
 def put(path: str, content: bytes, mode: int = 0o644) -> None:
     """Write or replace a file whole; after an OSError no partial file is left."""
-    new = f"{path}.new"
+    temporary = f"{path}.new"
     try:
-        add(new, content, mode)
+        add(temporary, content, mode)
     except FileExistsError:  # left by a process that was killed
-        remove(new)
-        add(new, content, mode)
+        remove(temporary)
+        add(temporary, content, mode)
     try:
         remove(path)  # a rename over an existing file would wait for the disk
-        os.rename(new, path)  # noqa: PTH104  # text
+        os.rename(temporary, path)  # noqa: PTH104  # text
     except OSError:
-        remove(new)
+        remove(temporary)
         raise
 
 

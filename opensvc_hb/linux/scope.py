@@ -16,7 +16,7 @@ from opensvc_hb.linux.processes import boottime
 from opensvc_hb.ownership import scope_part
 
 _SCOPE_WITHIN_S = 2.0
-_ANY_NUMBER = 2**64 - 1  # systemd's value for "no limit"
+_UNLIMITED = 2**64 - 1  # systemd's value for "no limit"
 
 
 def under_systemd() -> bool:
@@ -32,8 +32,8 @@ def enter_scope(
 ) -> str:
     """Move a process into a scope named after its service, for the guardian; return the error or ""."""
     name = f"opensvc-{scope_part(svcname)}-{pid}.scope"
-    why_not = move_to_scope(name, f"OpenSVC service {svcname}", pid, run, own_group)
-    return f"no scope for {svcname}: {why_not}" if why_not else ""
+    problem = move_to_scope(name, f"OpenSVC service {svcname}", pid, run, own_group)
+    return f"no scope for {svcname}: {problem}" if problem else ""
 
 
 def move_to_scope(
@@ -50,12 +50,12 @@ def move_to_scope(
     has moved the process, so this waits until the kernel shows the move.
     """
     read_group = group_of or Path(f"/proc/{pid}/cgroup").read_text
-    left_to_us = ("Delegate", "b", "true", "TasksMax", "t", str(_ANY_NUMBER)) if is_ours else ()
-    properties = str(5 + len(left_to_us) // 3)
+    delegation = ("Delegate", "b", "true", "TasksMax", "t", str(_UNLIMITED)) if is_ours else ()
+    properties = str(5 + len(delegation) // 3)
     argv = [
         *("busctl", "--quiet", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"),
         *("org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))", name, "fail"),
-        *(properties, *left_to_us, "Description", "s", description),
+        *(properties, *delegation, "Description", "s", description),
         *("PIDs", "au", "1", str(pid)),
         *("Slice", "s", "opensvc.slice"),
         *("CollectMode", "s", "inactive-or-failed"),
@@ -63,7 +63,7 @@ def move_to_scope(
         "0",
     ]
     try:
-        answer = run(
+        result = run(
             argv,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
@@ -71,9 +71,9 @@ def move_to_scope(
             timeout=_SCOPE_WITHIN_S,
             check=False,
         )
-        if answer.returncode != 0:
-            words = answer.stderr.decode(errors="replace").strip().splitlines()
-            return words[0] if words else f"status {answer.returncode}"
+        if result.returncode != 0:
+            lines = result.stderr.decode(errors="replace").strip().splitlines()
+            return lines[0] if lines else f"status {result.returncode}"
         give_up_at = boottime() + _SCOPE_WITHIN_S
         while not read_group().rstrip().endswith(name):
             if boottime() >= give_up_at:

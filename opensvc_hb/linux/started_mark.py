@@ -21,14 +21,14 @@ _ENDED, _STOPPED = "ended ", "stopped "
 
 
 @functools.cache
-def this_life() -> str:
+def boot_identity() -> str:
     """Identify this boot by the boot id and the start time of process 1, which may be a container's."""
     boot = BOOT_ID.read_text(encoding="ascii").strip()
     started = FIRST_PROCESS.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()[19]
     return f"{boot} {started}"
 
 
-def mark_file(root: Root, svcname: str) -> Path:
+def flag_path(root: Root, svcname: str) -> Path:
     return Path(_path(root, svcname))
 
 
@@ -36,43 +36,43 @@ def _path(root: Root, svcname: str) -> str:
     return f"{root.run}/{svcname}.started"
 
 
-def set_mark(root: Root, svcname: str) -> None:
+def set_started(root: Root, svcname: str) -> None:
     """Record until the next boot that the whole service was started; a failure to write is ignored."""
-    path, content = _path(root, svcname), f"{this_life()}\n".encode("ascii")
+    path, content = _path(root, svcname), f"{boot_identity()}\n".encode("ascii")
     with contextlib.suppress(OSError):
         try:
             run_file.add(path, content)
         except FileExistsError:
-            if not is_marked(root, svcname):
+            if not is_started(root, svcname):
                 run_file.put(path, content)
 
 
-def remove_mark(root: Root, svcname: str) -> None:
+def clear_started(root: Root, svcname: str) -> None:
     run_file.remove(_path(root, svcname))
 
 
-def set_ended(root: Root, svcname: str, was_stopped: bool = False) -> None:
+def set_terminated(root: Root, svcname: str, was_stopped: bool = False) -> None:
     """Record that the guardian has shown the service gone, and whether a stop has succeeded."""
-    word = _STOPPED if was_stopped else _ENDED
-    remove_mark(root, svcname)
+    prefix = _STOPPED if was_stopped else _ENDED
+    clear_started(root, svcname)
     with contextlib.suppress(OSError):  # then the service's own checks decide
-        run_file.add(_path(root, svcname), f"{word}{this_life()}\n".encode("ascii"))
+        run_file.add(_path(root, svcname), f"{prefix}{boot_identity()}\n".encode("ascii"))
 
 
-def has_ended(root: Root, svcname: str) -> bool:
+def was_killed_by_guardian(root: Root, svcname: str) -> bool:
     """Tell whether the guardian has ended the service; its checks may then read stale lock files."""
-    return _says(root, svcname, _ENDED)
+    return _has_flag(root, svcname, _ENDED)
 
 
-def was_shown_gone(root: Root, svcname: str) -> bool:
+def was_proven_stopped(root: Root, svcname: str) -> bool:
     """Tell whether a guardian has shown the service gone, and nobody has started it since."""
-    return has_ended(root, svcname) or _says(root, svcname, _STOPPED)
+    return was_killed_by_guardian(root, svcname) or _has_flag(root, svcname, _STOPPED)
 
 
-def is_marked(root: Root, svcname: str) -> bool:
-    return _says(root, svcname, "")
+def is_started(root: Root, svcname: str) -> bool:
+    return _has_flag(root, svcname, "")
 
 
-def _says(root: Root, svcname: str, prefix: str) -> bool:
-    mark = bytes_of(_path(root, svcname)).strip()
-    return bool(mark) and mark == f"{prefix}{this_life()}".encode("ascii")
+def _has_flag(root: Root, svcname: str, prefix: str) -> bool:
+    content = bytes_of(_path(root, svcname)).strip()
+    return bool(content) and content == f"{prefix}{boot_identity()}".encode("ascii")

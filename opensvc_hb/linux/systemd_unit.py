@@ -16,35 +16,35 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import Callable, Dict, List, Mapping, Sequence, Tuple
+from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import unit_groups
 from opensvc_hb.linux.external_manager import (
     CannotStartError,
     ExternallyManaged,
+    ManagerError,
     ManagerReply,
-    NotDoneError,
     ReportedState,
 )
 from opensvc_hb.linux.limited import CommandResult
 from opensvc_hb.linux.processes import Process
-from opensvc_hb.ownership import UNIT_KINDS
+from opensvc_hb.ownership import UNIT_SUFFIXES
 
 OUR_UNIT = "opensvc-hb.service"
 # The unit that is stopped first at a halt, and waits until our daemon has handed the services over.
-HANDOVER = "opensvc-handover.service"
-ASK_LIMIT_S = 3.0
+HANDOVER_UNIT = "opensvc-handover.service"
+QUERY_LIMIT_S = 3.0
 ORDER_LIMIT_S = 10.0  # for a request that does not wait for its job; a daemon-reload may delay it
 # A unit that has been starting for longer counts as down: the unit may have no limit of its own.
 STARTING_LIMIT_S = 120.0
 # The wait after starting a unit of Type=simple, to notice a program that exits at once.
-SETTLED_S = 0.1
-_ASK_AGAIN_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
-ASK_ALL_S = 15.0  # four queries, and the pauses between them (`external_manager.settled_state`)
+SETTLE_S = 0.1
+_RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
+QUERIES_S = 15.0  # four queries, and the pauses between them (`external_manager.settled_state`)
 
 _OTHER_KINDS = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
-_ASKED = (
+_PROPERTIES = (
     *(
         "Id",
         "Type",
@@ -98,9 +98,9 @@ Run = Callable[
 
 def unit_name(text: str) -> str:
     """Return the full name of a unit; raises ValueError if the unit cannot be a resource."""
-    name = text if text.endswith((*UNIT_KINDS, *_OTHER_KINDS)) else f"{text}.service"
-    if not name.endswith(UNIT_KINDS):
-        kinds = ", ".join(UNIT_KINDS)
+    name = text if text.endswith((*UNIT_SUFFIXES, *_OTHER_KINDS)) else f"{text}.service"
+    if not name.endswith(UNIT_SUFFIXES):
+        kinds = ", ".join(UNIT_SUFFIXES)
         hint = ": a file system is [fs#N]" if name.endswith(".mount") else ""
         hint = ": name each of its units in a section of its own" if name.endswith(".target") else hint
         raise ValueError(f"'{text}' is no unit that can be started and stopped here ({kinds}){hint}")
@@ -115,46 +115,46 @@ def unit_name(text: str) -> str:
     return name
 
 
-def names_of(name: str, folders: Sequence[str] = _FOLDERS) -> Tuple[str, ...]:
+def unit_and_triggered(name: str, folders: Sequence[str] = _FOLDERS) -> tuple[str, ...]:
     """Return a unit's name and that of the unit it triggers; for an Accept=yes socket, the template."""
     stem, _, kind = name.rpartition(".")
     if kind in ("service", "target"):
         return (name,)
-    said = {key.strip(): value.strip() for key, value in properties_in(text_of(name, folders)).items()}
+    props = {key.strip(): value.strip() for key, value in parse_properties(unit_text(name, folders)).items()}
     prefix, _, instance = stem.partition("@")
-    if said.get("Accept", "").lower() in ("yes", "true", "on", "1"):
+    if props.get("Accept", "").lower() in ("yes", "true", "on", "1"):
         return (name, f"{prefix}@.service")
-    started = said.get("Unit") or said.get("Service") or f"{stem}.service"
-    for sign, value in (("%i", instance), ("%I", instance), ("%p", prefix), ("%P", prefix), ("%N", stem)):
-        started = started.replace(sign, value)
-    return (name, started) if started.endswith(UNIT_KINDS) and _NAME.fullmatch(started) else (name,)
+    triggered = props.get("Unit") or props.get("Service") or f"{stem}.service"
+    for code, value in (("%i", instance), ("%I", instance), ("%p", prefix), ("%P", prefix), ("%N", stem)):
+        triggered = triggered.replace(code, value)
+    return (name, triggered) if triggered.endswith(UNIT_SUFFIXES) and _NAME.fullmatch(triggered) else (name,)
 
 
-def paths_of_unit(name: str, folders: Sequence[str] = _FOLDERS, with_ours: bool = True) -> List[str]:
+def paths_of_unit(name: str, folders: Sequence[str] = _FOLDERS, with_ours: bool = True) -> list[str]:
     """Return a unit's file, followed by its drop-ins."""
-    places = _files_of(name, folders)[:1]
+    paths = _files_of(name, folders)[:1]
     for folder in reversed(folders):
-        for each in _names_of_files(name):
-            places += sorted(str(path) for path in Path(folder, f"{each}.d").glob("*.conf"))
-    return [path for path in places if with_ours or "opensvc-hb" not in Path(path).name]
+        for each in _file_names(name):
+            paths += sorted(str(path) for path in Path(folder, f"{each}.d").glob("*.conf"))
+    return [path for path in paths if with_ours or "opensvc-hb" not in Path(path).name]
 
 
-def text_of(name: str, folders: Sequence[str] = _FOLDERS) -> str:
+def unit_text(name: str, folders: Sequence[str] = _FOLDERS) -> str:
     texts = []
-    for place in paths_of_unit(name, folders):
+    for file in paths_of_unit(name, folders):
         with contextlib.suppress(OSError):
-            texts.append(Path(place).read_text(encoding="utf-8", errors="replace"))
+            texts.append(Path(file).read_text(encoding="utf-8", errors="replace"))
     return "\n".join(texts)
 
 
-def _names_of_files(name: str) -> Tuple[str, ...]:
+def _file_names(name: str) -> tuple[str, ...]:
     """Return the file names that define a unit: its own and, for an instance, its template's."""
     stem, at, _ = name.partition("@")
     return (name, f"{stem}@{name[name.rindex('.') :]}") if at else (name,)
 
 
-def _files_of(name: str, folders: Sequence[str]) -> List[str]:
-    paths = (f"{folder}/{each}" for each in _names_of_files(name) for folder in folders)
+def _files_of(name: str, folders: Sequence[str]) -> list[str]:
+    paths = (f"{folder}/{each}" for each in _file_names(name) for folder in folders)
     return [path for path in paths if os.path.lexists(path)]  # a dangling link counts too
 
 
@@ -167,135 +167,135 @@ class Unit(ExternallyManaged):
         self._type = ""
         self.is_active = False  # at the last query: active, starting or stopping
         self.was_stopped = False  # at the last query: stopped on request, and not failed
-        self.names = names_of(self.name)  # this unit, and the unit that it triggers
+        self.names = unit_and_triggered(self.name)  # this unit, and the unit that it triggers
 
-    def ask(self) -> ManagerReply:
+    def query(self) -> ManagerReply:
         try:
-            return answer_of(self._shown(), time.clock_gettime(time.CLOCK_MONOTONIC))
+            return reply_from(self._query_properties(), time.clock_gettime(time.CLOCK_MONOTONIC))
         except HbError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
 
-    def processes(self) -> Tuple[Process, ...]:
+    def processes(self) -> tuple[Process, ...]:
         return tuple(process for unit in self.names for process in unit_groups.processes_of(unit))
 
-    def shown(self) -> Mapping[str, str]:
+    def properties(self) -> Mapping[str, str]:
         """Return the properties of this unit; raises HbError after retries."""
-        for pause_s in _ASK_AGAIN_S:
+        for pause_s in _RETRY_PAUSES_S:
             try:
-                return self._shown()
-            except NotDoneError:
+                return self._query_properties()
+            except ManagerError:
                 time.sleep(pause_s)
-        return self._shown()
+        return self._query_properties()
 
-    def _shown(self) -> Mapping[str, str]:
-        ended = self._run(question(self.name), ASK_LIMIT_S)
-        found = properties_in(ended.stdout)
-        if ended.status != 0 or not found.get("ActiveState"):
-            raise NotDoneError(f"systemd does not answer: {_words(ended) or f'exit status {ended.status}'}")
-        self._type, self.was_stopped = found.get("Type", ""), was_stopped(found)
-        self.is_active = found["ActiveState"] not in ("inactive", "failed")
-        return found
+    def _query_properties(self) -> Mapping[str, str]:
+        done = self._run(show_argv(self.name), QUERY_LIMIT_S)
+        props = parse_properties(done.stdout)
+        if done.status != 0 or not props.get("ActiveState"):
+            raise ManagerError(f"systemd does not answer: {_output(done) or f'exit status {done.status}'}")
+        self._type, self.was_stopped = props.get("Type", ""), was_stopped(props)
+        self.is_active = props["ActiveState"] not in ("inactive", "failed")
+        return props
 
-    def must_be_loadable(self) -> Mapping[str, str]:
+    def require_loadable(self) -> Mapping[str, str]:
         """Return the unit's properties; raises CannotStartError if systemd cannot load it."""
-        found = self.shown()
-        problem = cannot_load(self.name, found)
+        props = self.properties()
+        problem = load_error(self.name, props)
         if problem:
             raise CannotStartError(problem)
-        return found
+        return props
 
     def order_start(self, limit_s: float) -> None:
         """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
         self._run(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
-        ended = self._run(["systemctl", "start", "--", self.name], limit_s)
-        if ended.status != 0:
-            raise NotDoneError(f"systemctl start {self.name}: {self._why(ended)}")
+        result = self._run(["systemctl", "start", "--", self.name], limit_s)
+        if result.status != 0:
+            raise ManagerError(f"systemctl start {self.name}: {self._failure_reason(result)}")
         if self._type == "simple":
-            time.sleep(SETTLED_S)
+            time.sleep(SETTLE_S)
 
     def order_stop(self) -> None:
         """Stop the unit, and the units that would start it again."""
-        found = self.shown()
+        props = self.properties()
         names = [name.replace("@.", "@*.") for name in self.names]  # all instances of a template
-        names += found.get("TriggeredBy", "").split()
+        names += props.get("TriggeredBy", "").split()
         mode = "replace-irreversibly"
         if self._is_halting():
             mode = "ignore-dependencies"
-            dependent = " ".join(found.get(key, "") for key in ("RequiredBy", "BoundBy", "ConsistsOf"))
-            names += [name for name in dependent.split() if name.endswith(UNIT_KINDS)]
+            dependent = " ".join(props.get(key, "") for key in ("RequiredBy", "BoundBy", "ConsistsOf"))
+            names += [name for name in dependent.split() if name.endswith(UNIT_SUFFIXES)]
         argv = ["systemctl", "stop", "--no-block", f"--job-mode={mode}", "--", *dict.fromkeys(names)]
-        ended = self._run(argv, ORDER_LIMIT_S)
-        if ended.status != 0:
-            raise NotDoneError(f"{' '.join(argv)}: {_words(ended)}")
+        result = self._run(argv, ORDER_LIMIT_S)
+        if result.status != 0:
+            raise ManagerError(f"{' '.join(argv)}: {_output(result)}")
 
     def _is_halting(self) -> bool:
-        return self._run(["systemctl", "is-system-running"], ASK_LIMIT_S).stdout.strip() == "stopping"
+        return self._run(["systemctl", "is-system-running"], QUERY_LIMIT_S).stdout.strip() == "stopping"
 
-    def _why(self, ended: CommandResult) -> str:
+    def _failure_reason(self, command: CommandResult) -> str:
         try:
-            found = self.shown()
-            said = self._run(
+            props = self.properties()
+            journal = self._run(
                 ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"], 5.0
             )
         except HbError:
-            return _words(ended)
-        result, status = found.get("Result", ""), found.get("ExecMainStatus", "0")
-        why = f"{result}, exit status {status}" if result == "exit-code" else result
-        last = " ".join(said.stdout.split())[:160]
+            return _output(command)
+        result, status = props.get("Result", ""), props.get("ExecMainStatus", "0")
+        reason = f"{result}, exit status {status}" if result == "exit-code" else result
+        last = " ".join(journal.stdout.split())[:160]
         if result in ("", "success"):
-            return _words(ended)
-        return f"{why}{f', and said last: {last}' if last else ''}; see: journalctl -u {self.name}"
+            return _output(command)
+        return f"{reason}{f', and said last: {last}' if last else ''}; see: journalctl -u {self.name}"
 
 
-def question(name: str) -> Sequence[str]:
-    return ["systemctl", "show", f"--property={','.join(_ASKED)}", "--", name]
+def show_argv(name: str) -> Sequence[str]:
+    return ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", name]
 
 
-def answer_of(found: Mapping[str, str], now_s: float) -> ManagerReply:
+def reply_from(props: Mapping[str, str], now_s: float) -> ManagerReply:
     """Convert systemd's properties of a unit into a state; `now_s` is in CLOCK_MONOTONIC."""
-    active, sub = found.get("ActiveState", ""), found.get("SubState", "")
+    active, sub = props.get("ActiveState", ""), props.get("SubState", "")
     if active in ("active", "reloading", "refreshing"):
         return ManagerReply(ReportedState.UP, "" if active == "active" else f"systemd calls it {active}")
     if active == "deactivating":
-        return ManagerReply(ReportedState.UP, f"it is stopping ({sub})", is_ending=True)
+        return ManagerReply(ReportedState.UP, f"it is stopping ({sub})", is_stopping=True)
     if active == "activating":
         if sub.startswith("auto-restart"):
             return ManagerReply(ReportedState.DOWN, "systemd is about to start it again")
-        began_s = int(found.get("StateChangeTimestampMonotonic") or 0) / 1e6
-        if now_s - began_s > STARTING_LIMIT_S:
+        since_s = int(props.get("StateChangeTimestampMonotonic") or 0) / 1e6
+        if now_s - since_s > STARTING_LIMIT_S:
             return ManagerReply(
-                ReportedState.DOWN, f"it has been starting for {now_s - began_s:.0f} s ({sub})"
+                ReportedState.DOWN, f"it has been starting for {now_s - since_s:.0f} s ({sub})"
             )
         return ManagerReply(ReportedState.UNKNOWN, f"it is starting ({sub})")
     if active in ("inactive", "failed"):
-        why = "" if active == "inactive" else f"it has failed ({found.get('Result', '')})"
-        return ManagerReply(ReportedState.DOWN, why)
+        reason = "" if active == "inactive" else f"it has failed ({props.get('Result', '')})"
+        return ManagerReply(ReportedState.DOWN, reason)
     return ManagerReply(ReportedState.UNKNOWN, f"systemd calls it {active or 'nothing'}")
 
 
-def was_stopped(found: Mapping[str, str]) -> bool:
+def was_stopped(props: Mapping[str, str]) -> bool:
     """Tell whether a unit was stopped cleanly on request, rather than its program ending by itself.
 
     After a requested stop, the unit has left the active state before its program ends.
     """
-    if found.get("ActiveState") != "inactive" or found.get("Result") != "success":
+    if props.get("ActiveState") != "inactive" or props.get("Result") != "success":
         return False
-    left, ended = (
-        int(found.get(f"{what}TimestampMonotonic") or 0) for what in ("ActiveExit", "ExecMainExit")
+    inactive_at, exit_at = (
+        int(props.get(f"{event}TimestampMonotonic") or 0) for event in ("ActiveExit", "ExecMainExit")
     )
-    runs_no_program = "ExecMainExitTimestampMonotonic" not in found or found.get("RemainAfterExit") == "yes"
-    return 0 < left < ended or left == ended == 0 or (left > 0 and runs_no_program)
+    runs_no_program = "ExecMainExitTimestampMonotonic" not in props or props.get("RemainAfterExit") == "yes"
+    return 0 < inactive_at < exit_at or inactive_at == exit_at == 0 or (inactive_at > 0 and runs_no_program)
 
 
-def cannot_load(name: str, found: Mapping[str, str]) -> str:
-    problem = _CANNOT_LOAD.get(found.get("LoadState", ""), "")
+def load_error(name: str, props: Mapping[str, str]) -> str:
+    problem = _CANNOT_LOAD.get(props.get("LoadState", ""), "")
     if problem:
         return f"{name} {problem.format(name=name)}"
-    own = found.get("Id") or name
-    return "" if own == name else f"{name} is another name of {own}: write that"
+    real_name = props.get("Id") or name
+    return "" if real_name == name else f"{name} is another name of {real_name}: write that"
 
 
-def lacks_file(name: str, folders: Sequence[str] = _FOLDERS) -> str:
+def file_error(name: str, folders: Sequence[str] = _FOLDERS) -> str:
     """Return a message if a unit's file is missing or masked, without asking systemd; otherwise ""."""
     for path in _files_of(name, folders):
         is_masked = os.path.realpath(path) == os.devnull
@@ -303,22 +303,22 @@ def lacks_file(name: str, folders: Sequence[str] = _FOLDERS) -> str:
     return f"{name} {_CANNOT_LOAD['not-found']}"
 
 
-def seconds_of(text: str) -> float:
+def timespan_s(text: str) -> float:
     """Convert a systemd time span, such as `1min 30s` or `infinity`, to seconds."""
     if text == "infinity":
         return math.inf
     return sum(float(number) * _SECONDS.get(unit, 0.0) for number, unit in _SPAN.findall(text))
 
 
-def properties_in(text: str) -> Dict[str, str]:
+def parse_properties(text: str) -> dict[str, str]:
     return dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
 
 
-def units_in(text: str) -> Dict[str, Dict[str, str]]:
+def parse_units(text: str) -> dict[str, dict[str, str]]:
     """Parse the output of `systemctl show` into the properties of each unit, by `Id`."""
-    units = (properties_in(block) for block in text.split("\n\n"))
+    units = (parse_properties(block) for block in text.split("\n\n"))
     return {unit.get("Id", ""): unit for unit in units}
 
 
-def _words(ended: CommandResult) -> str:
-    return " ".join((ended.stderr or ended.stdout).split())
+def _output(result: CommandResult) -> str:
+    return " ".join((result.stderr or result.stdout).split())

@@ -15,20 +15,20 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Dict, Mapping, Optional, Sequence
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux import unit_groups
-from opensvc_hb.linux.external_manager import NotDoneError
+from opensvc_hb.linux.external_manager import ManagerError
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
-from opensvc_hb.linux.systemd_unit import HANDOVER, ORDER_LIMIT_S, Run
+from opensvc_hb.linux.systemd_unit import HANDOVER_UNIT, ORDER_LIMIT_S, Run
 from opensvc_hb.ownership import Holding, HoldingKind
 
-PLACE = Path("/etc/systemd/system")
-NAME = "zz-opensvc-hb.conf"  # sorts after all others, even `override.conf`: the last one counts
-_HEAD = "# Made by opensvc-hb for the service "
+UNIT_FOLDER = Path("/etc/systemd/system")
+DROP_IN_NAME = "zz-opensvc-hb.conf"  # sorts after all others, even `override.conf`: the last one counts
+_HEADER = "# Made by opensvc-hb for the service "
 _ROLES = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
-_TEXT = """\
+_TEMPLATE = """\
 {head}{svcname}, which {role}: the cluster alone starts it.
 # By hand: hbmgr on {svcname}; without its daemon: the OpenSVC agent's own start, see docs/agents.md
 # These lines go when the service's file names the unit no more{unless}.
@@ -37,7 +37,7 @@ Before={behind}
 ConditionPathExists={permit}
 """
 # systemd 254 and later do not test the conditions of [Unit] at an automatic restart.
-_OF_SERVICE = {
+_SERVICE_SECTIONS = {
     HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\n",
     HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\n",
 }
@@ -51,7 +51,7 @@ _NEEDS_MOUNTS = """\
 
 def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[HoldingKind]:
     """Tell by its drop-in whether a service names a unit or only pulls it in; None without a drop-in."""
-    head = text_of((place or PLACE) / f"{unit}.d" / NAME).partition("\n")[0]
+    head = text_of((place or UNIT_FOLDER) / f"{unit}.d" / DROP_IN_NAME).partition("\n")[0]
     return next((kind for kind, role in _ROLES.items() if f"which {role}:" in head), None)
 
 
@@ -61,10 +61,10 @@ class DropIns:
     def __init__(self, runtime: str, run: Run, place: Optional[Path] = None) -> None:
         self._runtime = runtime
         self._run = run
-        self._place = place or PLACE
+        self._folder = place or UNIT_FOLDER
 
     def path_of(self, unit: str) -> Path:
-        return self._place / f"{unit}.d" / NAME
+        return self._folder / f"{unit}.d" / DROP_IN_NAME
 
     def mounts_path(self, unit: str) -> Path:
         return self.path_of(unit).with_name("opensvc-hb-data.conf")
@@ -79,16 +79,16 @@ class DropIns:
             replace_file(path, data, 0o644)
         self.reload()
 
-    def here(self) -> Dict[str, str]:
+    def installed(self) -> dict[str, str]:
         """Map each unit that has our drop-in to its service; "" if the drop-in names none."""
-        found = {}
-        for path in self._place.glob(f"*.d/{NAME}"):
+        owners = {}
+        for path in self._folder.glob(f"*.d/{DROP_IN_NAME}"):
             with contextlib.suppress(OSError):
                 head = path.read_text(encoding="utf-8", errors="replace").partition(",")[0]
-                found[path.parent.name[:-2]] = head[len(_HEAD) :] if head.startswith(_HEAD) else ""
-        return found
+                owners[path.parent.name[:-2]] = head[len(_HEADER) :] if head.startswith(_HEADER) else ""
+        return owners
 
-    def keep(self, wanted: Mapping[Holding, str], is_known: Callable[[str], bool]) -> None:
+    def sync(self, wanted: Mapping[Holding, str], is_known: Callable[[str], bool]) -> None:
         """Write drop-ins for the units in `wanted`, and remove all others; raises HbError, OSError.
 
         Args:
@@ -98,8 +98,8 @@ class DropIns:
         """
         has_changed = [self._write(unit, svcname) for unit, svcname in wanted.items()]
         names = {unit.name for unit in wanted}
-        for unit, svcname in self.here().items():
-            is_named = kind_of_drop_in(unit, self._place) is HoldingKind.UNIT
+        for unit, svcname in self.installed().items():
+            is_named = kind_of_drop_in(unit, self._folder) is HoldingKind.UNIT
             runs = is_named and unit_groups.is_permitted(self._runtime, unit)
             if unit not in names and not runs and is_known(svcname):
                 self.path_of(unit).unlink()
@@ -109,24 +109,24 @@ class DropIns:
         if any(has_changed):
             self.reload()
 
-    def ensure(self, holdings: Sequence[Holding], svcname: str, found: Mapping[str, str]) -> None:
-        """Before a start, write the missing drop-ins and reload if needed; `found` is of the first unit."""
+    def ensure(self, holdings: Sequence[Holding], svcname: str, properties: Mapping[str, str]) -> None:
+        """Before a start, write the missing drop-ins and reload if needed; `properties` is of the first unit."""
         units = [each for each in holdings if each.kind in _ROLES]
-        missing = [each for each in units if kind_of_drop_in(each.name, self._place) is not each.kind]
-        is_read = str(self.path_of(units[0].name)) in found.get("DropInPaths", "").split()
-        if [self._write(unit, svcname) for unit in missing] or not is_read:
+        missing = [each for each in units if kind_of_drop_in(each.name, self._folder) is not each.kind]
+        is_loaded = str(self.path_of(units[0].name)) in properties.get("DropInPaths", "").split()
+        if [self._write(unit, svcname) for unit in missing] or not is_loaded:
             self.reload()
 
     def _write(self, holding: Holding, svcname: str) -> bool:
         """Write the unit's drop-in; tell whether it has changed."""
         unit, is_named = holding.name, holding.kind is HoldingKind.UNIT
-        text = _TEXT + (_OF_SERVICE[holding.kind] if unit.endswith(".service") else "")
+        text = _TEMPLATE + (_SERVICE_SECTIONS[holding.kind] if unit.endswith(".service") else "")
         data = text.format(
-            head=_HEAD,
+            head=_HEADER,
             svcname=svcname,
             role=_ROLES[holding.kind],
             unless="" if is_named else ", or lists it in node_units",
-            behind=HANDOVER,
+            behind=HANDOVER_UNIT,
             permit=unit_groups.permit_path(self._runtime, unit).replace("%", "%%"),
         ).encode()
         path = self.path_of(unit)
@@ -138,6 +138,6 @@ class DropIns:
         return True
 
     def reload(self) -> None:
-        ended = self._run(["systemctl", "daemon-reload"], 6 * ORDER_LIMIT_S)
-        if ended.status != 0:
-            raise NotDoneError(f"systemctl daemon-reload: {' '.join(ended.stderr.split())}")
+        result = self._run(["systemctl", "daemon-reload"], 6 * ORDER_LIMIT_S)
+        if result.status != 0:
+            raise ManagerError(f"systemctl daemon-reload: {' '.join(result.stderr.split())}")

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from typing import Dict, List, Sequence
+from typing import Sequence
 
-from opensvc_hb.linux.container_commands import variables_in
+from opensvc_hb.linux.container_commands import parse_variables
 from opensvc_hb.linux.kernel_files import text_of
 
 _SETTING = re.compile(r"^\s*(\w+)\s*=[ \t]*(.*?)\s*$", re.MULTILINE)
@@ -21,22 +21,22 @@ class UnitFile:
         self.text = "".join(f"{text_of(path)}\n" for path in paths)
         stem = unit.rpartition(".")[0]
         prefix, _, instance = stem.partition("@")
-        names = {"%n": unit, "%N": stem, "%p": prefix, "%i": instance, "%H": os.uname().nodename}
-        names["%I"] = instance.replace("-", "/").replace("\\x2d", "-")
-        self._values: Dict[str, List[str]] = {}
+        specifiers = {"%n": unit, "%N": stem, "%p": prefix, "%i": instance, "%H": os.uname().nodename}
+        specifiers["%I"] = instance.replace("-", "/").replace("\\x2d", "-")
+        self._values: dict[str, list[str]] = {}
         for key, value in _SETTING.findall(re.sub(r"\\\r?\n", " ", _COMMENT.sub("", self.text))):
-            filled = re.sub("%.", lambda found: names.get(found[0], found[0]), value)
-            self._values[key] = [*self._values.get(key, ()), filled] if value else []
+            expanded = re.sub("%.", lambda match: specifiers.get(match[0], match[0]), value)
+            self._values[key] = [*self._values.get(key, ()), expanded] if value else []
 
-    def values(self, key: str) -> List[str]:
+    def values(self, key: str) -> list[str]:
         return self._values.get(key, [])
 
     def last(self, key: str) -> str:
         return "".join(self.values(key)[-1:])
 
-    def commands(self, *keys: str) -> List[List[str]]:
+    def commands(self, *keys: str) -> list[list[str]]:
         """Return the command lines of these settings, without systemd's prefixes."""
-        return [_words(line.lstrip("-+!:@")) for key in keys for line in self._values.get(key, ())]
+        return [_split_line(line.lstrip("-+!:@")) for key in keys for line in self._values.get(key, ())]
 
     @property
     def folder(self) -> str:
@@ -45,13 +45,13 @@ class UnitFile:
         return os.path.realpath(folder) if folder.startswith("/") else ""
 
     @property
-    def variables(self) -> Dict[str, str]:
-        words = (word.partition("=") for line in self.commands("Environment") for word in line)
+    def variables(self) -> dict[str, str]:
+        pairs = (word.partition("=") for line in self.commands("Environment") for word in line)
         files = (text_of(path.lstrip("-")) for path in self._values.get("EnvironmentFile", ()))
-        return {**{name: value for name, _, value in words}, **variables_in("\n".join(files))}
+        return {**{name: value for name, _, value in pairs}, **parse_variables("\n".join(files))}
 
 
-def _words(line: str) -> List[str]:
+def _split_line(line: str) -> list[str]:
     try:
         return shlex.split(line)
     except ValueError:  # systemd refuses such a file anyway

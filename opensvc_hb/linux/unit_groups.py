@@ -11,17 +11,17 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import FrozenSet, Iterable, List, Mapping, Optional, Tuple
+from typing import Iterable, Mapping, Optional
 
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.linux.processes import Process, look_at
+from opensvc_hb.linux.processes import Process, read_pid
 from opensvc_hb.ownership import UNIT_HOLDINGS, Holding
 
-TREE = "/sys/fs/cgroup"  # the root of the control groups; with version 1, systemd's tree is below it
-_MEMBERS = "cgroup.procs"
+CGROUP_ROOT = "/sys/fs/cgroup"  # the root of the control groups; with version 1, systemd's tree is below it
+_PROCS_FILE = "cgroup.procs"
 # The suffixes of a unit's control group. Groups below such a group are not units of the system.
-_ONES_OWN = (".service", ".scope", ".socket", ".mount", ".swap")
+_UNIT_SUFFIXES = (".service", ".scope", ".socket", ".mount", ".swap")
 
 
 # -- permits -------------------------------------------------------------------------------------
@@ -47,7 +47,7 @@ def withdraw(runtime: str, units: Iterable[str]) -> None:
             run_file.remove(permit_path(runtime, unit))
 
 
-def units_of(holdings: Iterable[Holding]) -> Tuple[str, ...]:
+def units_of(holdings: Iterable[Holding]) -> tuple[str, ...]:
     return tuple(holding.name for holding in holdings if holding.kind in UNIT_HOLDINGS)
 
 
@@ -56,7 +56,7 @@ def units_of(holdings: Iterable[Holding]) -> Tuple[str, ...]:
 
 def unit_of_group(group: str) -> str:
     """Return the system's unit that a control group's path belongs to; a leading `_` is dropped."""
-    return next((part.removeprefix("_") for part in group.split("/") if part.endswith(_ONES_OWN)), "")
+    return next((part.removeprefix("_") for part in group.split("/") if part.endswith(_UNIT_SUFFIXES)), "")
 
 
 def template_of(unit: str) -> str:
@@ -71,34 +71,34 @@ def owner_of(group: str, owners: Mapping[str, str]) -> str:
     return owners.get(unit) or owners.get(template_of(unit), "")
 
 
-def processes_of(unit: str, tree: str = TREE) -> Tuple[Process, ...]:
+def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
     """Return the living processes in a unit's control group and its subgroups."""
-    groups = (found for place in (tree, f"{tree}/systemd") for found in _groups_of(unit, place))
+    groups = (found for path in (tree, f"{tree}/systemd") for found in _groups_of(unit, path))
     pids = {pid for folder in groups for pid in _pids_below(folder)}
-    found = (look_at(pid) for pid in sorted(pids))
-    return tuple(process for process in found if process is not None and process.lives)
+    found = (read_pid(pid) for pid in sorted(pids))
+    return tuple(process for process in found if process is not None and process.alive)
 
 
-def units_with_processes(units: Iterable[str], tree: str = TREE) -> Optional[FrozenSet[str]]:
+def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optional[frozenset[str]]:
     """Return those of the units that have processes; None if control groups cannot be read."""
     if not names_in(tree):
         return None
     return frozenset(unit for unit in units if processes_of(unit, tree))
 
 
-def _groups_of(unit: str, tree: str) -> List[str]:
+def _groups_of(unit: str, tree: str) -> list[str]:
     """Return the control groups of a unit, searching the root and its slices at any depth."""
-    waiting, found = [tree], []
-    for folder in waiting:  # the list grows during the loop
+    pending, found = [tree], []
+    for folder in pending:  # the list grows during the loop
         for each in names_in(folder):
             if each.endswith(".slice"):
-                waiting.append(f"{folder}/{each}")
+                pending.append(f"{folder}/{each}")
             elif unit in (each.removeprefix("_"), template_of(each)):
                 found.append(f"{folder}/{each}")
     return found
 
 
-def _pids_below(folder: str) -> List[int]:
+def _pids_below(folder: str) -> list[int]:
     # A group may have vanished, or its members may be listed in its parent.
-    words = (word for place, _, _ in os.walk(folder) for word in text_of(f"{place}/{_MEMBERS}").split())
-    return [pid for pid in map(int, words) if pid]
+    pids = (word for path, _, _ in os.walk(folder) for word in text_of(f"{path}/{_PROCS_FILE}").split())
+    return [pid for pid in map(int, pids) if pid]

@@ -6,31 +6,29 @@ somebody has added to other units can cause a cycle. Runs in: the process of a c
 
 from __future__ import annotations
 
-from typing import Dict, List, Tuple
-
-from opensvc_hb.linux.systemd_unit import ORDER_LIMIT_S, OUR_UNIT, Run, units_in
+from opensvc_hb.linux.systemd_unit import ORDER_LIMIT_S, OUR_UNIT, Run, parse_units
 
 
-def circle(run: Run) -> str:
+def ordering_cycle(run: Run) -> str:
     """Describe an ordering cycle that includes our daemon, "" if there is none; raises HbError."""
-    ended = run(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
-    orders = {name: unit.get("After", "").split() for name, unit in units_in(ended.stdout).items()}
-    names = _circle_of(OUR_UNIT, orders)
+    result = run(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
+    after = {name: unit.get("After", "").split() for name, unit in parse_units(result.stdout).items()}
+    names = _find_cycle(OUR_UNIT, after)
     if not names:
         return ""
-    pairs = ", ".join(f"{one} starts after {other}" for one, other in zip(names, (*names[1:], names[0])))
-    what = "systemd leaves out one of these units at a boot, perhaps the daemon"
-    return f"{what}: {pairs}: systemctl edit {names[-1]}"
+    pairs = ", ".join(f"{one} starts after {before}" for one, before in zip(names, (*names[1:], names[0])))
+    problem = "systemd leaves out one of these units at a boot, perhaps the daemon"
+    return f"{problem}: {pairs}: systemctl edit {names[-1]}"
 
 
-def _circle_of(unit: str, orders: Dict[str, List[str]]) -> Tuple[str, ...]:
-    ways: List[Tuple[str, ...]] = [(unit,)]
+def _find_cycle(unit: str, after: dict[str, list[str]]) -> tuple[str, ...]:
+    paths: list[tuple[str, ...]] = [(unit,)]
     known = {unit}
-    for way in ways:  # the list grows during the loop
-        for other in orders.get(way[-1], ()):
-            if other == unit:
-                return way
-            if other not in known:
-                known.add(other)
-                ways.append((*way, other))
+    for path in paths:  # the list grows during the loop
+        for earlier in after.get(path[-1], ()):
+            if earlier == unit:
+                return path
+            if earlier not in known:
+                known.add(earlier)
+                paths.append((*path, earlier))
     return ()

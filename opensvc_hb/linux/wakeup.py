@@ -12,74 +12,74 @@ import socket
 import threading
 import time
 from collections import deque
-from typing import Deque, Generic, Optional, TypeVar
+from typing import Generic, Optional, TypeVar
 
 Item = TypeVar("Item")
 
 
-class Bell:
+class Wakeup:
     """A wake-up signal from any thread to one waiting thread; several signals before a wait count as one."""
 
     def __init__(self) -> None:
-        self._is_silent = threading.Lock()
-        self._is_silent.acquire()
+        self._lock = threading.Lock()
+        self._lock.acquire()
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         with contextlib.suppress(RuntimeError):  # already notified, and not yet consumed
-            self._is_silent.release()
+            self._lock.release()
 
     def wait(self, timeout_s: Optional[float] = None) -> bool:
         """Wait for a notification, or return at once if one is pending; tell whether there was one."""
-        return self._is_silent.acquire(timeout=-1 if timeout_s is None else max(0.0, timeout_s))
+        return self._lock.acquire(timeout=-1 if timeout_s is None else max(0.0, timeout_s))
 
 
-class PolledBell:
+class PollableWakeup:
     """A wake-up signal for a thread that polls descriptors: it is readable after `notify`."""
 
     def __init__(self) -> None:
         # An eventfd would do, but Python 3.9 has none.
-        self._ear, self._bell = socket.socketpair()
-        self._ear.setblocking(False)
-        self._bell.setblocking(False)
+        self._reader, self._writer = socket.socketpair()
+        self._reader.setblocking(False)
+        self._writer.setblocking(False)
 
     def fileno(self) -> int:
-        return self._ear.fileno()
+        return self._reader.fileno()
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         """Wake the waiting thread; never blocks, and may be called in a signal handler."""
         with contextlib.suppress(OSError):  # the buffer is full of notifications, or closed
-            self._bell.send(b"!")
+            self._writer.send(b"!")
 
-    def hush(self) -> None:
+    def clear(self) -> None:
         """Reset the signal; call this before handling the work that it announced."""
         with contextlib.suppress(BlockingIOError):
-            while self._ear.recv(4096):
+            while self._reader.recv(4096):
                 pass
 
     def close(self) -> None:
-        self._ear.close()
-        self._bell.close()
+        self._reader.close()
+        self._writer.close()
 
 
 class TimedQueue(Generic[Item]):
     """A queue from which one thread takes for a limited time; `put` may be called in a signal handler."""
 
     def __init__(self) -> None:
-        self._items: Deque[Item] = deque()
-        self._bell = Bell()
+        self._items: deque[Item] = deque()
+        self._wakeup = Wakeup()
 
     def put(self, item: Item) -> None:
         self._items.append(item)
-        self._bell.ring()
+        self._wakeup.notify()
 
     def get(self, timeout: Optional[float] = None) -> Item:
         """Return the next item; raises `queue.Empty` if there is none after `timeout` seconds."""
-        until = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else time.monotonic() + timeout
         while not self._items:
-            left_s = None if until is None else until - time.monotonic()
+            left_s = None if deadline is None else deadline - time.monotonic()
             if left_s is not None and left_s <= 0.0:
                 raise queue.Empty
-            self._bell.wait(left_s)
+            self._wakeup.wait(left_s)
         return self._items.popleft()
 
     def get_nowait(self) -> Item:

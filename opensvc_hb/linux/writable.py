@@ -8,30 +8,30 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
-from typing import Callable, Iterable, Set
+from typing import Callable, Iterable
 
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, parse_mountinfo
 
-ROOM_BYTES = 1 << 20  # with less free space, a program that writes at its start may fail
+FREE_BYTES_MIN = 1 << 20  # with less free space, a program that writes at its start may fail
 
 
-def complaint(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
+def write_problem(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
     """Return a message on the first folder that cannot be written; "" if all can."""
-    whole: Set[int] = set()  # devices that were checked: most folders share one
+    checked: set[int] = set()  # devices that were checked: most folders share one
     for folder in folders:
         try:
-            place = next((each for each in (folder, *folder.parents) if each.exists()), folder)
-            facts, device = look_at(place), place.stat().st_dev
-            is_refused = device not in whole and _is_folder_given_up(place, device)
-            whole.add(device)
+            existing = next((each for each in (folder, *folder.parents) if each.exists()), folder)
+            info, device = look_at(existing), existing.stat().st_dev
+            is_refused = device not in checked and _is_folder_given_up(existing, device)
+            checked.add(device)
         except OSError as error:
             return f"{folder}: {error.strerror}"
-        if facts.f_flag & os.ST_RDONLY or is_refused:
+        if info.f_flag & os.ST_RDONLY or is_refused:
             return f"{folder} is read-only: fix its file system, and mount it again; look: dmesg | tail -20"
-        if facts.f_bavail * facts.f_frsize < ROOM_BYTES:  # root's reserve is no use to a database
+        if info.f_bavail * info.f_frsize < FREE_BYTES_MIN:  # root's reserve is no use to a database
             return f"{folder} is full; look: df -h {folder}"
-        if facts.f_files and not facts.f_ffree:
+        if info.f_files and not info.f_ffree:
             return f"{folder} has no inode left; look: df -i {folder}"
     return ""
 
@@ -46,8 +46,8 @@ def _is_folder_given_up(folder: Path, device: int) -> bool:
 
 def is_given_up(mount: Mount, sys_path: Path = Path("/sys")) -> bool:
     """Tell whether the kernel refuses writes to a mount after an error, even if the mount table says `rw`."""
-    if mount.is_given_up or "ro" in mount.options or mount.fs_type not in ("ext2", "ext3", "ext4", "xfs"):
-        return mount.is_given_up
+    if mount.is_failed or "ro" in mount.options or mount.fs_type not in ("ext2", "ext3", "ext4", "xfs"):
+        return mount.is_failed
     disk = sys_path / "dev/block" / mount.device
     try:
         # In Linux 6.1 only a change reveals an aborted ext4 journal. A change waits while the file system is

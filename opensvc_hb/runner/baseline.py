@@ -21,62 +21,62 @@ import signal
 import sys
 import threading
 import time
-from typing import Any, Dict, Tuple
+from typing import Any
 
 from opensvc_hb.linux.priority import set_priority
 from opensvc_hb.runner.leftovers import Leftovers
 
 # A thread that has finished its work needs a moment to exit. A thread that takes longer counts as hung.
-_THREAD_ENDS_WITHIN_S = 0.05
+_THREAD_EXIT_S = 0.05
 _NAMESPACES = ("mnt", "net", "uts", "ipc", "user", "pid_for_children")
 _LIMITS = tuple(sorted({getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}))
 _SIGNALS = tuple(sorted(int(number) for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}))
 _TIMERS = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
-_LISTED = "/proc/self/fd"
+_FD_DIRECTORY = "/proc/self/fd"
 
 
 class Baseline:
     """The state of this worker when it is idle, recorded when this object is created."""
 
-    def __init__(self, births: Leftovers) -> None:
-        self._births = births
+    def __init__(self, leftovers: Leftovers) -> None:
+        self._leftovers = leftovers
         self._nice = 0
         self._environment = dict(os.environb)
         self._handlers = tuple(signal.getsignal(number) for number in _SIGNALS)
-        self._handles_none = all(handler in (signal.SIG_DFL, None) for handler in self._handlers)
+        self._has_no_handlers = all(handler in (signal.SIG_DFL, None) for handler in self._handlers)
         self._signals_and_rights = _signals_and_rights()
         self._streams = (sys.stdin, sys.stdout, sys.stderr)
-        self._unchangeable = _unchangeable()
+        self._fixed_attributes = _fixed_attributes()
         self._descriptors = _descriptors()
-        self._modules = len(sys.modules)
+        self._module_count = len(sys.modules)
 
-    def leave(self, svcname: str, nice: int) -> None:
+    def begin_action(self, svcname: str, nice: int) -> None:
         if nice != self._nice:
             with contextlib.suppress(OSError):  # the kernel rate-limits this for unprivileged users
                 self._nice = nice
                 set_priority(nice)
-        self._births.begin(svcname)
+        self._leftovers.begin(svcname)
 
-    def regain(self, is_kept: bool = False) -> bool:
+    def restore(self, is_kept: bool = False) -> bool:
         """Restore the worker's initial state as far as possible; tell whether that fully succeeded."""
         if is_kept:
-            return threading.active_count() == 1 and _reaped_all() and not self._births.may_be_left()
+            return threading.active_count() == 1 and _reaped_all() and not self._leftovers.may_exist()
         try:
-            self._put_back()
+            self._reset_process()
             return (
-                self._put_back_signals()
-                and _is_alone()
-                and len(sys.modules) == self._modules
+                self._restore_signals()
+                and _is_single_threaded()
+                and len(sys.modules) == self._module_count
                 and (sys.stdin, sys.stdout, sys.stderr) == self._streams
                 and _reaped_all()
-                and _unchangeable() == self._unchangeable
+                and _fixed_attributes() == self._fixed_attributes
                 and _descriptors() == self._descriptors
-                and not self._births.may_be_left()
+                and not self._leftovers.may_exist()
             )
         except OSError:
             return False
 
-    def _put_back(self) -> None:
+    def _reset_process(self) -> None:
         os.umask(0o022)
         os.chdir("/")
         if dict(os.environb) != self._environment:
@@ -89,9 +89,9 @@ class Baseline:
             self._nice = 0
             set_priority(0)
 
-    def _put_back_signals(self) -> bool:
+    def _restore_signals(self) -> bool:
         """Restore the signal handlers; tell whether signals and capabilities are as before."""
-        if self._handles_none and _signals_and_rights() == self._signals_and_rights:
+        if self._has_no_handlers and _signals_and_rights() == self._signals_and_rights:
             return True
         for number, handler in zip(_SIGNALS, self._handlers):
             if signal.getsignal(number) is not handler:
@@ -101,15 +101,15 @@ class Baseline:
         return _signals_and_rights() == self._signals_and_rights
 
 
-def _is_alone() -> bool:
+def _is_single_threaded() -> bool:
     if threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1:  # noqa: PTH208  # names only
         return True
-    give_up_at = time.monotonic() + _THREAD_ENDS_WITHIN_S
+    deadline = time.monotonic() + _THREAD_EXIT_S
     for thread in threading.enumerate():
         if thread is not threading.current_thread():
-            thread.join(max(0.0, give_up_at - time.monotonic()))
+            thread.join(max(0.0, deadline - time.monotonic()))
     # Python forgets a thread slightly before the kernel does, and there is no event to wait for.
-    while len(os.listdir("/proc/self/task")) > 1 and time.monotonic() < give_up_at:  # noqa: PTH208
+    while len(os.listdir("/proc/self/task")) > 1 and time.monotonic() < deadline:  # noqa: PTH208
         time.sleep(0.0002)
     return threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1  # noqa: PTH208
 
@@ -124,13 +124,13 @@ def _reaped_all() -> bool:
     return False
 
 
-def _descriptors() -> Dict[str, str]:
+def _descriptors() -> dict[str, str]:
     """Return the target of each open descriptor, except the one used for this listing."""
-    found: Dict[str, str] = {}
-    for name in os.listdir(_LISTED):  # noqa: PTH208  # names only
+    targets: dict[str, str] = {}
+    for name in os.listdir(_FD_DIRECTORY):  # noqa: PTH208  # names only
         with contextlib.suppress(FileNotFoundError):
-            found[name] = os.readlink(f"{_LISTED}/{name}")  # noqa: PTH115  # the text, no path of ours
-    return found
+            targets[name] = os.readlink(f"{_FD_DIRECTORY}/{name}")  # noqa: PTH115  # the text, no path of ours
+    return targets
 
 
 def _signals_and_rights() -> bytes:
@@ -147,7 +147,7 @@ def _read(path: str) -> bytes:
         os.close(descriptor)
 
 
-def _unchangeable() -> Tuple[Any, ...]:
+def _fixed_attributes() -> tuple[Any, ...]:
     return (
         *(resource.getrlimit(limit) for limit in _LIMITS),
         *(os.readlink(f"/proc/self/ns/{name}") for name in _NAMESPACES),  # noqa: PTH115  # the text

@@ -25,26 +25,26 @@ from __future__ import annotations
 import errno
 import selectors
 import signal
-from typing import Callable, Dict, Optional, Sequence, Set
+from typing import Callable, Optional, Sequence
 
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import CHANGING, ActionVerb
 from opensvc_hb.linux.processes import Processes, list_processes, ticks_now
 from opensvc_hb.runner.action import AgentAdapter
-from opensvc_hb.runner.job import LATE, Job, has_ended
+from opensvc_hb.runner.job import PERMIT_EXPIRED, Job, continue_termination
 from opensvc_hb.runner.listener import WorkerListener
 from opensvc_hb.runner.orders import Report, read_report
 from opensvc_hb.runner.output import Output
-from opensvc_hb.runner.pace import Pace
-from opensvc_hb.runner.sessions import Session, SessionEnd
-from opensvc_hb.runner.waiting import Waiting
+from opensvc_hb.runner.pace import Throttle
+from opensvc_hb.runner.sessions import Session, SessionTerminator
+from opensvc_hb.runner.waiting import RequestQueue
 from opensvc_hb.runner.wire import Channel, Evaluated, Request, encode
 from opensvc_hb.runner.worker_settings import WorkerSettings
-from opensvc_hb.runner.workers import ORDER_BYTES_MAX, Worker, WorkerExit, Workers, most_workers
+from opensvc_hb.runner.workers import ORDER_BYTES_MAX, Worker, WorkerExit, WorkerPool, max_workers
 
 _BEGINS_PER_TURN = 8
 # Free workers that are kept briefly on top of the busy ones: some of them wait for an expected start.
-_WAITING = 4
+_SPARE = 4
 _HANGING_EXIT_S = 1.0  # how long to wait for the exit of a worker that reports a hung thread
 _NEVER = float("inf")
 
@@ -63,59 +63,59 @@ class Dispatcher:
     ) -> None:
         self._channel = channel
         self._max_parallel = max_parallel
-        self._taken: Set[int] = set()  # request IDs of the unfinished actions
-        self._changing: Set[str] = set()  # services with a queued or running change
+        self._action_ids: set[int] = set()  # request IDs of the unfinished actions
+        self._changing: set[str] = set()  # services with a queued or running change
         self._clock = clock
-        self._jobs: Dict[int, Job] = {}
-        self._at_work: Dict[int, Job] = {}  # each worker's current job
-        self._waiting = Waiting(clock)
+        self._jobs: dict[int, Job] = {}
+        self._job_by_pid: dict[int, Job] = {}  # each worker's current job
+        self._queue = RequestQueue(clock)
         self._output = Output(channel, self._jobs, clock)
         self._due_at = _NEVER  # when `_check_deadlines` next has work
-        self._places = most_workers()
-        self._pace = Pace(clock)
-        hears = (self._output.take, self._take_reports, self._has_exited)
-        self._listener = WorkerListener(selector, *hears, clock)
-        self._workers = Workers(
-            adapter, settings, self._places, self._pace.most + _WAITING, clock, self._listener.listen_to
+        self._size = max_workers()
+        self._throttle = Throttle(clock)
+        callbacks = (self._output.feed, self._on_reports, self._on_exit)
+        self._listener = WorkerListener(selector, *callbacks, clock)
+        self._workers = WorkerPool(
+            adapter, settings, self._size, self._throttle.max_busy + _SPARE, clock, self._listener.listen_to
         )
-        self._no_room = False
+        self._cannot_fork = False
         self._draining = False
 
     @property
-    def is_clear(self) -> bool:
-        return not self._jobs and not self._waiting.notices
+    def is_idle(self) -> bool:
+        return not self._jobs and not self._queue.notices
 
     def turn(self) -> None:
-        self._listener.hear_more()
-        self._keep_deadlines()
-        self._waiting.take_up()
-        self._begin_waiting()
-        if not self._draining and self._waiting.is_empty(self._may_act()):
+        self._listener.stream_due()
+        self._check_deadlines()
+        self._queue.queue_due_rechecks()
+        self._begin_queued()
+        if not self._draining and self._queue.is_empty(self._may_begin_action()):
             self._workers.retire()
-        self._output.let_go(is_quiet=not (self._waiting.actions or self._pace.is_busy))
+        self._output.flush_if_due(is_quiet=not (self._queue.action_count or self._throttle.is_busy))
 
     def wait_s(self) -> Optional[float]:
-        moments = [self._due_at, self._output.goes_at()]
-        hears_more_at = self._listener.hears_more_at()
-        later_at = self._waiting.later_at()
-        moments.extend(at for at in (hears_more_at, later_at) if at is not None)
-        if not self._waiting.is_empty(self._may_act()):
-            if self._has_place():  # otherwise a finishing worker wakes the loop
-                moments.append(0.0 if self._pace.has_room() else self._pace.changes_at())
+        due_times = [self._due_at, self._output.flush_at()]
+        stream_at = self._listener.next_stream_at()
+        retry_at = self._queue.next_due_at()
+        due_times.extend(at for at in (stream_at, retry_at) if at is not None)
+        if not self._queue.is_empty(self._may_begin_action()):
+            if self._has_worker():  # otherwise a finishing worker wakes the loop
+                due_times.append(0.0 if self._throttle.has_room() else self._throttle.changes_at())
         elif not self._draining:
-            moments.append(self._workers.retires_at())
-        first = min(moments)
-        return None if first == _NEVER else max(0.0, first - self._clock())
+            due_times.append(self._workers.retires_at())
+        earliest = min(due_times)
+        return None if earliest == _NEVER else max(0.0, earliest - self._clock())
 
     def drain(self) -> None:
         """Fail queued requests and end running queries, as the daemon ends; notifications still go out."""
         self._draining = True
-        self._waiting.notices.end()
-        for request in self._waiting.take_out_requests():
-            self._finish_unbegun(request, ActionResult.FAILED, "the daemon ended before the action began")
+        self._queue.notices.drain()
+        for request in self._queue.remove_requests():
+            self._reject(request, ActionResult.FAILED, "the daemon ended before the action began")
         for job in list(self._jobs.values()):
-            is_question = not (job.request.is_action or job.request.verb is ActionVerb.NOTIFY)
-            if is_question and job.ending is None:
+            is_query = not (job.request.is_action or job.request.verb is ActionVerb.NOTIFY)
+            if is_query and job.termination is None:
                 # nobody is left to read the answer
                 self._end(job, ActionResult.TIMED_OUT, "the daemon ended")
 
@@ -123,27 +123,27 @@ class Dispatcher:
         """Drop the checks of finished starts, whose result only the daemon wanted."""
         for job in list(self._jobs.values()):
             if job.worker is None and job.order.verb is ActionVerb.EXAMINE:
-                self._waiting.take_out_look_back(job)
+                self._queue.remove_start_check(job)
                 self._finish(job)
 
     def close(self) -> None:
-        self._workers.send_all_away()
+        self._workers.retire_all()
 
     # --- from a request to an order --------------------------------------------------------
 
-    def take(self, request: Request) -> None:
+    def submit(self, request: Request) -> None:
         refusal = self._refusal(request)
         if refusal:
-            self._output.unbegun(request, ActionResult.FAILED, refusal)
+            self._output.send_rejection(request, ActionResult.FAILED, refusal)
         else:
             if request.is_action:
-                self._taken.add(request.request_id)
+                self._action_ids.add(request.request_id)
             if request.verb in CHANGING:
                 self._changing.add(request.svcname)
-            self._waiting.add(request)
+            self._queue.add(request)
 
     def _refusal(self, request: Request) -> str:
-        if not request.is_action and len(self._at_work) >= self._places:
+        if not request.is_action and len(self._job_by_pid) >= self._size:
             return "too many actions run for a question to be asked"
         if request.others and len(encode(request)) > ORDER_BYTES_MAX:
             return "too many services are asked for at once"
@@ -151,35 +151,35 @@ class Dispatcher:
             return f"refused: another action of {request.svcname} has not ended"
         return ""
 
-    def answer_void(self, up_to: int) -> None:
+    def revoke_starts(self, up_to: int) -> None:
         """Drop queued starts up to action id `up_to`, whose permit is void; report them as not begun."""
 
-        def is_void(request: Request) -> bool:
-            is_bound = request.verb is ActionVerb.START and request.begin_by is not None
-            return is_bound and request.action_id <= up_to
+        def is_revoked(request: Request) -> bool:
+            needs_permit = request.verb is ActionVerb.START and request.begin_by is not None
+            return needs_permit and request.action_id <= up_to
 
-        for request in self._waiting.take_out_actions(is_void):
-            self._finish_unbegun(request, ActionResult.NOT_BEGUN, LATE)
+        for request in self._queue.remove_actions(is_revoked):
+            self._reject(request, ActionResult.NOT_RUN, PERMIT_EXPIRED)
 
-    def _may_act(self) -> bool:
-        under_way = len(self._taken) - self._waiting.actions
-        return self._max_parallel is None or under_way < self._max_parallel
+    def _may_begin_action(self) -> bool:
+        running = len(self._action_ids) - self._queue.action_count
+        return self._max_parallel is None or running < self._max_parallel
 
-    def _has_place(self) -> bool:
-        return self._workers.has_free or (self._workers.has_place and not self._no_room)
+    def _has_worker(self) -> bool:
+        return self._workers.has_free or (self._workers.has_capacity and not self._cannot_fork)
 
-    def _begin_waiting(self) -> None:
+    def _begin_queued(self) -> None:
         """Hand a few queued requests to workers, as far as there is capacity."""
         for _ in range(_BEGINS_PER_TURN):
-            if not (self._has_place() and self._pace.has_room()):
+            if not (self._has_worker() and self._throttle.has_room()):
                 return
-            read = self._workers.next_has_read if self._max_parallel is None else ()
-            first = self._waiting.next(self._may_act(), read)
-            if first is None:
+            prefetched = self._workers.next_prefetched if self._max_parallel is None else ()
+            work = self._queue.next(self._may_begin_action(), prefetched)
+            if work is None:
                 return
-            self._begin(self._job_of(first) if isinstance(first, Request) else first)
+            self._begin(self._create_job(work) if isinstance(work, Request) else work)
 
-    def _job_of(self, request: Request) -> Job:
+    def _create_job(self, request: Request) -> Job:
         job = self._jobs[request.request_id] = Job(request, self._clock() + request.limit_s)
         return job
 
@@ -187,166 +187,166 @@ class Dispatcher:
         try:
             worker = self._workers.take(job.request.is_action)
         except OSError as error:
-            self._not_forked(job, error)
+            self._on_fork_error(job, error)
             return
-        is_patient = job.request.verb is ActionVerb.STATUS and bool(job.request.others)
-        self._listener.expect(worker, is_patient)
+        is_batched = job.request.verb is ActionVerb.STATUS and bool(job.request.others)
+        self._listener.expect(worker, is_batched)
         job.worker = worker
         job.session = Session(worker.pid, worker.started_ticks, ticks_now())
-        self._at_work[worker.pid] = job
-        self._pace.began(job.request.request_id)
-        self._look_at(job.deadline)
-        worker.orders.give(job.order)
+        self._job_by_pid[worker.pid] = job
+        self._throttle.on_begin(job.request.request_id)
+        self._check_by(job.deadline)
+        worker.orders.send(job.order)
 
-    def _not_forked(self, job: Job, error: OSError) -> None:
+    def _on_fork_error(self, job: Job, error: OSError) -> None:
         """Handle a failed fork: requeue an action until a busy worker is free, else fail the request."""
-        no_room = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
-        waits = no_room and bool(self._at_work) and job.request.is_action
-        self._no_room = self._no_room or waits
+        is_exhausted = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
+        should_wait = is_exhausted and bool(self._job_by_pid) and job.request.is_action
+        self._cannot_fork = self._cannot_fork or should_wait
         if job.order.verb is ActionVerb.EXAMINE:
-            if waits:
-                self._waiting.put_back(job)
+            if should_wait:
+                self._queue.put_back(job)
             else:
                 self._end(job, ActionResult.FAILED, f"what became of the start cannot be looked at: {error}")
             return
         del self._jobs[job.request.request_id]
-        if waits:
-            self._waiting.put_back(job.request)
+        if should_wait:
+            self._queue.put_back(job.request)
         else:
-            self._finish_unbegun(job.request, ActionResult.FAILED, f"cannot begin: {error}")
+            self._reject(job.request, ActionResult.FAILED, f"cannot begin: {error}")
 
     # --- reports of workers ----------------------------------------------------------------
 
-    def _take_reports(self, worker: Worker, lines: Sequence[bytes]) -> None:
+    def _on_reports(self, worker: Worker, lines: Sequence[bytes]) -> None:
         for line in lines:
-            job = self._at_work.get(worker.pid)
+            job = self._job_by_pid.get(worker.pid)
             if job is None:
                 return
             try:
-                told = read_report(line)
+                report = read_report(line)
             except (ValueError, TypeError) as error:
                 job.unreadable = f"unreadable report: {error}"  # the job will fail with this text
                 continue
-            if told.svcname is None:
-                self._take_report(worker, job, told)
+            if report.svcname is None:
+                self._on_report(worker, job, report)
             else:
-                reason, request_id = told.failure or "", job.request.request_id
-                self._channel.send(Evaluated(request_id, told.svcname, told.status, reason))
+                reason, request_id = report.failure or "", job.request.request_id
+                self._channel.send(Evaluated(request_id, report.svcname, report.status, reason))
 
-    def _take_report(self, worker: Worker, job: Job, told: Report) -> None:
+    def _on_report(self, worker: Worker, job: Job, report: Report) -> None:
         was_complete = job.is_complete
-        job.take(told)
+        job.merge_report(report)
         if was_complete or not job.is_complete:
             return
-        if told.free and job.ending is None and worker.exit is None:
-            self._done(job)
+        if report.free and job.termination is None and worker.exit is None:
+            self._on_job_done(job)
         elif job.hangs:
             job.deadline = min(job.limit_at, self._clock() + _HANGING_EXIT_S)
-            self._look_at(job.deadline)
+            self._check_by(job.deadline)
 
-    def _has_exited(self, worker: Worker, how: WorkerExit) -> None:
-        unbegun = worker.orders.take_back()
-        job = self._at_work.get(worker.pid)
+    def _on_exit(self, worker: Worker, worker_exit: WorkerExit) -> None:
+        untaken = worker.orders.take_back()
+        job = self._job_by_pid.get(worker.pid)
         if job is None:
-            self._bury(worker)
-        elif job.ending is not None:
-            job.ending.look_at_s = self._clock()  # other processes may remain in the session
-            self._look_at(job.ending.look_at_s)
-        elif how.signal_number and job.request.request_id in unbegun:
-            self._begin_again(job, worker)
-        elif how.signal_number:
-            name = signal.Signals(how.signal_number).name
+            self._reap(worker)
+        elif job.termination is not None:
+            job.termination.poll_at = self._clock()  # other processes may remain in the session
+            self._check_by(job.termination.poll_at)
+        elif worker_exit.signal_number and job.request.request_id in untaken:
+            self._requeue(job, worker)
+        elif worker_exit.signal_number:
+            name = signal.Signals(worker_exit.signal_number).name
             if self._draining:
-                self._waiting.notices.end(0.0)  # the node is shutting down: do not delay that
+                self._queue.notices.drain(0.0)  # the node is shutting down: do not delay that
             self._end(job, ActionResult.FAILED, f"the action's process was killed by {name}")
         else:
-            self._done(job)
+            self._on_job_done(job)
 
-    def _begin_again(self, job: Job, worker: Worker) -> None:
+    def _requeue(self, job: Job, worker: Worker) -> None:
         """Requeue a job whose worker was killed before it took the order."""
-        self._pace.ended(job.request.request_id)
-        self._part_with(worker)
+        self._throttle.on_finish(job.request.request_id)
+        self._release_worker(worker)
         if job.order.verb is ActionVerb.EXAMINE:
             job.worker = job.session = None
-            self._waiting.put_back(job)
+            self._queue.put_back(job)
         else:
             del self._jobs[job.request.request_id]
-            self._waiting.put_back(job.request)
+            self._queue.put_back(job.request)
 
     # --- limits, cancellation, and the end -------------------------------------------------
 
-    def _look_at(self, moment: float) -> None:
-        self._due_at = min(self._due_at, moment)
+    def _check_by(self, due_at: float) -> None:
+        self._due_at = min(self._due_at, due_at)
 
-    def _keep_deadlines(self) -> None:
+    def _check_deadlines(self) -> None:
         now = self._clock()
         if now < self._due_at:
             return
         processes: Optional[Processes] = None
         for job in list(self._jobs.values()):
-            if job.ending is None and now >= job.deadline and job.hangs:
-                self._done(job)
+            if job.termination is None and now >= job.deadline and job.hangs:
+                self._on_job_done(job)
                 continue
-            if job.ending is None and now >= job.deadline:
+            if job.termination is None and now >= job.deadline:
                 self._end(job, ActionResult.TIMED_OUT, f"its time limit of {job.request.limit_s:g} s passed")
-            if job.ending is None or now < job.ending.look_at_s:
+            if job.termination is None or now < job.termination.poll_at:
                 continue
             if processes is None:
                 processes = list_processes()
-            if has_ended(job, now, processes, self._output.warn):
-                self._done(job)
-        moments = (job.ending.look_at_s if job.ending else job.deadline for job in self._jobs.values())
-        self._due_at = min(moments, default=_NEVER)
+            if continue_termination(job, now, processes, self._output.warn):
+                self._on_job_done(job)
+        times = (job.termination.poll_at if job.termination else job.deadline for job in self._jobs.values())
+        self._due_at = min(times, default=_NEVER)
 
     def cancel(self, request_id: int) -> None:
-        request = self._waiting.take_out(request_id)
+        request = self._queue.remove(request_id)
         if request is not None:
-            self._finish_unbegun(request, ActionResult.TIMED_OUT, "cancelled before it began")
+            self._reject(request, ActionResult.TIMED_OUT, "cancelled before it began")
             return
         job = self._jobs.get(request_id)
-        if job is not None and job.ending is None:
+        if job is not None and job.termination is None:
             self._end(job, ActionResult.TIMED_OUT, "cancelled")
 
     def _end(self, job: Job, outcome: ActionResult, detail: str) -> None:
         job.outcome, job.detail = outcome, detail
         if job.session is None:
-            self._waiting.take_out_look_back(job)
+            self._queue.remove_start_check(job)
             self._finish(job)
             return
-        job.ending = SessionEnd(job.session, self._clock())
-        self._look_at(job.ending.look_at_s)
+        job.termination = SessionTerminator(job.session, self._clock())
+        self._check_by(job.termination.poll_at)
 
-    def _done(self, job: Job) -> None:
+    def _on_job_done(self, job: Job) -> None:
         """Release a job's worker; then finish the job, or queue the check of a start's result."""
         worker = job.worker
         assert worker is not None, "only a worker can be done"
-        self._pace.ended(job.request.request_id)
-        self._no_room = False
+        self._throttle.on_finish(job.request.request_id)
+        self._cannot_fork = False
         job.exit = worker.exit
-        self._part_with(worker)
-        self._output.end(job)
+        self._release_worker(worker)
+        self._output.end_job(job)
         now = self._clock()
-        if job.begin_second_half(now):
-            self._waiting.add_look_back(job)
+        if job.begin_start_check(now):
+            self._queue.add_start_check(job)
             return
-        awaits = None if self._draining else job.awaits(now)
+        awaits = None if self._draining else job.schedule_recheck(now)
         if awaits is None:
             self._finish(job)
             return
         self._channel.send(awaits)
-        self._waiting.add_later(job)
+        self._queue.add_recheck(job)
 
-    def _part_with(self, worker: Worker) -> None:
-        job = self._at_work[worker.pid]
+    def _release_worker(self, worker: Worker) -> None:
+        job = self._job_by_pid[worker.pid]
         self._listener.drain(worker)
-        del self._at_work[worker.pid]
+        del self._job_by_pid[worker.pid]
         if worker.exit is not None:
-            self._bury(worker)
+            self._reap(worker)
         elif job.hangs:
             self._listener.close(worker)
             worker.orders.end()  # the worker's pidfd reports its exit
         elif job.request.verb is ActionVerb.AHEAD:
-            self._workers.set_free(worker, has_read=(job.request.svcname, *job.request.others))
+            self._workers.set_free(worker, prefetched=(job.request.svcname, *job.request.others))
         else:
             # Status queries come now and then, all day long, so their worker is not kept for the next one.
             self._workers.set_free(worker, job.request.verb is not ActionVerb.STATUS)
@@ -355,20 +355,20 @@ class Dispatcher:
         request = job.request
         del self._jobs[request.request_id]
         self._forget(request)
-        self._output.finished(job)
+        self._output.send_result(job)
 
-    def _bury(self, worker: Worker) -> None:
+    def _reap(self, worker: Worker) -> None:
         """Reap a worker that has ended."""
         self._listener.close(worker)
         self._output.forget(worker)
-        self._workers.bury(worker)
+        self._workers.reap(worker)
 
-    def _finish_unbegun(self, request: Request, outcome: ActionResult, detail: str) -> None:
+    def _reject(self, request: Request, outcome: ActionResult, detail: str) -> None:
         self._forget(request)
-        self._output.unbegun(request, outcome, detail)
+        self._output.send_rejection(request, outcome, detail)
 
     def _forget(self, request: Request) -> None:
-        self._taken.discard(request.request_id)
-        self._waiting.notices.has_ended(request.request_id)
+        self._action_ids.discard(request.request_id)
+        self._queue.notices.on_finished(request.request_id)
         if request.verb in CHANGING:
             self._changing.discard(request.svcname)

@@ -15,21 +15,21 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
-from typing import Callable, FrozenSet, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.processes import Process, boottime, look_at
-from opensvc_hb.ownership import SERVICE_MARK
+from opensvc_hb.linux.processes import Process, boottime, read_pid
+from opensvc_hb.ownership import SERVICE_TAG
 
-_LONGEST_S = 2.0  # after this long the pids may have wrapped around
-_MOST_NUMBERS = 500
+_ACTION_MAX_S = 2.0  # after this long the pids may have wrapped around
+_PIDS_MAX = 500
 # The scan is repeated until no new pid appears, because a process that has just exited may have forked.
 _ROUNDS_MAX = 8
-_LINE_MAX = 20
-_LAST_NUMBER = "/proc/sys/kernel/ns_last_pid"
+_ANCESTORS_MAX = 20
+_LAST_PID_FILE = "/proc/sys/kernel/ns_last_pid"
 
 
-class LastNumber:
+class LastPid:
     """Returns the last pid allocated in this PID namespace, or None if the kernel does not report it.
 
     The file stays open, because each action reads it three times.
@@ -39,7 +39,7 @@ class LastNumber:
 
     def __init__(self) -> None:
         try:
-            self._descriptor = os.open(_LAST_NUMBER, os.O_RDONLY | os.O_CLOEXEC)
+            self._descriptor = os.open(_LAST_PID_FILE, os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
             self._descriptor = -1
 
@@ -63,37 +63,37 @@ class Leftovers:
     """The processes born since `begin`, as one process sees them."""
 
     pid: int
-    ancestors: FrozenSet[int]
+    ancestors: frozenset[int]
     # Tests replace these four functions.
-    last: Callable[[], Optional[int]] = field(default_factory=LastNumber)
+    last_pid: Callable[[], Optional[int]] = field(default_factory=LastPid)
     session: Callable[[int], Optional[int]] = session_of
-    look: Callable[[int], Optional[Process]] = look_at
+    process_of: Callable[[int], Optional[Process]] = read_pid
     clock: Callable[[], float] = boottime
 
     def __post_init__(self) -> None:
-        self._since: Optional[int] = None
+        self._pid_at_begin: Optional[int] = None
         self._began_at = 0.0
         self._svcname = ""
 
     def begin(self, svcname: str) -> None:
-        self._since = self.last()
+        self._pid_at_begin = self.last_pid()
         self._began_at = self.clock()
         self._svcname = svcname
 
-    def may_be_left(self) -> bool:
+    def may_exist(self) -> bool:
         """Tell whether a process created since `begin`, and not by another service, may still run."""
-        if self._since is None or self.clock() - self._began_at > _LONGEST_S:
+        if self._pid_at_begin is None or self.clock() - self._began_at > _ACTION_MAX_S:
             return True
-        seen = self._since
+        checked = self._pid_at_begin
         for _ in range(_ROUNDS_MAX):
-            last = self.last()
-            if last is None or last < seen or last - self._since > _MOST_NUMBERS:
+            last = self.last_pid()
+            if last is None or last < checked or last - self._pid_at_begin > _PIDS_MAX:
                 return True
-            if last == seen:
+            if last == checked:
                 return False
-            if any(self._may_be_ours(pid, self._since, last) for pid in range(seen + 1, last + 1)):
+            if any(self._may_be_ours(pid, self._pid_at_begin, last) for pid in range(checked + 1, last + 1)):
                 return True
-            seen = last
+            checked = last
         return True
 
     def _may_be_ours(self, pid: int, since: int, last: int) -> bool:
@@ -101,31 +101,31 @@ class Leftovers:
         session = self.session(pid)
         if session is None or (session != self.pid and session <= since):
             return False
-        process = self.look(pid)
-        if process is None or not process.lives:
+        process = self.process_of(pid)
+        if process is None or not process.alive:
             return False
         if self.pid in (process.session, process.parent):
             return True
-        elder: Optional[Process] = process
-        for _ in range(_LINE_MAX):
-            if elder is None:  # exited during the scan, so its children have a new parent
-                elder = process = self.look(pid)
-                if process is None or not process.lives:
+        ancestor: Optional[Process] = process
+        for _ in range(_ANCESTORS_MAX):
+            if ancestor is None:  # exited during the scan, so its children have a new parent
+                ancestor = process = self.process_of(pid)
+                if process is None or not process.alive:
                     return False
-            if elder is None or elder.parent == self.pid:
+            if ancestor is None or ancestor.parent == self.pid:
                 return True
-            if elder.parent in self.ancestors:
-                return self._may_be_this_services(pid)
-            if not since < elder.parent <= last:
+            if ancestor.parent in self.ancestors:
+                return self._may_be_our_orphan(pid)
+            if not since < ancestor.parent <= last:
                 return False
-            elder = self.look(elder.parent)
+            ancestor = self.process_of(ancestor.parent)
         return True
 
-    def _may_be_this_services(self, pid: int) -> bool:
+    def _may_be_our_orphan(self, pid: int) -> bool:
         """Tell whether an orphan may have been started by this action."""
         if b"\nTgid:\t%d\n" % pid not in bytes_of(f"/proc/{pid}/status"):
             return False  # a thread: its process is checked under its own pid
         environment = bytes_of(f"/proc/{pid}/environ")
-        mark = f"{SERVICE_MARK}=".encode()
-        names = [entry[len(mark) :] for entry in environment.split(b"\0") if entry.startswith(mark)]
+        prefix = f"{SERVICE_TAG}=".encode()
+        names = [entry[len(prefix) :] for entry in environment.split(b"\0") if entry.startswith(prefix)]
         return not names or names[0] == self._svcname.encode()

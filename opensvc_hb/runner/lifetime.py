@@ -10,10 +10,10 @@ import socket
 import subprocess
 from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.linux.child import Start
+from opensvc_hb.linux.child import Launch
 from opensvc_hb.linux.priority import set_priority
-from opensvc_hb.runner.begun_log import Book
-from opensvc_hb.runner.start_permit import LeavePage
+from opensvc_hb.runner.begun_log import InflightLog
+from opensvc_hb.runner.start_permit import PermitPage
 from opensvc_hb.runner.wire import Channel, Ping
 
 _NICE = -10  # the runner must not queue behind the workers that it feeds; workers go back to 0
@@ -25,57 +25,57 @@ class RunnerProcess:
     """A started runner process; `reason` is the error that it reported before it exited. Raises OSError."""
 
     def __init__(
-        self, start: Start, argv: Sequence[str], environment: Mapping[str, str], now: float, leave: LeavePage
+        self, start: Launch, argv: Sequence[str], environment: Mapping[str, str], now: float, page: PermitPage
     ) -> None:
-        ours, theirs = socket.socketpair()
-        self.book = Book()
-        with theirs, contextlib.ExitStack() as undone:
-            undone.callback(self.book.close)
-            undone.callback(ours.close)
-            ends = [theirs.fileno(), self.book.descriptor, leave.descriptor]
-            arguments = [*argv, "--fd", str(ends[0]), "--book", str(ends[1]), "--leave", str(ends[2])]
-            self._program = start(arguments, ends, environment)
-            undone.pop_all()
+        our_end, child_end = socket.socketpair()
+        self.inflight = InflightLog()
+        with child_end, contextlib.ExitStack() as cleanup:
+            cleanup.callback(self.inflight.close)
+            cleanup.callback(our_end.close)
+            fds = [child_end.fileno(), self.inflight.descriptor, page.descriptor]
+            arguments = [*argv, "--fd", str(fds[0]), "--book", str(fds[1]), "--leave", str(fds[2])]
+            self._program = start(arguments, fds, environment)
+            cleanup.pop_all()
         with contextlib.suppress(OSError):
             set_priority(_NICE, self._program.pid)  # set from here, so that its imports profit too
-        self.channel = Channel(ours)
+        self.channel = Channel(our_end)
         self.pid = self._program.pid
-        self.born_at = self._asked_at = self._heard_at = now
+        self.started_at = self._pinged_at = self._heard_at = now
         self.is_ready = False
         self.reason = ""
         self._pings = 0
-        self._owes_a_word = True  # `Ready`, or the reply to the last ping, is outstanding
+        self._awaits_reply = True  # `Ready`, or the reply to the last ping, is outstanding
 
-    def ready(self) -> None:
+    def on_ready(self) -> None:
         self.is_ready = True
-        self._owes_a_word = False
+        self._awaits_reply = False
 
-    def heard(self, now: float) -> None:
+    def on_message(self, now: float) -> None:
         self._heard_at = now
 
-    def ponged(self, number: int) -> None:
-        self._owes_a_word = self._owes_a_word and number != self._pings
+    def on_pong(self, number: int) -> None:
+        self._awaits_reply = self._awaits_reply and number != self._pings
 
-    def check_at(self, is_owing: bool) -> Optional[float]:
+    def check_at(self, has_requests: bool) -> Optional[float]:
         """Return when `check` is due; None while no request or ping awaits an answer."""
-        if self._owes_a_word:
-            return max(self._asked_at, self._heard_at) + _PONG_WITHIN_S
-        return self._asked_at + _PING_EVERY_S if is_owing else None
+        if self._awaits_reply:
+            return max(self._pinged_at, self._heard_at) + _PONG_WITHIN_S
+        return self._pinged_at + _PING_EVERY_S if has_requests else None
 
-    def check(self, now: float, is_owing: bool) -> str:
+    def check(self, now: float, has_requests: bool) -> str:
         """Ping the runner if that is due; return the reason if it counts as hung, otherwise ""."""
-        due_at = self.check_at(is_owing)
+        due_at = self.check_at(has_requests)
         if due_at is None or now < due_at:
             return ""
-        if self._owes_a_word:
+        if self._awaits_reply:
             return f"said nothing for {_PONG_WITHIN_S:g} s"
         self._pings += 1
-        self._asked_at = now
-        self._owes_a_word = True
+        self._pinged_at = now
+        self._awaits_reply = True
         self.channel.send(Ping(self._pings))
         return ""
 
-    def bury(self, exit_within_s: float) -> str:
+    def reap(self, exit_within_s: float) -> str:
         self.channel.close()
         try:
             status = self._program.wait(exit_within_s)

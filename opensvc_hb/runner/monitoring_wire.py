@@ -8,62 +8,62 @@ worker, the runner thread and the statuses thread.
 from __future__ import annotations
 
 import json
-from typing import Any, Dict, Mapping, Tuple
+from typing import Any, Mapping
 
 from opensvc_hb.core.events import ResourceReport, ResourcesReported
-from opensvc_hb.core.health import answer_of_down, first_message, health_of, parts_of
+from opensvc_hb.core.health import down_status, first_message, health_of, probes_of
 from opensvc_hb.core.states import ProbeStatus
 
-_ANSWERS: Mapping[str, ProbeStatus] = {
+_PROBE_STATUSES: Mapping[str, ProbeStatus] = {
     "up": ProbeStatus.UP,
     "stdby up": ProbeStatus.UP,
     "down": ProbeStatus.DOWN,
     "stdby down": ProbeStatus.DOWN,
 }
-_MADE = ("mtime", "updated")
+_TIMESTAMP_KEYS = ("mtime", "updated")
 FROZEN_HERE = "the agent is frozen on this service (svcmgr thaw)"
-IN_HAND = "another action of the service was under way"
+ACTION_RUNNING = "another action of the service was under way"
 
 
 def status_text(document: Mapping[str, Any]) -> str:
     """Encode a status document as two JSON lines: its content, then its time stamps."""
-    made = {name: document[name] for name in _MADE if name in document}
-    says = {name: value for name, value in document.items() if name not in made}
-    return f"{json.dumps(says)}\n{json.dumps(made)}"
+    timestamps = {name: document[name] for name in _TIMESTAMP_KEYS if name in document}
+    content = {name: value for name, value in document.items() if name not in timestamps}
+    return f"{json.dumps(content)}\n{json.dumps(timestamps)}"
 
 
-def read_status(text: str) -> Dict[str, Any]:
-    says, _, made = text.partition("\n")
-    return {**json.loads(says), **json.loads(made)}
+def read_status(text: str) -> dict[str, Any]:
+    content, _, timestamps = text.partition("\n")
+    return {**json.loads(content), **json.loads(timestamps)}
 
 
-def report_of(service: str, document: Mapping[str, Any]) -> ResourcesReported:
-    health = health_of(parts_of(document))
-    ailing = None if document.get("in_hand") else health.ailing
+def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
+    health = health_of(probes_of(document))
+    failed = None if document.get("in_hand") else health.failed
     return ResourcesReported(
         service,
         health.avail,
-        reports_of(document),
-        ailing=ailing,
-        whole=health.whole,
-        lacks=None if document.get("in_hand") else str(document.get("lacks", "")),
+        resource_reports(document),
+        failed=failed,
+        all_up=health.all_up,
+        missing=None if document.get("in_hand") else str(document.get("lacks", "")),
     )
 
 
-def reports_of(document: Mapping[str, Any]) -> Tuple[ResourceReport, ...]:
+def resource_reports(document: Mapping[str, Any]) -> tuple[ResourceReport, ...]:
     """Return the status of each monitored resource; `unknown` where the document is inconclusive."""
-    unsure = FROZEN_HERE if document.get("frozen") else IN_HAND if document.get("in_hand") else ""
+    doubt = FROZEN_HERE if document.get("frozen") else ACTION_RUNNING if document.get("in_hand") else ""
     unknown = document.get("unknown", ())
-    found = []
+    reports = []
     for rid, resource in document.get("resources", {}).items():
         if not (resource.get("monitor") or rid in document.get("restarted", ())) or resource.get("disable"):
             continue
-        answer = _ANSWERS.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
+        status = _PROBE_STATUSES.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
         detail = first_message(str(resource.get("log", "")))
-        answer = answer_of_down(detail) if answer is ProbeStatus.DOWN else answer
+        status = down_status(detail) if status is ProbeStatus.DOWN else status
         if rid in unknown:
-            answer = ProbeStatus.UNKNOWN
-        elif unsure and answer is not ProbeStatus.UP:
-            answer, detail = ProbeStatus.UNKNOWN, unsure
-        found.append(ResourceReport(rid, answer, detail))
-    return tuple(found)
+            status = ProbeStatus.UNKNOWN
+        elif doubt and status is not ProbeStatus.UP:
+            status, detail = ProbeStatus.UNKNOWN, doubt
+        reports.append(ResourceReport(rid, status, detail))
+    return tuple(reports)

@@ -13,13 +13,13 @@ import json
 import os
 import pwd
 import subprocess
-from typing import Any, Callable, Dict, List, Optional
+from typing import Any, Callable, Optional
 
-from opensvc_hb.linux.limited import finished
+from opensvc_hb.linux.limited import run_bounded
 from opensvc_hb.runner.wire import Request
 
-PATIENCE_S = 3.0  # how long a running command keeps the next one waiting
-FAREWELL_S = 60.0
+EXCLUSIVE_S = 3.0  # how long a running command keeps the next one waiting
+DRAIN_S = 60.0
 NEVER = float("inf")
 _VARIABLES = {
     "OPENSVC_EVENT": "event",
@@ -38,72 +38,72 @@ _VARIABLES = {
 }
 
 
-class Notices:
+class NotifyQueue:
     """The queue of notifications; `next_at` is when the next command may begin."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._waiting: List[Request] = []
-        self._running: Dict[int, float] = {}  # by request ID: until when no other command starts
-        self._ends_at = self.next_at = NEVER
+        self._waiting: list[Request] = []
+        self._running: dict[int, float] = {}  # by request ID: until when no other command starts
+        self._drop_at = self.next_at = NEVER
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     def add(self, request: Request) -> None:
         self._waiting.append(request)
-        self._plan()
+        self._update_next_at()
 
     def take(self) -> Optional[Request]:
         """Remove and return the first notification that is due; None if none may begin now."""
         now = self._clock()
-        if now >= self._ends_at:
+        if now >= self._drop_at:
             self._waiting.clear()
-            self._plan()
+            self._update_next_at()
         if now < self.next_at:
             return None
         first = next(request for request in self._waiting if request.due_at <= now)
         self._waiting.remove(first)
-        self._running[first.request_id] = now + PATIENCE_S
-        self._plan()
+        self._running[first.request_id] = now + EXCLUSIVE_S
+        self._update_next_at()
         return first
 
-    def has_ended(self, request_id: int) -> None:
+    def on_finished(self, request_id: int) -> None:
         if self._running.pop(request_id, None) is not None:
-            self._plan()
+            self._update_next_at()
 
-    def end(self, within_s: float = FAREWELL_S) -> None:
+    def drain(self, within_s: float = DRAIN_S) -> None:
         """Set a deadline `within_s` from now, after which queued notifications are dropped."""
-        self._ends_at = self._clock() + within_s
-        self._waiting = [request for request in self._waiting if request.due_at < self._ends_at]
-        self._plan()
+        self._drop_at = self._clock() + within_s
+        self._waiting = [request for request in self._waiting if request.due_at < self._drop_at]
+        self._update_next_at()
 
-    def _plan(self) -> None:
-        dues = [request.due_at for request in self._waiting]
-        self.next_at = max(min(dues), *self._running.values(), 0.0) if dues else NEVER
+    def _update_next_at(self) -> None:
+        due_times = [request.due_at for request in self._waiting]
+        self.next_at = max(min(due_times), *self._running.values(), 0.0) if due_times else NEVER
 
 
-def failure_of(order: Request) -> str:
+def run_notify_command(order: Request) -> str:
     """Run the site's notification command; return why it failed, or "" on success."""
     assert order.event is not None, "it is what the command is told"
-    told = {name: str(order.event.get(key, "")).replace("\0", "") for name, key in _VARIABLES.items()}
-    how: Dict[str, Any] = {"env": {**os.environ, **told}, "stderr": subprocess.STDOUT}
+    variables = {name: str(order.event.get(key, "")).replace("\0", "") for name, key in _VARIABLES.items()}
+    options: dict[str, Any] = {"env": {**os.environ, **variables}, "stderr": subprocess.STDOUT}
     try:
         if order.user:
-            facts = pwd.getpwnam(order.user)
-            groups = os.getgrouplist(order.user, facts.pw_gid)
-            how.update(user=facts.pw_uid, group=facts.pw_gid, extra_groups=groups)
-            how["env"].update(HOME=facts.pw_dir, USER=order.user, LOGNAME=order.user)
-        with os.fdopen(os.memfd_create("event"), "w+b") as text:  # not a pipe: unread, it would kill us
-            text.write(json.dumps(order.event).encode() + b"\n")
-            text.seek(0)
-            ended = finished([order.command], 2 * order.limit_s, stdin=text, **how)
+            account = pwd.getpwnam(order.user)
+            groups = os.getgrouplist(order.user, account.pw_gid)
+            options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=groups)
+            options["env"].update(HOME=account.pw_dir, USER=order.user, LOGNAME=order.user)
+        with os.fdopen(os.memfd_create("event"), "w+b") as stdin:  # not a pipe: unread, it would kill us
+            stdin.write(json.dumps(order.event).encode() + b"\n")
+            stdin.seek(0)
+            result = run_bounded([order.command], 2 * order.limit_s, stdin=stdin, **options)
     except KeyError:
         return f"cannot be run: there is no user {order.user}"
     except OSError as error:
         return f"cannot be run: {error.strerror or error}"
-    if ended.returncode == 0:
+    if result.returncode == 0:
         return ""
-    status = ended.returncode
-    what = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
-    return ": ".join([what, *[line.strip() for line in ended.stdout.split("\n") if line.strip()][-1:]])
+    status = result.returncode
+    problem = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
+    return ": ".join([problem, *[line.strip() for line in result.stdout.split("\n") if line.strip()][-1:]])

@@ -11,15 +11,15 @@ from __future__ import annotations
 import contextlib
 import os
 import select
-from typing import Callable, Dict, List, Mapping, Sequence
+from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.core.events import ActionResult
-from opensvc_hb.runner.job import Job, judge
-from opensvc_hb.runner.orders import MARK
+from opensvc_hb.runner.job import Job, job_result
+from opensvc_hb.runner.orders import SEPARATOR
 from opensvc_hb.runner.wire import Channel, Finished, Printed, Request, Warned
 from opensvc_hb.runner.workers import Worker
 
-_HELD_S = 3.0  # the longest delay of output while services wait to be started
+_BUFFER_MAX_S = 3.0  # the longest delay of output while services wait to be started
 _UNSENT_BYTES_MAX = 4 << 20  # beyond this backlog to the daemon, output is dropped and counted
 
 
@@ -30,92 +30,92 @@ class Output:
         self._channel = channel
         self._clock = clock
         self._jobs = jobs
-        self._speaks_of: Dict[int, Job] = {}  # the job that each worker's output belongs to
+        self._job_by_pid: dict[int, Job] = {}  # the job that each worker's output belongs to
         # Lines by label, so that the output of one service is sent in one message.
-        self._held: Dict[str, List[str]] = {}
-        self._held_since = 0.0
-        self._dropped: Dict[str, int] = {}
+        self._buffered: dict[str, list[str]] = {}
+        self._buffered_since = 0.0
+        self._dropped: dict[str, int] = {}
         self._warned_of_scope = False
 
-    def take(self, worker: Worker, lines: Sequence[bytes]) -> None:
-        texts: List[str] = []
+    def feed(self, worker: Worker, lines: Sequence[bytes]) -> None:
+        texts: list[str] = []
         for line in lines:
-            said, mark, request_id = line.partition(MARK)
+            content, separator, request_id = line.partition(SEPARATOR)
             if not request_id.isdigit():  # not our separator: a tool may write anything
-                said, mark = line, b""
-            if said or not mark:
-                texts.append(said.decode("utf-8", errors="replace").rstrip("\r"))
-            if mark:
-                self._pass_on(worker, texts[:-1] if texts[-1:] == [""] else texts)
+                content, separator = line, b""
+            if content or not separator:
+                texts.append(content.decode("utf-8", errors="replace").rstrip("\r"))
+            if separator:
+                self._buffer(worker, texts[:-1] if texts[-1:] == [""] else texts)
                 texts = []
                 if int(request_id) in self._jobs:
-                    self._speaks_of[worker.pid] = self._jobs[int(request_id)]
-        self._pass_on(worker, texts)
+                    self._job_by_pid[worker.pid] = self._jobs[int(request_id)]
+        self._buffer(worker, texts)
 
-    def let_go(self, is_quiet: bool) -> None:
+    def flush_if_due(self, is_quiet: bool) -> None:
         """Send the buffered output if the runner `is_quiet`, or the output has waited long enough."""
-        if self._held and (is_quiet or self._clock() >= self.goes_at()):
-            for label in list(self._held):
-                self.let_go_of(label)
+        if self._buffered and (is_quiet or self._clock() >= self.flush_at()):
+            for label in list(self._buffered):
+                self.flush_label(label)
 
-    def let_go_of(self, label: str) -> None:
+    def flush_label(self, label: str) -> None:
         """Send this label's buffered output now; write it to stderr if the daemon is gone."""
-        texts = self._held.pop(label, None)
+        texts = self._buffered.pop(label, None)
         if texts is None:
             return
-        if self._channel.is_heard():
+        if self._channel.is_open():
             self._channel.send(Printed(label, tuple(texts)))
         else:
             for text in texts:
-                _say(f"{label}: {text}")
+                _log(f"{label}: {text}")
 
-    def goes_at(self) -> float:
+    def flush_at(self) -> float:
         """Return when the buffered output must be sent at the latest."""
-        return self._held_since + _HELD_S if self._held else float("inf")
+        return self._buffered_since + _BUFFER_MAX_S if self._buffered else float("inf")
 
     def forget(self, worker: Worker) -> None:
-        self._speaks_of.pop(worker.pid, None)
+        self._job_by_pid.pop(worker.pid, None)
 
-    def end(self, job: Job) -> None:
-        self.let_go(is_quiet=False)
+    def end_job(self, job: Job) -> None:
+        self.flush_if_due(is_quiet=False)
         dropped = self._dropped.pop(job.request.label, 0)
         if dropped:
             text = f"({dropped} lines of output were dropped: the daemon did not take them in time)"
             self._channel.send(Printed(job.request.label, (text,)))
 
-    def unbegun(self, request: Request, outcome: ActionResult, detail: str = "") -> None:
+    def send_rejection(self, request: Request, outcome: ActionResult, detail: str = "") -> None:
         self._channel.send(Finished(request.request_id, outcome, detail=detail))
 
-    def finished(self, job: Job) -> None:
+    def send_result(self, job: Job) -> None:
         request = job.request
-        self.let_go_of(request.label)
+        self.flush_label(request.label)
         if job.report.warning and not self._warned_of_scope:
             self._warned_of_scope = True
             self.warn(job.report.warning)
-        finished = judge(job)
+        finished = job_result(job)
         self._channel.send(finished)
-        is_worth_it = request.is_action and finished.outcome is not ActionResult.NOT_BEGUN
-        if is_worth_it and not self._channel.is_heard():
-            _say(f"{request.svcname}: {request.verb.value}: {finished.outcome.value} {finished.detail}")
+        should_log = request.is_action and finished.outcome is not ActionResult.NOT_RUN
+        if should_log and not self._channel.is_open():
+            _log(f"{request.svcname}: {request.verb.value}: {finished.outcome.value} {finished.detail}")
 
     def warn(self, text: str) -> None:
         self._channel.send(Warned(text))
 
-    def _pass_on(self, worker: Worker, texts: Sequence[str]) -> None:
-        job = self._speaks_of.get(worker.pid)
+    def _buffer(self, worker: Worker, texts: Sequence[str]) -> None:
+        job = self._job_by_pid.get(worker.pid)
         if job is None or not texts:
             return
         for text in texts:
-            job.hear(text)
+            job.scan_output(text)
         label = job.request.label
-        if self._channel.waiting_bytes > _UNSENT_BYTES_MAX and self._channel.is_heard():
+        if self._channel.queued_bytes > _UNSENT_BYTES_MAX and self._channel.is_open():
             self._dropped[label] = self._dropped.get(label, 0) + len(texts)
         else:
-            self._held_since = self._held_since if self._held else self._clock()
-            self._held.setdefault(label, []).extend(texts)
+            self._buffered_since = self._buffered_since if self._buffered else self._clock()
+            self._buffered.setdefault(label, []).extend(texts)
 
 
-def _say(text: str) -> None:
+def _log(text: str) -> None:
     """Write a line to stderr unless that would block: its reader may have ended with the daemon."""
     poll = select.poll()
     poll.register(2, select.POLLOUT)

@@ -13,18 +13,18 @@ Runs in: the runner process.
 from __future__ import annotations
 
 import os
-from typing import Callable, Dict
+from typing import Callable
 
 BUSY_S = 0.05  # an action counts as busy for this long after it began
 # Slower polling costs time: waiting start scripts leave processors idle, and no event reports that.
-LOOK_EVERY_S = 0.005
+POLL_S = 0.005
 # The interval while every poll finds all processors busy: polling takes processor time from the starts.
-LOOK_SELDOM_S = 0.02
-_FEWEST = 4
-_PER_PROCESSOR = 2
+SLOW_POLL_S = 0.02
+_BUSY_MIN = 4
+_BUSY_PER_PROCESSOR = 2
 
 
-def running_now() -> int:
+def runnable_threads() -> int:
     """Return the number of runnable threads on the machine, including this one (/proc/loadavg)."""
     descriptor = os.open("/proc/loadavg", os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -33,53 +33,53 @@ def running_now() -> int:
         os.close(descriptor)
 
 
-class Pace:
-    """Counts the busy actions; while no processor is idle, at most `most` are allowed."""
+class Throttle:
+    """Counts the busy actions; while no processor is idle, at most `max_busy` are allowed."""
 
     def __init__(
-        self, clock: Callable[[], float], processors: int = 0, running: Callable[[], int] = running_now
+        self, clock: Callable[[], float], processors: int = 0, running: Callable[[], int] = runnable_threads
     ) -> None:
         self._clock = clock
         self._processors = processors or len(os.sched_getaffinity(0))
         self._running = running
-        self._begun: Dict[int, float] = {}
-        self._look_at = 0.0
-        self.pause_s = LOOK_EVERY_S
-        self._idle = 0
-        self.most = max(_FEWEST, _PER_PROCESSOR * self._processors)
+        self._began_at: dict[int, float] = {}
+        self._poll_at = 0.0
+        self.pause_s = POLL_S
+        self._idle_processors = 0
+        self.max_busy = max(_BUSY_MIN, _BUSY_PER_PROCESSOR * self._processors)
 
-    def began(self, number: int) -> None:
-        if len(self._begun) >= self.most:
-            self._idle -= 1
-        self._begun[number] = self._clock()
+    def on_begin(self, request_id: int) -> None:
+        if len(self._began_at) >= self.max_busy:
+            self._idle_processors -= 1
+        self._began_at[request_id] = self._clock()
 
-    def ended(self, number: int) -> None:
-        self._begun.pop(number, None)
+    def on_finish(self, request_id: int) -> None:
+        self._began_at.pop(request_id, None)
 
     @property
     def is_busy(self) -> bool:
         """Tell whether an action was begun a moment ago, and has not ended."""
-        self._forget(self._clock())
-        return bool(self._begun)
+        self._expire(self._clock())
+        return bool(self._began_at)
 
     def has_room(self) -> bool:
         now = self._clock()
-        self._forget(now)
-        if len(self._begun) < self.most:
+        self._expire(now)
+        if len(self._began_at) < self.max_busy:
             return True
-        if now >= self._look_at:
-            self._idle = self._processors - (self._running() - 1)
-            self.pause_s = LOOK_EVERY_S if self._idle > 0 else min(2 * self.pause_s, LOOK_SELDOM_S)
-            self._look_at = now + self.pause_s
-        return self._idle > 0
+        if now >= self._poll_at:
+            self._idle_processors = self._processors - (self._running() - 1)
+            self.pause_s = POLL_S if self._idle_processors > 0 else min(2 * self.pause_s, SLOW_POLL_S)
+            self._poll_at = now + self.pause_s
+        return self._idle_processors > 0
 
     def changes_at(self) -> float:
-        return min(next(iter(self._begun.values()), 0.0) + BUSY_S, self._look_at)
+        return min(next(iter(self._began_at.values()), 0.0) + BUSY_S, self._poll_at)
 
-    def _forget(self, now: float) -> None:
+    def _expire(self, now: float) -> None:
         """Stop counting the actions that began more than BUSY_S ago."""
-        while self._begun:
-            first = next(iter(self._begun))
-            if now < self._begun[first] + BUSY_S:
+        while self._began_at:
+            oldest = next(iter(self._began_at))
+            if now < self._began_at[oldest] + BUSY_S:
                 return
-            del self._begun[first]
+            del self._began_at[oldest]

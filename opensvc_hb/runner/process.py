@@ -18,42 +18,42 @@ import traceback
 from typing import Optional, Sequence
 
 from opensvc_hb import paths
-from opensvc_hb.linux.memlock import give_back
+from opensvc_hb.linux.memlock import trim_heap
 from opensvc_hb.runner.action import AgentAdapter
 from opensvc_hb.runner.loop import RunnerLoop
 from opensvc_hb.runner.wire import Channel, Unable
-from opensvc_hb.runner.worker import make_first_thread, take_streams
+from opensvc_hb.runner.worker import make_first_thread, rebind_streams
 from opensvc_hb.runner.worker_settings import settings_of_this_process
 
 DEFAULT_ADAPTER = "opensvc_hb.agent.preload:warm_agent"
 _COLLECT_AFTER = 10_000  # new objects; Python's own 700 would mean a collection in each start
 
 
-def load_adapter(place: str) -> AgentAdapter:
-    module, _, factory = place.partition(":")
+def load_adapter(spec: str) -> AgentAdapter:
+    module, _, factory = spec.partition(":")
     adapter: AgentAdapter = getattr(importlib.import_module(module), factory)(
-        paths.root().decided(), paths.node_name()
+        paths.root().pinned(), paths.node_name()
     )
     return adapter
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
     """Run the runner on the socket `--fd`; a test may replace the agent with `--adapter`."""
-    words = sys.argv[1:] if arguments is None else arguments
-    options = dict(zip(words[::2], words[1::2]))
-    most = options.get("--max")
+    argv = sys.argv[1:] if arguments is None else arguments
+    options = dict(zip(argv[::2], argv[1::2]))
+    max_parallel = options.get("--max")
     # Only the end of the socket stops the runner: a terminal's ^C, or a SIGTERM to the whole control group,
     # must not end running actions.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    with socket.socket(fileno=int(options["--fd"])) as end:
-        end.set_inheritable(False)
-        channel = Channel(end)
+    with socket.socket(fileno=int(options["--fd"])) as sock:
+        sock.set_inheritable(False)
+        channel = Channel(sock)
         try:
             adapter = load_adapter(options.get("--adapter", DEFAULT_ADAPTER))
         except Exception as error:  # any site driver may be imported here
             traceback.print_exc()
-            end.setblocking(True)
+            sock.setblocking(True)
             channel.send(Unable(f"cannot load the agent: {type(error).__name__}: {error}".splitlines()[0]))
             channel.flush()
             return 1
@@ -63,18 +63,18 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         null = os.open(os.devnull, os.O_RDONLY)
         os.dup2(null, 0)
         os.close(null)
-        take_streams()
+        rebind_streams()
         make_first_thread()
         gc.collect()
-        give_back()
+        trim_heap()
         gc.freeze()  # keeps the collector from writing to pages that are shared with the workers
         gc.set_threshold(_COLLECT_AFTER)
         root = paths.root()
-        book, leave = int(options["--book"]), int(options["--leave"])
-        for descriptor in (book, leave):
+        log_fd, permit_fd = int(options["--book"]), int(options["--leave"])
+        for descriptor in (log_fd, permit_fd):
             os.set_inheritable(descriptor, False)
-        settings = settings_of_this_process((root.locks, root.earlier_locks), soft, book, leave)
-        RunnerLoop(channel, adapter, settings, None if most is None else int(most)).run()
+        settings = settings_of_this_process((root.locks, root.legacy_locks), soft, log_fd, permit_fd)
+        RunnerLoop(channel, adapter, settings, None if max_parallel is None else int(max_parallel)).run()
     return 0
 
 

@@ -16,14 +16,14 @@ from __future__ import annotations
 import enum
 import signal
 from dataclasses import dataclass
-from typing import Callable, Set, Tuple
+from typing import Callable
 
 from opensvc_hb.linux.processes import Process, Processes, signal_process
 
 GRACE_S = 5.0  # from SIGTERM to SIGKILL
-BOUND_S = 10.0  # from the first SIGKILL until surviving processes are given up
-_LOOK_EVERY_S = 0.05
-_LOOK_SELDOM_S = 1.0
+KILL_WAIT_S = 10.0  # from the first SIGKILL until surviving processes are given up
+_POLL_S = 0.05
+_SLOW_POLL_S = 1.0
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class Session:
     since_ticks: int = 0
 
 
-def members_of(session: Session, processes: Processes) -> Tuple[Process, ...]:
+def session_members(session: Session, processes: Processes) -> tuple[Process, ...]:
     """Return the living processes of a session's current action, including the session leader."""
     leader = processes.get(session.pid)
     if leader is not None and leader.started_ticks != session.started_ticks:
@@ -45,20 +45,20 @@ def members_of(session: Session, processes: Processes) -> Tuple[Process, ...]:
     return tuple(
         p
         for p in processes.values()
-        if p.lives
+        if p.alive
         and (p.pid == session.pid or (p.session == session.pid and p.started_ticks >= session.since_ticks))
     )
 
 
-class EndingState(enum.Enum):
+class TerminationState(enum.Enum):
     """How far the termination of a session has come."""
 
-    GOING = "going"
+    IN_PROGRESS = "going"
     GONE = "gone"
     LEFT_BEHIND = "left behind"  # the leader is gone; others survive SIGKILL
 
 
-class SessionEnd:
+class SessionTerminator:
     """Terminates one session in steps: call `step` no later than `poll_at`."""
 
     def __init__(
@@ -66,32 +66,32 @@ class SessionEnd:
         session: Session,
         now: float,
         grace_s: float = GRACE_S,
-        bound_s: float = BOUND_S,
+        kill_wait_s: float = KILL_WAIT_S,
         send: Callable[[Process, int], None] = signal_process,
     ) -> None:
         self.session = session
         self._kill_at = now + grace_s
-        self._leave_at = self._kill_at + bound_s
+        self._give_up_at = self._kill_at + kill_wait_s
         self._send = send
-        self._asked: Set[Tuple[int, int]] = set()
-        self.look_at_s = now
-        self.remaining: Tuple[Process, ...] = ()
+        self._signalled: set[tuple[int, int]] = set()
+        self.poll_at = now
+        self.remaining: tuple[Process, ...] = ()
 
     def is_overdue(self, now: float) -> bool:
-        return now >= self._leave_at
+        return now >= self._give_up_at
 
-    def step(self, now: float, processes: Processes) -> EndingState:
-        self.remaining = members_of(self.session, processes)
+    def step(self, now: float, processes: Processes) -> TerminationState:
+        self.remaining = session_members(self.session, processes)
         if not self.remaining:
-            return EndingState.GONE
+            return TerminationState.GONE
         if self.is_overdue(now) and all(p.pid != self.session.pid for p in self.remaining):
-            return EndingState.LEFT_BEHIND
+            return TerminationState.LEFT_BEHIND
         for process in self.remaining:
             if now >= self._kill_at:
                 self._send(process, signal.SIGKILL)
-            elif (process.pid, process.started_ticks) not in self._asked:
-                self._asked.add((process.pid, process.started_ticks))
+            elif (process.pid, process.started_ticks) not in self._signalled:
+                self._signalled.add((process.pid, process.started_ticks))
                 self._send(process, signal.SIGTERM)
                 self._send(process, signal.SIGCONT)  # a stopped process handles SIGTERM only after this
-        self.look_at_s = now + (_LOOK_EVERY_S if now < self._leave_at else _LOOK_SELDOM_S)
-        return EndingState.GOING
+        self.poll_at = now + (_POLL_S if now < self._give_up_at else _SLOW_POLL_S)
+        return TerminationState.IN_PROGRESS

@@ -14,19 +14,19 @@ import selectors
 from collections import deque
 from dataclasses import dataclass, replace
 from types import MappingProxyType
-from typing import Any, Callable, Deque, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.effects import CancelAction
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.linux.child import Start
+from opensvc_hb.linux.child import Launch
 from opensvc_hb.linux.processes import Processes, list_processes
 from opensvc_hb.runner import wire
-from opensvc_hb.runner.commands import Ask, Command, Commands
+from opensvc_hb.runner.commands import Command, Commands, Submit
 from opensvc_hb.runner.lifetime import RunnerProcess
 from opensvc_hb.runner.monitoring_wire import status_text
-from opensvc_hb.runner.sessions import EndingState, Session, SessionEnd
-from opensvc_hb.runner.start_permit import LeavePage
+from opensvc_hb.runner.sessions import Session, SessionTerminator, TerminationState
+from opensvc_hb.runner.start_permit import PermitPage
 
 _ATTEMPTS_MAX = 5  # a request fails after this many runners have died before beginning it
 _PAUSE_FIRST_S = 0.1
@@ -37,27 +37,27 @@ _DOCUMENT_VALID_S = 10.0
 _CANCELLED = "cancelled before it began"
 _DROPPED_MAX = 1000
 _EXIT_WITHIN_S = 2.0  # time for a runner to exit by itself after its socket has closed
-_HEARS_WITHIN_S = 1.0  # how long the last requests wait for room in the runner's socket
+_FLUSH_WITHIN_S = 1.0  # how long the last requests wait for room in the runner's socket
 
 
 @dataclass(frozen=True)
-class _Known:
+class _Cached:
     """The status document that a start brought along, and when it came."""
 
     document: Mapping[str, Any]
     at: float
 
 
-class _Asked:
+class _PendingRequest:
     """A request that has not been answered yet. Owned by the supervisor."""
 
-    def __init__(self, ask: Ask) -> None:
-        self.ask = ask
-        self.request = ask.request
+    def __init__(self, command: Submit) -> None:
+        self.command = command
+        self.request = command.request
         self.cancelled = False
-        self.deaths = 0
+        self.runner_deaths = 0
 
-    def is_started(self) -> None:
+    def reduce_to_check(self) -> None:
         """Reduce the request to the check of its result, because the start itself has succeeded."""
         self.request = replace(self.request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
 
@@ -65,13 +65,13 @@ class _Asked:
 class _Orphan(NamedTuple):
     """A request that a runner had begun when it died: its processes are ended, then it is answered."""
 
-    asked: _Asked
-    end: SessionEnd
+    pending: _PendingRequest
+    terminator: SessionTerminator
     reason: str
 
 
 @dataclass(eq=False)
-class Keeper:
+class Supervisor:
     """The thread's work; `run` is its target."""
 
     commands: Commands
@@ -79,34 +79,34 @@ class Keeper:
     argv: Sequence[str]
     environment: Mapping[str, str]
     clock: Callable[[], float]
-    leave: LeavePage
-    start: Start
+    permit: PermitPage
+    start: Launch
 
     def __post_init__(self) -> None:
         self._selector = selectors.DefaultSelector()
-        self._asked: Dict[int, _Asked] = {}
+        self._pending: dict[int, _PendingRequest] = {}
         # Subsets of `_pending`: requests not sent yet, and requests that a dead runner had begun. A thousand
         # takeovers may come at once, so no step may scan all of `_pending` for each of them.
-        self._unsent: Dict[int, _Asked] = {}
-        self._orphans: Dict[int, _Orphan] = {}
+        self._unsent: dict[int, _PendingRequest] = {}
+        self._orphans: dict[int, _Orphan] = {}
         # IDs of cancelled actions that were not found: they have finished, or their request is on its way.
-        self._dropped: Deque[int] = deque(maxlen=_DROPPED_MAX)
-        self._known: Dict[str, _Known] = {}
+        self._early_cancels: deque[int] = deque(maxlen=_DROPPED_MAX)
+        self._cache: dict[str, _Cached] = {}
         self._next_id = 1
         self._child: Optional[RunnerProcess] = None
-        self._watched = 0
+        self._event_mask = 0
         self._spawn_at = self.clock()
         self._pause_s = _PAUSE_FIRST_S
         self._closing = False
 
     def run(self) -> None:
-        self._selector.register(self.commands, selectors.EVENT_READ, self._on_bell)
-        while not (self._closing and self._child is None and not self._asked):
+        self._selector.register(self.commands, selectors.EVENT_READ, self._on_wakeup)
+        while not (self._closing and self._child is None and not self._pending):
             try:
                 self._turn()
             except Exception:  # the top of the thread
                 self.log.exception("the runner thread failed; it starts a new runner process")
-                self._lose("the runner thread failed")
+                self._on_runner_lost("the runner thread failed")
         self._selector.close()
         self.commands.close()
 
@@ -120,87 +120,87 @@ class Keeper:
         for key, _mask in self._selector.select(self._wait_s()):
             key.data()
         if self._child is not None:
-            reason = self._child.check(self.clock(), bool(self._asked))
+            reason = self._child.check(self.clock(), bool(self._pending))
             if reason:
-                self._lose(reason)
-        self._end_orphans()
+                self._on_runner_lost(reason)
+        self._terminate_orphans()
 
     def _wait_s(self) -> Optional[float]:
         now = self.clock()
-        moments = [orphan.end.look_at_s for orphan in self._orphans.values()]
+        due_times = [orphan.terminator.poll_at for orphan in self._orphans.values()]
         if self._child is not None:
-            check_at = self._child.check_at(bool(self._asked))
-            moments.extend(at for at in (check_at,) if at is not None)
+            check_at = self._child.check_at(bool(self._pending))
+            due_times.extend(at for at in (check_at,) if at is not None)
         elif not self._closing:
-            moments.append(self._spawn_at)
-        return max(0.0, min(moments) - now) if moments else None
+            due_times.append(self._spawn_at)
+        return max(0.0, min(due_times) - now) if due_times else None
 
     # --- commands --------------------------------------------------------------------------
 
-    def _on_bell(self) -> None:
+    def _on_wakeup(self) -> None:
         for command in self.commands.take():
-            if not isinstance(command, Ask):
-                self._send_waiting()
-            self._obey(command)
-        self._send_waiting()
+            if not isinstance(command, Submit):
+                self._send_unsent()
+            self._handle_command(command)
+        self._send_unsent()
 
-    def _obey(self, command: Command) -> None:
-        if isinstance(command, Ask):
-            if command.request.action_id in self._dropped:
-                self._dropped.remove(command.request.action_id)
-                command.answer(wire.Finished(0, ActionResult.TIMED_OUT, detail=_CANCELLED))
+    def _handle_command(self, command: Command) -> None:
+        if isinstance(command, Submit):
+            if command.request.action_id in self._early_cancels:
+                self._early_cancels.remove(command.request.action_id)
+                command.on_finished(wire.Finished(0, ActionResult.TIMED_OUT, detail=_CANCELLED))
                 return
-            unknown = self._without_known(command)
-            if not unknown:
-                command.answer(wire.Finished(0, ActionResult.DONE))
+            uncached = self._answer_from_cache(command)
+            if not uncached:
+                command.on_finished(wire.Finished(0, ActionResult.DONE))
                 return
-            if len(unknown) <= len(command.request.others):
-                request = replace(command.request, svcname=unknown[0], others=unknown[1:])
+            if len(uncached) <= len(command.request.others):
+                request = replace(command.request, svcname=uncached[0], others=uncached[1:])
                 command = replace(command, request=request)
-            asked = _Asked(command)
-            self._asked[self._next_id] = self._unsent[self._next_id] = asked
+            pending = _PendingRequest(command)
+            self._pending[self._next_id] = self._unsent[self._next_id] = pending
             self._next_id += 1
             if self._closing:
-                self._answer_unbegun(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
+                self._reject(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
         elif isinstance(command, wire.Void):
-            self._tell(command)
+            self._send(command)
         elif isinstance(command, CancelAction):
-            self._drop(command.action_id)
+            self._cancel(command.action_id)
         else:
             self._closing = True
             for request_id in list(self._unsent):
-                self._answer_unbegun(request_id, ActionResult.FAILED, "the daemon stops")
+                self._reject(request_id, ActionResult.FAILED, "the daemon stops")
             if self._child is not None:
-                self._child.channel.flush(_HEARS_WITHIN_S)
-                self._child.channel.say_no_more()
-            command.is_obeyed.set()
+                self._child.channel.flush(_FLUSH_WITHIN_S)
+                self._child.channel.close_write()
+            command.is_done.set()
 
-    def _without_known(self, ask: Ask) -> Tuple[str, ...]:
+    def _answer_from_cache(self, command: Submit) -> tuple[str, ...]:
         """Answer a status query from what recent starts reported; return the remaining services."""
-        unknown: List[str] = []
-        for svcname in (ask.request.svcname, *ask.request.others):
-            known = self._known.pop(svcname, None)
-            age_s = self.clock() - known.at if known else 0.0
-            if known and ask.request.verb is ActionVerb.STATUS and age_s <= _DOCUMENT_VALID_S:
-                ask.evaluated(wire.Evaluated(0, svcname, status_text(known.document), "", age_s))
+        uncached: list[str] = []
+        for svcname in (command.request.svcname, *command.request.others):
+            cached = self._cache.pop(svcname, None)
+            age_s = self.clock() - cached.at if cached else 0.0
+            if cached and command.request.verb is ActionVerb.STATUS and age_s <= _DOCUMENT_VALID_S:
+                command.on_evaluated(wire.Evaluated(0, svcname, status_text(cached.document), "", age_s))
             else:
-                unknown.append(svcname)
-        return tuple(unknown)
+                uncached.append(svcname)
+        return tuple(uncached)
 
-    def _drop(self, action_id: int) -> None:
+    def _cancel(self, action_id: int) -> None:
         is_known = False
-        for request_id, asked in list(self._asked.items()):
-            if asked.request.action_id != action_id:
+        for request_id, pending in list(self._pending.items()):
+            if pending.request.action_id != action_id:
                 continue
-            is_known = asked.cancelled = True
+            is_known = pending.cancelled = True
             if request_id in self._unsent:
-                self._answer_unbegun(request_id, ActionResult.TIMED_OUT, _CANCELLED)
+                self._reject(request_id, ActionResult.TIMED_OUT, _CANCELLED)
             elif request_id not in self._orphans:
-                self._tell(wire.Cancel(request_id))
+                self._send(wire.Cancel(request_id))
         if not is_known:
-            self._dropped.append(action_id)
+            self._early_cancels.append(action_id)
 
-    def _tell(self, message: wire.Message) -> None:
+    def _send(self, message: wire.Message) -> None:
         """Send a message to the runner; drop it if no runner is ready."""
         if self._child is not None and self._child.is_ready:
             self._child.channel.send(message)
@@ -209,130 +209,130 @@ class Keeper:
 
     def _spawn(self, now: float) -> None:
         try:
-            self._child = RunnerProcess(self.start, self.argv, self.environment, now, self.leave)
+            self._child = RunnerProcess(self.start, self.argv, self.environment, now, self.permit)
         except OSError as error:
             self._retry(now, f"cannot start the action runner: {error}")
 
     def _watch(self, child: RunnerProcess) -> None:
-        wanted = selectors.EVENT_READ
-        if child.channel.waiting_bytes:
-            wanted |= selectors.EVENT_WRITE
-        if wanted != self._watched:
-            change = self._selector.modify if self._watched else self._selector.register
-            change(child.channel, wanted, lambda: self._on_channel(child))
-            self._watched = wanted
+        events = selectors.EVENT_READ
+        if child.channel.queued_bytes:
+            events |= selectors.EVENT_WRITE
+        if events != self._event_mask:
+            change = self._selector.modify if self._event_mask else self._selector.register
+            change(child.channel, events, lambda: self._on_channel(child))
+            self._event_mask = events
 
     def _on_channel(self, child: RunnerProcess) -> None:
         try:
             messages = child.channel.receive()
         except ValueError as error:
-            self._lose(str(error))
+            self._on_runner_lost(str(error))
             return
-        child.heard(self.clock())
+        child.on_message(self.clock())
         for message in messages:
-            self._hear(child, message)
+            self._handle_message(child, message)
         if child.channel.at_end:
-            self._lose(child.reason, _EXIT_WITHIN_S)
-        elif not self._asked:
-            child.book.tear_out()
+            self._on_runner_lost(child.reason, _EXIT_WITHIN_S)
+        elif not self._pending:
+            child.inflight.truncate()
 
-    def _hear(self, child: RunnerProcess, message: wire.Message) -> None:
+    def _handle_message(self, child: RunnerProcess, message: wire.Message) -> None:
         if isinstance(message, wire.Printed):
             log = logging.getLogger(f"service.{message.svcname}")
             for text in message.texts:
                 log.info("%s", text)
         elif isinstance(message, wire.Finished):
-            asked = self._asked.pop(message.request_id, None)
-            if asked is not None:
-                if asked.cancelled and message.outcome is ActionResult.NOT_BEGUN:  # it must not be retried
+            pending = self._pending.pop(message.request_id, None)
+            if pending is not None:
+                if pending.cancelled and message.outcome is ActionResult.NOT_RUN:  # it must not be retried
                     message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED)
-                if message.document is not None and asked.request.is_action:
-                    self._known[asked.request.svcname] = _Known(message.document, self.clock())
-                asked.ask.answer(message)
+                if message.document is not None and pending.request.is_action:
+                    self._cache[pending.request.svcname] = _Cached(message.document, self.clock())
+                pending.command.on_finished(message)
         elif isinstance(message, wire.Evaluated):
-            asked = self._asked.get(message.request_id)
-            if asked is not None:
-                asked.ask.evaluated(message)
+            pending = self._pending.get(message.request_id)
+            if pending is not None:
+                pending.command.on_evaluated(message)
         elif isinstance(message, wire.Awaits):
-            asked = self._asked.get(message.request_id)
-            if asked is not None:
-                asked.ask.awaits(message)
+            pending = self._pending.get(message.request_id)
+            if pending is not None:
+                pending.command.on_pending(message)
         elif isinstance(message, wire.Ready):
-            child.ready()
-            self._send_waiting()
+            child.on_ready()
+            self._send_unsent()
         elif isinstance(message, wire.Pong):
-            child.ponged(message.number)
+            child.on_pong(message.number)
         elif isinstance(message, wire.Warned):
             self.log.warning("%s", message.text)
         elif isinstance(message, wire.Unable):
             child.reason = message.reason
 
-    def _send_waiting(self) -> None:
+    def _send_unsent(self) -> None:
         if self._child is None or not self._child.is_ready:
             return
-        for request_id, asked in self._unsent.items():
-            self._tell(replace(asked.request, request_id=request_id))
+        for request_id, pending in self._unsent.items():
+            self._send(replace(pending.request, request_id=request_id))
         self._unsent.clear()
 
-    def _lose(self, reason: str, exit_within_s: float = 0.0) -> None:
+    def _on_runner_lost(self, reason: str, exit_within_s: float = 0.0) -> None:
         child, self._child = self._child, None
         now = self.clock()
         if child is None:
             return
-        if self._watched:
+        if self._event_mask:
             self._selector.unregister(child.channel)
-            self._watched = 0
-        what = child.bury(exit_within_s)
-        if not (self._closing and not self._asked):
-            if now >= child.born_at + _STEADY_AFTER_S:
+            self._event_mask = 0
+        status = child.reap(exit_within_s)
+        if not (self._closing and not self._pending):
+            if now >= child.started_at + _STEADY_AFTER_S:
                 self._pause_s = _PAUSE_FIRST_S
-            self._retry(now, f"the action runner (pid {child.pid}) {reason or what}", child.book.read())
-        child.book.close()
+            self._retry(now, f"the action runner (pid {child.pid}) {reason or status}", child.inflight.read())
+        child.inflight.close()
 
     def _retry(
-        self, now: float, reason: str, begun: Mapping[int, Optional[Session]] = MappingProxyType({})
+        self, now: float, reason: str, in_flight: Mapping[int, Optional[Session]] = MappingProxyType({})
     ) -> None:
         """Schedule a new runner after a pause; requeue unbegun requests, and end the begun ones."""
         self._spawn_at = now + self._pause_s
         self._pause_s = min(self._pause_s * 2, _PAUSE_LONGEST_S)
         self.log.error("%s", reason)
         self._unsent.clear()  # refilled below, in the original order
-        for request_id, asked in list(self._asked.items()):
+        for request_id, pending in list(self._pending.items()):
             if request_id in self._orphans:
                 continue
-            session = begun.get(request_id)
+            session = in_flight.get(request_id)
             if session is not None:
-                self._orphans[request_id] = _Orphan(asked, SessionEnd(session, now), reason)
+                self._orphans[request_id] = _Orphan(pending, SessionTerminator(session, now), reason)
                 continue
-            if request_id in begun:
-                asked.is_started()
-            self._unsent[request_id] = asked
-            asked.deaths += 1
-            if asked.cancelled:
-                self._answer_unbegun(request_id, ActionResult.TIMED_OUT, _CANCELLED)
-            elif self._closing or asked.deaths >= _ATTEMPTS_MAX:
-                what = "not looked at" if asked.request.verb is ActionVerb.EXAMINE else "not begun"
-                self._answer_unbegun(request_id, ActionResult.FAILED, f"{what}: {reason}")
+            if request_id in in_flight:
+                pending.reduce_to_check()
+            self._unsent[request_id] = pending
+            pending.runner_deaths += 1
+            if pending.cancelled:
+                self._reject(request_id, ActionResult.TIMED_OUT, _CANCELLED)
+            elif self._closing or pending.runner_deaths >= _ATTEMPTS_MAX:
+                prefix = "not looked at" if pending.request.verb is ActionVerb.EXAMINE else "not begun"
+                self._reject(request_id, ActionResult.FAILED, f"{prefix}: {reason}")
 
-    def _answer_unbegun(self, request_id: int, outcome: ActionResult, detail: str) -> None:
+    def _reject(self, request_id: int, outcome: ActionResult, detail: str) -> None:
         self._unsent.pop(request_id, None)
-        self._asked.pop(request_id).ask.answer(wire.Finished(request_id, outcome, detail=detail))
+        self._pending.pop(request_id).command.on_finished(wire.Finished(request_id, outcome, detail=detail))
 
-    def _end_orphans(self) -> None:
+    def _terminate_orphans(self) -> None:
         """End the actions of a dead runner, and report each as failed once its processes are gone."""
         now = self.clock()
         processes: Optional[Processes] = None
         for request_id, orphan in list(self._orphans.items()):
-            if now < orphan.end.look_at_s:
+            if now < orphan.terminator.poll_at:
                 continue
             if processes is None:
                 processes = list_processes()
-            progress = orphan.end.step(now, processes)
-            if progress is EndingState.GOING:
+            progress = orphan.terminator.step(now, processes)
+            if progress is TerminationState.IN_PROGRESS:
                 continue
             detail = f"ended unfinished: {orphan.reason}"
-            if progress is EndingState.LEFT_BEHIND:
-                pids = " ".join(str(process.pid) for process in orphan.end.remaining)
+            if progress is TerminationState.LEFT_BEHIND:
+                pids = " ".join(str(process.pid) for process in orphan.terminator.remaining)
                 detail += f"; these processes of it survive SIGKILL: {pids}"
-            del self._asked[request_id], self._orphans[request_id]
-            orphan.asked.ask.answer(wire.Finished(request_id, ActionResult.FAILED, detail=detail))
+            del self._pending[request_id], self._orphans[request_id]
+            orphan.pending.command.on_finished(wire.Finished(request_id, ActionResult.FAILED, detail=detail))

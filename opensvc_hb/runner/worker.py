@@ -29,12 +29,12 @@ from typing import Any, NoReturn, Optional, Sequence
 from opensvc_hb.core.states import CHANGING, ActionVerb
 from opensvc_hb.linux.cgroups import Groups
 from opensvc_hb.linux.libc import libc
-from opensvc_hb.linux.processes import look_at, ticks_now
-from opensvc_hb.runner.action import AgentAdapter, act, error_text
+from opensvc_hb.linux.processes import read_pid, ticks_now
+from opensvc_hb.runner.action import AgentAdapter, error_text, run_order
 from opensvc_hb.runner.baseline import Baseline
-from opensvc_hb.runner.begun_log import note_begin, note_started
+from opensvc_hb.runner.begun_log import log_begin, log_started
 from opensvc_hb.runner.leftovers import Leftovers
-from opensvc_hb.runner.orders import Report, mark_of, write_line
+from opensvc_hb.runner.orders import Report, separator_line, write_line
 from opensvc_hb.runner.sessions import Session
 from opensvc_hb.runner.wire import Request, decode
 from opensvc_hb.runner.worker_settings import OOM_ADJUSTMENT, WorkerSettings
@@ -62,23 +62,23 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
     """Run a worker's main loop right after the fork; exits the process instead of returning."""
     status = 1
     try:
-        _become_ordinary(descriptors, settings)
-        rest = Baseline(Leftovers(os.getpid(), settings.ancestors))
-        process = look_at(os.getpid())
+        _reset_inherited_state(descriptors, settings)
+        baseline = Baseline(Leftovers(os.getpid(), settings.ancestors))
+        process = read_pid(os.getpid())
         assert process is not None, "it runs"
         orders_left = ORDERS_MAX
-        text = _next_order(descriptors.orders, settings.groups)
-        while text:
-            order = decode(text)
+        packet = _next_order(descriptors.orders, settings.groups)
+        while packet:
+            order = decode(packet)
             assert isinstance(order, Request), "it is given nothing else"
             if order.verb is not ActionVerb.EXAMINE:
                 session = Session(process.pid, process.started_ticks, ticks_now())
-                note_begin(settings.book, order.request_id, session)
+                log_begin(settings.inflight_log, order.request_id, session)
             if _is_runner_gone(descriptors.orders):
                 break  # the daemon may have read the log before our entry, and will retry
             orders_left -= 1
-            goes_on = _obey(order, adapter, settings, descriptors, rest, orders_left > 0)
-            text = _next_order(descriptors.orders, settings.groups) if goes_on else b""
+            is_free = _handle_order(order, adapter, settings, descriptors, baseline, orders_left > 0)
+            packet = _next_order(descriptors.orders, settings.groups) if is_free else b""
         status = 0
     except (Exception, SystemExit) as error:  # the driver boundary: arbitrary driver code runs here
         with contextlib.suppress(Exception):  # stdout or the pipe may be what failed
@@ -109,43 +109,45 @@ def _is_runner_gone(orders: int) -> bool:
     return bool(poll.poll(0))
 
 
-def _obey(
+def _handle_order(
     order: Request,
     adapter: AgentAdapter,
     settings: WorkerSettings,
     descriptors: Descriptors,
-    rest: Baseline,
-    is_not_the_last: bool,
+    baseline: Baseline,
+    may_continue: bool,
 ) -> bool:
     _set_name(f"{order.verb.value}:{order.svcname}")
-    write_line(1, mark_of(order))
-    rest.leave(order.svcname, _NICE.get(order.verb, 0))
+    write_line(1, separator_line(order))
+    baseline.begin_action(order.svcname, _NICE.get(order.verb, 0))
 
-    def tell(report: Report) -> None:
+    def send(report: Report) -> None:
         write_line(descriptors.result, report.encode())
 
     groups = settings.groups
     if groups is not None and order.verb not in CHANGING:
         groups.leave()
-    done = act(order, adapter, tell, settings)
-    if order.verb is ActionVerb.START and done.report.exit_status == 0:
-        note_started(settings.book, order.request_id)
+    result = run_order(order, adapter, send, settings)
+    if order.verb is ActionVerb.START and result.report.exit_status == 0:
+        log_started(settings.inflight_log, order.request_id)
     sys.stdout.flush()
     sys.stderr.flush()
-    is_out = groups is None or groups.lets_go or groups.leave()
-    can_go_on = is_not_the_last and is_out and order.verb not in (ActionVerb.DECLARE, ActionVerb.COMPARE)
-    free = can_go_on and done.in_order and rest.regain(done.is_kept)
+    can_leave_group = groups is None or groups.can_leave or groups.leave()
+    is_reusable = (
+        may_continue and can_leave_group and order.verb not in (ActionVerb.DECLARE, ActionVerb.COMPARE)
+    )
+    free = is_reusable and result.is_clean and baseline.restore(result.is_kept)
     hangs = threading.active_count() > 1
-    tell(done.report._replace(complete=True, free=free or None, hangs=hangs or None))
+    send(result.report._replace(complete=True, free=free or None, hangs=hangs or None))
     return free
 
 
-def _become_ordinary(descriptors: Descriptors, settings: WorkerSettings) -> None:
+def _reset_inherited_state(descriptors: Descriptors, settings: WorkerSettings) -> None:
     os.setsid()
     os.dup2(descriptors.output, 1)
     os.dup2(descriptors.output, 2)
-    ours = (descriptors.result, descriptors.orders, settings.book, settings.leave)
-    _close_others((0, 1, 2, *ours), descriptors.highest)
+    own_fds = (descriptors.result, descriptors.orders, settings.inflight_log, settings.permit)
+    _close_others((0, 1, 2, *own_fds), descriptors.highest)
     for number in settings.changed_signals:
         with contextlib.suppress(OSError):  # real-time signals kept by the C library
             signal.signal(number, signal.SIG_DFL)
@@ -167,17 +169,17 @@ def _become_ordinary(descriptors: Descriptors, settings: WorkerSettings) -> None
 def _close_others(keep: Sequence[int], highest: int) -> None:
     """Close all descriptors up to `highest`, except those in `keep`."""
     low = 0
-    for kept in (*sorted(keep), highest + 1):
-        if low < kept:
-            os.closerange(low, kept)
-        low = kept + 1
+    for descriptor in (*sorted(keep), highest + 1):
+        if low < descriptor:
+            os.closerange(low, descriptor)
+        low = descriptor + 1
 
 
 def _set_name(name: str) -> None:
     libc().prctl(_PR_SET_NAME, name.encode())
 
 
-def take_streams() -> None:
+def rebind_streams() -> None:
     """Rebind Python's standard streams to the descriptors 0, 1 and 2, which each worker redirects."""
     sys.stdin = open(0, closefd=False)  # noqa: SIM115  # the process's own, open until it ends
     sys.stdout = _text_writer(1)

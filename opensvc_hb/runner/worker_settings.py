@@ -9,9 +9,9 @@ import os
 import signal
 from dataclasses import dataclass
 from pathlib import Path
-from typing import FrozenSet, Optional, Tuple
+from typing import Optional
 
-from opensvc_hb.linux.cgroups import Groups, groups_of_services
+from opensvc_hb.linux.cgroups import Groups, setup_service_groups
 from opensvc_hb.linux.processes import with_ancestors
 
 OOM_ADJUSTMENT = Path("/proc/self/oom_score_adj")
@@ -22,18 +22,18 @@ class WorkerSettings:
     """The settings that every worker gets when it is forked."""
 
     # where the agent keeps one lock per service, and where an earlier release did
-    lock_directories: Tuple[Path, ...]
+    lock_directories: tuple[Path, ...]
     files_max: int  # the soft limit of open files for actions; the runner raises its own
     groups: Optional[Groups]  # the control groups of services; see `linux/cgroups`
-    ancestors: FrozenSet[int]
-    book: int
-    leave: int
-    changed_signals: Tuple[int, ...] = ()  # signals whose handler in the runner is not the default
+    ancestors: frozenset[int]
+    inflight_log: int
+    permit: int
+    changed_signals: tuple[int, ...] = ()  # signals whose handler in the runner is not the default
     is_protected: bool = True  # the runner is shielded from the out-of-memory killer
 
 
 def settings_of_this_process(
-    lock_directories: Tuple[Path, ...], files_max: int, book: int, leave: int
+    lock_directories: tuple[Path, ...], files_max: int, inflight_log: int, permit: int
 ) -> WorkerSettings:
     changeable = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
     changed = [int(number) for number in changeable if signal.getsignal(number) is not signal.SIG_DFL]
@@ -44,10 +44,10 @@ def settings_of_this_process(
     return WorkerSettings(
         lock_directories,
         files_max,
-        groups_of_services(),
+        setup_service_groups(),
         with_ancestors(os.getppid()) - {0},
-        book,
-        leave,
+        inflight_log,
+        permit,
         tuple(sorted(changed)),
         is_protected,
     )

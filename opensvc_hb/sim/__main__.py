@@ -9,7 +9,6 @@ import argparse
 import os
 import sys
 import time
-from typing import Dict, List
 
 from opensvc_hb.sim.campaign import Run, campaign
 from opensvc_hb.sim.faults import Profile
@@ -28,27 +27,27 @@ def main() -> int:
     count = -(-options.steps // (options.run_steps * len(profiles)))
     seeds = list(range(options.seed, options.seed + count))
     print(f"seeds {seeds[0]} to {seeds[-1]}, {len(profiles)} profiles, {options.run_steps} steps each")
-    began = time.monotonic()
-    tallies: Dict[Profile, Tally] = {profile: Tally() for profile in profiles}
-    failed: List[str] = []
-    for part in campaign(profiles, seeds, options.run_steps, options.processes, options.nodes):
-        tallies[part.profile].add(part.tally)
-        if part.failure is not None:
-            words = str(part.failure.violation)
-            failed.append(f"FAILED: {_again(part)}: {words.splitlines()[0]}")
-            print(f"\nFAILED: {_again(part)}\n{words}", flush=True)
-    _print_table(tallies, time.monotonic() - began)
+    began_at = time.monotonic()
+    tallies: dict[Profile, Tally] = {profile: Tally() for profile in profiles}
+    failed: list[str] = []
+    for result in campaign(profiles, seeds, options.run_steps, options.processes, options.nodes):
+        tallies[result.profile].add(result.tally)
+        if result.failure is not None:
+            text = str(result.failure.violation)
+            failed.append(f"FAILED: {_rerun_command(result)}: {text.splitlines()[0]}")
+            print(f"\nFAILED: {_rerun_command(result)}\n{text}", flush=True)
+    _print_table(tallies, time.monotonic() - began_at)
     print("\n".join(failed) or f"every invariant held after every step: seeds {seeds[0]} to {seeds[-1]}")
     return 1 if failed else 0
 
 
-def _again(part: Run) -> str:
-    again = f"hbmgr simulate --faults {part.profile.value} --seed {part.seed} --steps {part.tally.steps}"
-    many = f" --nodes {part.nodes}" if part.nodes > 2 else ""
-    return f"trial {part.number} of {again}{many}"
+def _rerun_command(result: Run) -> str:
+    cmd = f"hbmgr simulate --faults {result.profile.value} --seed {result.seed} --steps {result.tally.steps}"
+    nodes_option = f" --nodes {result.nodes}" if result.nodes > 2 else ""
+    return f"trial {result.failed_trial} of {cmd}{nodes_option}"
 
 
-def _print_table(tallies: Dict[Profile, Tally], took_s: float) -> None:
+def _print_table(tallies: dict[Profile, Tally], took_s: float) -> None:
     print(
         f"{'profile':<10}{'clusters':>9}{'steps':>10}{'simulated s':>13}{'takeovers':>11}{'claims':>8}"
         f"{'lease ends':>12}{'guardian':>10}{'resets':>8}"
@@ -58,9 +57,9 @@ def _print_table(tallies: Dict[Profile, Tally], took_s: float) -> None:
         total.add(tally)
         print(_row(profile.value, tally))
     print(_row("all", total))
-    healed = total.healing_steps / max(1, total.steps)
+    healing_share = total.healing_steps / max(1, total.steps)
     print(f"{total.steps / took_s:.0f} steps a second, {took_s:.0f} s")
-    print(f"{healed:.0%} of the steps came when the faults were over")
+    print(f"{healing_share:.0%} of the steps came when the faults were over")
 
 
 def _row(name: str, t: Tally) -> str:

@@ -10,10 +10,10 @@ from __future__ import annotations
 import hashlib
 import multiprocessing
 from dataclasses import dataclass
-from typing import FrozenSet, Iterator, Optional, Sequence, Set, Tuple
+from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.trial import Tally, TrialResult, try_one
+from opensvc_hb.sim.trial import Tally, TrialResult, run_trial
 
 
 @dataclass(frozen=True)
@@ -25,9 +25,9 @@ class Run:
     nodes: int  # the number of nodes in each cluster
     trace: str  # hash of all its trials' traces, hexadecimal
     tally: Tally
-    number: int = -1  # the number of the trial that failed; -1 if none did
+    failed_trial: int = -1  # the number of the trial that failed; -1 if none did
     failure: Optional[TrialResult] = None  # that trial's result; None if none failed
-    rules: FrozenSet[str] = frozenset()  # ids of the rows that were journaled
+    rules: frozenset[str] = frozenset()  # ids of the rows that were journaled
 
 
 def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes: int = 2) -> Run:
@@ -36,9 +36,9 @@ def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes
     tally = Tally()
     trace = hashlib.blake2b(digest_size=8)
     number = 0
-    rules: Set[str] = set()
+    rules: set[str] = set()
     while tally.steps < steps:
-        outcome = try_one(profile, seed, number, only, nodes)
+        outcome = run_trial(profile, seed, number, only, nodes)
         tally.add(outcome.tally)
         trace.update(outcome.trace.encode())
         rules.update(outcome.rules)
@@ -48,12 +48,12 @@ def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes
     return Run(profile, seed, nodes, trace.hexdigest(), tally, rules=frozenset(rules))
 
 
-def nodes_of(seed: int) -> int:
+def node_count_for(seed: int) -> int:
     """Return the number of nodes for a seed: usually two, sometimes three or five."""
     return {3: 3, 6: 5}.get(seed % 8, 2)
 
 
-def _run_task(task: Tuple[Profile, int, int, int]) -> Run:
+def _run_task(task: tuple[Profile, int, int, int]) -> Run:
     profile, seed, steps, nodes = task
     return run(profile, seed, steps, nodes=nodes)
 
@@ -63,7 +63,7 @@ def campaign(
 ) -> Iterator[Run]:
     """Do a run of `steps` steps for every profile and seed; yield the results as they finish."""
     # `nodes`: the size of each cluster; 0 to choose it by the seed.
-    tasks = [(p, seed, steps, nodes or nodes_of(seed)) for seed in seeds for p in profiles]
+    tasks = [(p, seed, steps, nodes or node_count_for(seed)) for seed in seeds for p in profiles]
     if processes <= 1:
         yield from map(_run_task, tasks)
         return

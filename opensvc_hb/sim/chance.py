@@ -8,12 +8,12 @@ and losses, and can be shrunk.
 from __future__ import annotations
 
 import zlib
-from typing import Dict, Optional
+from typing import Optional
 
 _MASK = (1 << 64) - 1
 
 
-class Chance:
+class SeededRandom:
     """Numbers from one seed. Without a seed every choice is the lowest one, and nothing is lost.
 
     Source: the mixing steps are those of SplitMix64.
@@ -21,7 +21,7 @@ class Chance:
 
     def __init__(self, seed: Optional[int]) -> None:
         self._seed = seed
-        self._counts: Dict[str, int] = {}
+        self._counts: dict[str, int] = {}
 
     def draw(self, stream: str) -> float:
         """Return the next number of a stream, in the range [0, 1)."""

@@ -13,20 +13,20 @@ RATE_RATIO_MAX = 1.05  # the lease is safe while no clock is faster than another
 
 @dataclass(frozen=True)
 class Clock:
-    """A clock that showed `showed_s` at the true time `started_at`."""
+    """A clock that showed `start_reading_s` at the true time `started_at`."""
 
     started_at: float = 0.0
-    showed_s: float = 0.0
+    start_reading_s: float = 0.0
     rate: float = 1.0  # seconds that the clock counts in one true second
 
-    def reads(self, now: float) -> float:
+    def reading_at(self, now: float) -> float:
         """Convert a true time to this clock's reading."""
-        return self.showed_s + (now - self.started_at) * self.rate
+        return self.start_reading_s + (now - self.started_at) * self.rate
 
-    def true(self, reading: float) -> float:
+    def true_time(self, reading: float) -> float:
         """Convert a reading of this clock to true time."""
-        return self.started_at + (reading - self.showed_s) / self.rate
+        return self.started_at + (reading - self.start_reading_s) / self.rate
 
-    def lasts(self, seconds: float) -> float:
+    def true_duration(self, seconds: float) -> float:
         """Convert a duration on this clock to true seconds."""
         return seconds / self.rate

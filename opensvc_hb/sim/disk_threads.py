@@ -12,19 +12,19 @@ from typing import Callable, Optional
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.events import Event
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.sim.disks import Disk, Port, Reader, Writer, run_thread
+from opensvc_hb.sim.disks import DaemonPort, Disk, Reader, Writer, run_thread
 from opensvc_hb.sim.hosts import Host
-from opensvc_hb.sim.stage import Stage
-from opensvc_hb.sim.twins import own_slot
+from opensvc_hb.sim.stage import Shared
+from opensvc_hb.sim.twins import poll_slot
 
 
-def connect(stage: Stage, host: Host) -> None:
+def connect(shared: Shared, host: Host) -> None:
     """Start the disk threads of a new daemon, or of one whose links are new."""
-    port = _port(stage, host)
+    port = _port(shared, host)
     for link in host.config.links:
         if not link.type.is_slot:
             continue
-        disk = _disk_of(stage, host, link)
+        disk = _disk_of(shared, host, link)
         if link.node == host.config.node:
             host.writers[link.id] = Writer(link, disk, port)
             continue
@@ -32,63 +32,63 @@ def connect(stage: Stage, host: Host) -> None:
         floor = record.incarnation if record is not None else 0
         if host.core is not None and link.node in host.core.peers:
             floor = host.core.peers[link.node].incarnation
-        is_cut = partial(contains, stage.cuts, (link.id, host.name))
+        is_cut = partial(contains, shared.cuts, (link.id, host.name))
         host.readers[link.id] = Reader(link, disk, port, is_cut, floor)
 
 
-def look_at_own_slot(stage: Stage, host: Host, link: Link) -> None:
+def look_at_own_slot(shared: Shared, host: Host, link: Link) -> None:
     """Start reading a daemon's own slot for the duplicate name check."""
-    run_thread(own_slot(link, _disk_of(stage, host, link), _port(stage, host), lambda: not host.listens))
+    run_thread(poll_slot(link, _disk_of(shared, host, link), _port(shared, host), lambda: not host.reads_own))
 
 
-def promises(stage: Stage, node: str) -> bool:
+def has_promise_in_slot(shared: Shared, node: str) -> bool:
     """Tell whether a node's slot holds a restart promise; always True for a node without a lease."""
-    said = written(stage, node)
-    is_leased = node in stage.hosts[node].config.lease_links
-    return not is_leased or (said is not None and said.restarting_for_s > 0)
+    beat = beat_in_slot(shared, node)
+    is_leased = node in shared.hosts[node].config.lease_links
+    return not is_leased or (beat is not None and beat.restarting_for_s > 0)
 
 
-def written(stage: Stage, node: str) -> Optional[Beat]:
+def beat_in_slot(shared: Shared, node: str) -> Optional[Beat]:
     """Return the beat in a node's slot; None if it has no lease, or the slot is torn."""
-    host = stage.hosts[node]
+    host = shared.hosts[node]
     link = host.config.lease_links.get(node)
-    content = None if link is None else _disk_of(stage, host, link).slots.get(link.id)
+    content = None if link is None else _disk_of(shared, host, link).slots.get(link.id)
     return content.beat if content is not None else None
 
 
-def _disk_of(stage: Stage, host: Host, link: Link) -> Disk:
-    disk = stage.disks.get((host.name, link.device))
-    return stage.disks.setdefault(("", link.device), Disk()) if disk is None else disk
+def _disk_of(shared: Shared, host: Host, link: Link) -> Disk:
+    disk = shared.disks.get((host.name, link.device))
+    return shared.disks.setdefault(("", link.device), Disk()) if disk is None else disk
 
 
-def _port(stage: Stage, host: Host) -> Port:
-    """Return the `Port` through which the threads of a host's current links reach its daemon."""
-    life, opened = host.life, host.links_opened
+def _port(shared: Shared, host: Host) -> DaemonPort:
+    """Return the `DaemonPort` through which the threads of a host's current links reach its daemon."""
+    daemon_run, opened = host.run_id, host.links_opened
 
     def put(event: Event) -> None:
-        if host.life == life and host.links_opened == opened:
-            stage.give(host.name, event)
+        if host.run_id == daemon_run and host.links_opened == opened:
+            shared.post(host.name, event)
 
-    def when_links_stay(do: Callable[[], None]) -> None:
+    def unless_relinked(callback: Callable[[], None]) -> None:
         if host.links_opened == opened:
-            when_running(host, do, life)
+            when_running(host, callback, daemon_run)
 
-    return Port(
-        stage.timeline,
-        stage.chance,
+    return DaemonPort(
+        shared.timeline,
+        shared.random,
         host.path,
         put,
-        lambda: stage.local(host.name),
-        when_links_stay,
-        host.clock.lasts,
+        lambda: shared.local_time(host.name),
+        unless_relinked,
+        host.clock.true_duration,
     )
 
 
-def when_running(host: Host, do: Callable[[], None], life: Optional[int] = None) -> None:
-    """Call `do` now, or when the paused daemon resumes; never if the daemon has exited."""
-    if host.core is None or (life is not None and host.life != life):
+def when_running(host: Host, callback: Callable[[], None], daemon_run: Optional[int] = None) -> None:
+    """Call `callback` now, or when the paused daemon resumes; never if the daemon has exited."""
+    if host.core is None or (daemon_run is not None and host.run_id != daemon_run):
         return
     if host.paused:
-        host.late.append(do)
+        host.deferred.append(callback)
     else:
-        do()
+        callback()

@@ -17,12 +17,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Callable, Dict, Generator, Iterator, List, Optional, Tuple
+from typing import Callable, Generator, Iterator, Optional
 
 from opensvc_hb.core import events as ev
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.sim.chance import Chance
+from opensvc_hb.sim.chance import SeededRandom
 from opensvc_hb.sim.timeline import Timeline
 
 TRANSFER_MIN_S, TRANSFER_MAX_S = 0.0005, 0.003
@@ -46,7 +46,7 @@ class Disk:
     """One shared disk: slots by link."""
 
     def __init__(self) -> None:
-        self.slots: Dict[str, Content] = {}
+        self.slots: dict[str, Content] = {}
         self.writes_count = 0
 
     def content_of(self, beat: Beat) -> Content:
@@ -56,7 +56,7 @@ class Disk:
 
 
 @dataclass
-class Path:
+class DiskPath:
     """One machine's I/O path to its disks, and its faults."""
 
     fails: bool = False  # every transfer ends with an error
@@ -68,7 +68,7 @@ class Path:
     tears: int = 0
     other: Optional[Disk] = None  # the disk to which the device name leads instead of the shared one
     booted_with: Optional[Disk] = None  # the value of `other` when the machine booted
-    stuck: List[Callable[[], None]] = field(default_factory=list)
+    stuck: list[Callable[[], None]] = field(default_factory=list)
 
     def clear(self) -> None:
         """End the failure; transfers that were stuck continue."""
@@ -78,24 +78,24 @@ class Path:
     def release(self) -> None:
         self.hangs = False
         stuck, self.stuck = self.stuck, []
-        for go_on in stuck:
-            go_on()
+        for resume in stuck:
+            resume()
 
 
 @dataclass
-class Port:
+class DaemonPort:
     """What a disk thread needs of the daemon it belongs to."""
 
     timeline: Timeline
-    chance: Chance
-    path: Path
+    chance: SeededRandom
+    path: DiskPath
     put: Callable[[ev.Event], None]  # gives the daemon an event
     clock: Callable[[], float]  # reads the node's clock
     # calls a function now, or when the paused daemon resumes; never if that daemon has exited
     when_running: Callable[[Callable[[], None]], None]
-    lasts: Callable[[float], float]  # converts a duration on the node's clock to true seconds
+    true_duration: Callable[[float], float]  # converts a duration on the node's clock to true seconds
 
-    def open(self, disk: Disk) -> Dict[str, Content]:
+    def open(self, disk: Disk) -> dict[str, Content]:
         """Return the slots of the disk that the device name currently points to."""
         return (self.path.other or disk).slots
 
@@ -123,22 +123,22 @@ class Writer:
     it is read. `_slots`: those of the disk that was opened then.
     """
 
-    def __init__(self, link: Link, disk: Disk, port: Port) -> None:
+    def __init__(self, link: Link, disk: Disk, port: DaemonPort) -> None:
         self._link = link
         self._disk = disk
         self._port = port
-        self._mailbox: Optional[Tuple[Beat, bool, float]] = None
+        self._mailbox: Optional[tuple[Beat, bool, float]] = None
         self._busy = False
         self._failed = False
-        self._found: Optional[Tuple[int, int]] = None
-        self._wrote: Optional[Content] = None
+        self._found_id: Optional[tuple[int, int]] = None
+        self._last_content: Optional[Content] = None
         self._slots = port.open(disk)
         self._has_written = False
 
-    def offer(self, beat: Beat, with_table: bool) -> None:
+    def enqueue(self, beat: Beat, with_table: bool) -> None:
         """Queue a beat for writing; it replaces a queued beat, but keeps a pending table request."""
-        waits = self._mailbox
-        if waits is not None and waits[1] and waits[0].table_digest == beat.table_digest:
+        queued = self._mailbox
+        if queued is not None and queued[1] and queued[0].table_digest == beat.table_digest:
             with_table = True
         self._mailbox = (beat, with_table, self._port.clock())
         if not self._busy:
@@ -147,16 +147,16 @@ class Writer:
     def _work(self) -> Iterator[Wait]:
         self._busy = True
         while self._mailbox is not None:
-            offered, self._mailbox = self._mailbox, None
-            problem = (yield from self._look()) or (yield from self._put_down(*offered))
+            queued, self._mailbox = self._mailbox, None
+            problem = (yield from self._read_own_slot()) or (yield from self._write_beat(*queued))
             if problem:
                 self._fail(problem)
         self._busy = False
 
-    def _look(self) -> Work:
+    def _read_own_slot(self) -> Work:
         """Read our own slot, unless that was done since the path works."""
         port = self._port
-        if self._found is not None:
+        if self._found_id is not None:
             return "" if self._slots is port.open(self._disk) else "the disk is gone"
         self._slots = port.open(self._disk)
         while port.path.hangs:
@@ -168,34 +168,34 @@ class Writer:
             return "the slot cannot be read"
         if content is None and self._has_written:
             return "another disk than before"
-        there = content.beat if content is not None else None
-        self._found = (there.incarnation, there.sequence) if there is not None else (0, 0)
+        in_slot = content.beat if content is not None else None
+        self._found_id = (in_slot.incarnation, in_slot.sequence) if in_slot is not None else (0, 0)
         return ""
 
-    def _put_down(self, beat: Beat, with_table: bool, began_at: float) -> Work:
+    def _write_beat(self, beat: Beat, with_table: bool, began_at: float) -> Work:
         """Write a beat, unless the slot holds a later one."""
-        assert self._found is not None, "looked at before"
-        if (beat.incarnation, beat.sequence) < self._found:
-            self._port.put(ev.SlotFound(self._link.id, *self._found))
+        assert self._found_id is not None, "looked at before"
+        if (beat.incarnation, beat.sequence) < self._found_id:
+            self._port.put(ev.SlotFound(self._link.id, *self._found_id))
             return ""
         if self._is_overwritten():
-            self._port.put(ev.NamesakeHeard(self._link.id))
+            self._port.put(ev.DuplicateNodeDetected(self._link.id))
         content = self._disk.content_of(beat if with_table else replace(beat, table=None))
         problem = (yield from self._write(content)) or (yield from self._read_back(content))
         if not problem:
             self._failed = False
-            self._wrote, self._has_written = content, True
+            self._last_content, self._has_written = content, True
             self._port.put(ev.SlotWritten(self._link.id, beat.incarnation, beat.sequence, began_at))
         return problem
 
     def _is_overwritten(self) -> bool:
         """Tell whether another machine has overwritten our slot with a beat at least as new as ours."""
-        there, ours = self._slots.get(self._link.id), self._wrote
-        if self._port.path.fails or there is None or ours is None or there == ours:
+        stored, own = self._slots.get(self._link.id), self._last_content
+        if self._port.path.fails or stored is None or own is None or stored == own:
             return False
-        if there.beat is None or ours.beat is None:
+        if stored.beat is None or own.beat is None:
             return False
-        return (there.beat.incarnation, there.beat.sequence) >= (ours.beat.incarnation, ours.beat.sequence)
+        return (stored.beat.incarnation, stored.beat.sequence) >= (own.beat.incarnation, own.beat.sequence)
 
     def _write(self, content: Content) -> Work:
         """Complete a write, unless the path hangs, fails, or loses or tears the write."""
@@ -224,7 +224,7 @@ class Writer:
         return "" if found == content else "read back differs"
 
     def _fail(self, reason: str) -> None:
-        self._found = self._wrote = None
+        self._found_id = self._last_content = None
         if not self._failed:
             self._failed = True
             self._port.put(ev.LinkFailed(self._link.id, reason))
@@ -241,30 +241,30 @@ class Reader:
 
     link: Link
     disk: Disk
-    port: Port
+    port: DaemonPort
     is_cut: Callable[[], bool]  # whether this slot cannot be read from here now
     floor: int  # the highest incarnation accepted from the slot's node so far
 
     def __post_init__(self) -> None:
-        self._pace_s = self.port.lasts(min(self.link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
-        self._seen: Optional[Content] = None
+        self._poll_s = self.port.true_duration(min(self.link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
+        self._last_content: Optional[Content] = None
         self._slots = self.port.open(self.disk)
         self._unchanged_since = 0.0
         self._is_baseline = True
         self._accepted = (self.floor, 0, b"")
-        self._is_first_sight = True
-        self._tokens: List[int] = []
-        self._looks = 0
+        self._is_provisional = True
+        self._tokens: list[int] = []
+        self._read_count = 0
         self._is_reading = False
         self._failed = False
 
-    def ask(self, token: int) -> None:
+    def drain(self, token: int) -> None:
         """Answer with `LinkDrained` after a new read; a read already in progress does not count."""
         self._tokens.append(token)
         self.begin()
 
     def _due(self, number: int) -> None:
-        if number == self._looks and not self._is_reading:
+        if number == self._read_count and not self._is_reading:
             self.port.when_running(self.begin)
 
     def begin(self) -> None:
@@ -275,64 +275,64 @@ class Reader:
     def _work(self) -> Iterator[Wait]:
         port = self.port
         self._is_reading = True
-        self._looks += 1
+        self._read_count += 1
         tokens, self._tokens, began_at = self._tokens, [], port.clock()
         while port.path.hangs:
             yield port.path.stuck.append
         stream = f"read {self.link.id}"
         takes_s = port.transfer_s(stream)
         early = port.chance.draw(stream) < 0.5  # the read sees the slot as of its beginning, else its end
-        seen = self._slots.get(self.link.id)
+        at_start = self._slots.get(self.link.id)
         yield partial(port.timeline.after, takes_s)
         while port.path.hangs:
             yield port.path.stuck.append
-        before, self._slots = self._slots, port.open(self.disk)
-        failed = port.path.fails or self.is_cut() or self._slots is not before
-        found = seen if early else self._slots.get(self.link.id)
+        previous, self._slots = self._slots, port.open(self.disk)
+        failed = port.path.fails or self.is_cut() or self._slots is not previous
+        found = at_start if early else self._slots.get(self.link.id)
         yield port.when_running
-        self._take(tokens, began_at, failed, found)
+        self._end_read(tokens, began_at, failed, found)
 
-    def _take(self, tokens: List[int], began_at: float, failed: bool, found: Optional[Content]) -> None:
+    def _end_read(self, tokens: list[int], began_at: float, failed: bool, found: Optional[Content]) -> None:
         self._is_reading = False
         view: Optional[ev.SlotView] = None
         if failed:
-            self._seen = None
+            self._last_content = None
             if not self._failed:
                 self._failed = True
                 self.port.put(ev.LinkFailed(self.link.id, "the read failed"))
         else:
             self._failed = False
-            view = self._look(began_at, found)
+            view = self._evaluate(began_at, found)
         for token in tokens:
             self.port.put(ev.LinkDrained(self.link.id, token, view))
         if self._tokens:
             self.begin()
         else:
-            self.port.timeline.after(self._pace_s, self._due, self._looks)
+            self.port.timeline.after(self._poll_s, self._due, self._read_count)
 
-    def _look(self, read_at: float, found: Optional[Content]) -> ev.SlotView:
+    def _evaluate(self, read_at: float, found: Optional[Content]) -> ev.SlotView:
         """Evaluate a read of the slot: deliver a new beat, and return the view of the slot."""
         now = self.port.clock()
         beat = found.beat if found is not None else None
         if found is None or beat is None:
-            self._seen, self._is_baseline = None, False
+            self._last_content, self._is_baseline = None, False
             digest = found.digest if found else b""
             return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=found is None)
         position = (beat.incarnation, beat.sequence, found.digest)
-        if position < self._accepted and self._is_first_sight and beat.incarnation >= self.floor:
+        if position < self._accepted and self._is_provisional and beat.incarnation >= self.floor:
             self._is_baseline = True  # no beat newer than the first content was seen
         elif position < self._accepted:
-            self._seen, self._is_baseline = None, False
+            self._last_content, self._is_baseline = None, False
             return ev.SlotView(read_at, now, found.digest, "older than what was read before")
-        if found != self._seen:
+        if found != self._last_content:
             baseline, self._is_baseline = self._is_baseline, False
-            self._seen, self._unchanged_since = found, now
-            self._accepted, self._is_first_sight = position, baseline
+            self._last_content, self._unchanged_since = found, now
+            self._accepted, self._is_provisional = position, baseline
             if not baseline:
                 self.port.put(ev.BeatReceived(self.link.id, beat, now))
             elif beat.restarting_for_s > 0:
                 number = (beat.incarnation, beat.sequence)
                 self.port.put(ev.PromiseFound(self.link.id, *number, beat.restarting_for_s))
         since = self._unchanged_since
-        told = (beat.longest_timeout_s, beat.incarnation, beat.sequence)
-        return ev.SlotView(read_at, since, found.digest, "", *told)
+        lease_fields = (beat.longest_timeout_s, beat.incarnation, beat.sequence)
+        return ev.SlotView(read_at, since, found.digest, "", *lease_fields)

@@ -10,55 +10,55 @@ from __future__ import annotations
 from typing import Union
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import PowerTold
-from opensvc_hb.sim.stage import Stage
+from opensvc_hb.core.events import FenceResult
+from opensvc_hb.sim.stage import Shared
 
-HANGS_FOR = 3.0  # a device that hangs is abandoned after this multiple of its usual time
+HANG_FACTOR = 3.0  # a device that hangs is abandoned after this multiple of its usual time
 
 
-def is_proven(is_done: bool, says_off: bool) -> bool:
+def is_proven(is_done: bool, reports_off: bool) -> bool:
     """Tell whether a device has proven that a node is off, by the same rule as the real code."""
-    return is_done and says_off
+    return is_done and reports_off
 
 
-def ask(stage: Stage, node: str, effect: Union[fx.SwitchOff, fx.CancelFencing]) -> None:
+def handle_order(shared: Shared, node: str, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
     """Handle a daemon's order to power off another node, or the cancellation of that order."""
     if isinstance(effect, fx.CancelFencing):
-        stage.called_off.add((node, stage.hosts[node].life, effect.token))
+        shared.cancelled_fences.add((node, shared.hosts[node].run_id, effect.token))
         return
-    half_s = stage.nature.fence_s / 2
-    stage.timeline.after(half_s, _reached, stage, node, stage.hosts[node].life, effect)
+    half_s = shared.settings.fence_s / 2
+    shared.timeline.after(half_s, _on_order_arrived, shared, node, shared.hosts[node].run_id, effect)
 
 
-def _reached(stage: Stage, node: str, life: int, effect: fx.SwitchOff) -> None:
-    if not stage.hosts[node].is_on:
+def _on_order_arrived(shared: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
+    if not shared.hosts[node].is_on:
         return
-    if (node, life, effect.token) in stage.called_off:
-        _answer(stage, node, life, effect, False, "called off")
+    if (node, run_id, effect.token) in shared.cancelled_fences:
+        _report(shared, node, run_id, effect, False, "called off")
         return
-    if stage.hosts[node].life == life and not effect.only_look:
-        stage.on_fence_told(node, effect.node)
-    half_s, how = stage.nature.fence_s / 2, stage.manners.power.get(effect.node, "works")
-    if how == "works":
-        stage.timeline.after(half_s, _done, stage, node, life, effect)
-    elif how == "lies":
-        is_off = is_proven(is_done=False, says_off=True)
-        stage.timeline.after(half_s, _answer, stage, node, life, effect, is_off, "its device lies")
+    if shared.hosts[node].run_id == run_id and not effect.status_only:
+        shared.on_fence_order(node, effect.node)
+    half_s, mode = shared.settings.fence_s / 2, shared.faults.power.get(effect.node, "works")
+    if mode == "works":
+        shared.timeline.after(half_s, _carry_out, shared, node, run_id, effect)
+    elif mode == "lies":
+        is_off = is_proven(is_done=False, reports_off=True)
+        shared.timeline.after(half_s, _report, shared, node, run_id, effect, is_off, "its device lies")
     else:
-        takes_s = half_s if how == "fails" else HANGS_FOR * 2 * half_s
-        stage.timeline.after(takes_s, _answer, stage, node, life, effect, False, f"its device {how}")
+        takes_s = half_s if mode == "fails" else HANG_FACTOR * 2 * half_s
+        shared.timeline.after(takes_s, _report, shared, node, run_id, effect, False, f"its device {mode}")
 
 
-def _done(stage: Stage, node: str, life: int, effect: fx.SwitchOff) -> None:
-    is_on = stage.hosts[effect.node].is_on
-    if is_on and not effect.only_look:
-        stage.say(effect.node, f"is switched off by {node}")
-        stage.on_switched_off(node, effect.node)
-        stage.switch_off(effect.node)
+def _carry_out(shared: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
+    is_on = shared.hosts[effect.node].is_on
+    if is_on and not effect.status_only:
+        shared.log_line(effect.node, f"is switched off by {node}")
+        shared.on_switched_off(node, effect.node)
+        shared.switch_off(effect.node)
         is_on = False
-    _answer(stage, node, life, effect, not is_on, "its device says on" if is_on else "its device says off")
+    _report(shared, node, run_id, effect, not is_on, "its device says on" if is_on else "its device says off")
 
 
-def _answer(stage: Stage, node: str, life: int, effect: fx.SwitchOff, is_off: bool, detail: str) -> None:
-    if stage.hosts[node].life == life:
-        stage.give(node, PowerTold(effect.token, effect.node, is_off, detail))
+def _report(shared: Shared, node: str, run_id: int, effect: fx.FenceNode, is_off: bool, detail: str) -> None:
+    if shared.hosts[node].run_id == run_id:
+        shared.post(node, FenceResult(effect.token, effect.node, is_off, detail))

@@ -7,10 +7,10 @@ longer than that, which a cluster without a lease relies on.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Callable, Dict, FrozenSet, Optional, Tuple
+from typing import Callable, Optional
 
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.sim.chance import Chance
+from opensvc_hb.sim.chance import SeededRandom
 
 DELAY_S = 0.001
 USUAL_DELAYS = frozenset({DELAY_S})
@@ -18,17 +18,17 @@ LATE_SHARE = 0.5  # the share of beats that are late under faults; the others co
 
 
 @dataclass(frozen=True)
-class Weather:
+class Faults:
     """How a network treats beats."""
 
     # loss, duplicates: shares of the beats, 0 to 1
     loss: float = 0.0
-    doubles: float = 0.0
+    duplicates: float = 0.0
     delay_s: float = DELAY_S  # the longest delay of a beat, seconds; differing delays reorder beats
-    bare: float = 0.0  # the share of beats that arrive without their table
+    table_loss: float = 0.0  # the share of beats that arrive without their table
 
 
-FAIR = Weather()
+NO_FAULTS = Faults()
 
 
 class Network:
@@ -36,37 +36,37 @@ class Network:
 
     # `silence_max_s`: the longest silence between two nodes while both send; None for no limit.
     def __init__(
-        self, chance: Chance, clock: Callable[[], float], silence_max_s: Optional[float] = None
+        self, random: SeededRandom, clock: Callable[[], float], silence_max_s: Optional[float] = None
     ) -> None:
-        self.weather = FAIR
+        self.faults = NO_FAULTS
         self.silence_max_s = silence_max_s
-        self._chance = chance
+        self._random = random
         self._clock = clock
-        self._passed_at: Dict[Tuple[str, str], float] = {}
+        self._passed_at: dict[tuple[str, str], float] = {}
 
-    def __call__(self, link_id: str, listener: str, beat: Beat) -> FrozenSet[float]:
+    def __call__(self, link_id: str, listener: str, beat: Beat) -> frozenset[float]:
         """Return the delay in seconds of each copy of a beat that arrives; empty if the beat is lost."""
-        weather = self.weather
-        if weather is FAIR:
+        faults = self.faults
+        if faults is NO_FAULTS:
             return USUAL_DELAYS
         stream = f"{link_id}>{listener}"
-        if self._chance.draw(stream) < weather.loss and not self._must_pass(beat.sender, listener):
+        if self._random.draw(stream) < faults.loss and not self._must_pass(beat.sender, listener):
             return frozenset()
         self._passed_at[beat.sender, listener] = self._clock()
         copies = {self._delay_s(stream)}
-        if self._chance.draw(stream) < weather.doubles:
+        if self._random.draw(stream) < faults.duplicates:
             copies.add(self._delay_s(stream))
         return frozenset(copies)
 
-    def bares(self, link_id: str, listener: str) -> bool:
+    def loses_table(self, link_id: str, listener: str) -> bool:
         """Tell whether the next beat arrives without its table, because those datagrams are lost."""
-        share = self.weather.bare
-        return share > 0 and self._chance.draw(f"bare {link_id}>{listener}") < share
+        share = self.faults.table_loss
+        return share > 0 and self._random.draw(f"bare {link_id}>{listener}") < share
 
     def _delay_s(self, stream: str) -> float:
-        if self._chance.draw(stream) < LATE_SHARE:
+        if self._random.draw(stream) < LATE_SHARE:
             return DELAY_S
-        return self._chance.uniform(stream, 0.0, self.weather.delay_s)
+        return self._random.uniform(stream, 0.0, self.faults.delay_s)
 
     def _must_pass(self, sender: str, listener: str) -> bool:
         if self.silence_max_s is None:

@@ -8,101 +8,99 @@ machine does not poll.
 
 from __future__ import annotations
 
-from typing import Dict, Set, Tuple
-
-from opensvc_hb.core.events import DisksGivenBack, DisksTaken
-from opensvc_hb.core.reservations_lost import is_lost
+from opensvc_hb.core.events import DisksReleased, DisksTaken
+from opensvc_hb.core.reservations_lost import lost_disks
 from opensvc_hb.core.states import HAS_DISKS
-from opensvc_hb.sim.stage import Stage
+from opensvc_hb.sim.stage import Shared
 
-STRANGER = "a stranger"
+FOREIGN_HOST = "a stranger"
 
 
 class Reservations:
     """Who has the disks of each service."""
 
-    def __init__(self, stage: Stage) -> None:
-        self._stage = stage
-        self._holders: Dict[str, str] = {}
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._holders: dict[str, str] = {}
         # by (node, service): when the node lost the disks, true seconds, and the epoch of its instance then
-        self.lost_at: Dict[Tuple[str, str], Tuple[float, int]] = {}
-        self.taken_at: Dict[str, Tuple[float, ...]] = {}  # by service, when its disks changed hands
+        self.lost_at: dict[tuple[str, str], tuple[float, int]] = {}
+        self.taken_at: dict[str, tuple[float, ...]] = {}  # by service, when its disks changed hands
         # by service, when the node that took the disks last had itself lost them; 0: never
-        self.taken_back: Dict[str, float] = {}
+        self.previous_loss_at: dict[str, float] = {}
         # by service, since when no node has its disks
-        self.free_since: Dict[str, float] = {}
-        self._forgotten: Set[str] = set()  # services whose disks are reserved by a node that has booted since
+        self.free_since: dict[str, float] = {}
+        self._forgotten: set[str] = set()  # services whose disks are reserved by a node that has booted since
         # by service, how long after each start a host outside of the cluster takes its disks
-        self.strangers: Dict[str, float] = {}
+        self.foreign_hosts: dict[str, float] = {}
         # by (node, service), when a host outside of the cluster took the disks from that node
-        self.stolen_at: Dict[Tuple[str, str], Tuple[float, ...]] = {}
-        self._is_looking = False
+        self.stolen_at: dict[tuple[str, str], tuple[float, ...]] = {}
+        self._is_polling = False
 
-    def go(self, service: str) -> None:
+    def remove_foreign_host(self, service: str) -> None:
         """Remove the host outside the cluster, and release the disks that it took."""
-        self.strangers.pop(service, None)
-        self.end(STRANGER, service)
+        self.foreign_hosts.pop(service, None)
+        self.release(FOREIGN_HOST, service)
 
     def _steal(self, node: str, service: str) -> None:
-        host = self._stage.hosts[node]
-        if service not in self.strangers or self._holders.get(service) != node or host.core is None:
+        host = self._shared.hosts[node]
+        if service not in self.foreign_hosts or self._holders.get(service) != node or host.core is None:
             return
-        self._holders[service] = STRANGER
-        self.stolen_at[node, service] = (*self.stolen_at.get((node, service), ()), self._stage.now)
-        self.lost_at[node, service] = (self._stage.now, host.core.instances[service].epoch)
+        self._holders[service] = FOREIGN_HOST
+        self.stolen_at[node, service] = (*self.stolen_at.get((node, service), ()), self._shared.now)
+        self.lost_at[node, service] = (self._shared.now, host.core.instances[service].epoch)
 
-    def booted(self, node: str) -> None:
+    def on_boot(self, node: str) -> None:
         """Record that a booted node still holds its earlier reservations without knowing of them."""
         self._forgotten.update(service for service, holder in self._holders.items() if holder == node)
 
-    def begin(self, node: str, service: str) -> None:
+    def reserve(self, node: str, service: str) -> None:
         """Reserve a service's disks for the node that starts it, preempting any other holder."""
-        stage = self._stage
-        if not stage.nature.watch_s or service in stage.hosts[node].running:
+        shared = self._shared
+        if not shared.settings.watch_s or service in shared.hosts[node].running:
             return
-        before, self._holders[service] = self._holders.get(service), node
+        previous, self._holders[service] = self._holders.get(service), node
         lost_at, _ = self.lost_at.pop((node, service), (0.0, 0))
         self.free_since.pop(service, None)
-        if service in self.strangers:
-            stage.timeline.after(self.strangers[service], self._steal, node, service)
-        if before not in (None, node, STRANGER):
-            assert before is not None, "just checked"
-            self.taken_at[service] = (*self.taken_at.get(service, ()), stage.now)
+        if service in self.foreign_hosts:
+            shared.timeline.after(self.foreign_hosts[service], self._steal, node, service)
+        if previous not in (None, node, FOREIGN_HOST):
+            assert previous is not None, "just checked"
+            self.taken_at[service] = (*self.taken_at.get(service, ()), shared.now)
             is_stolen = lost_at in self.stolen_at.get((node, service), ())
-            self.taken_back[service] = 0.0 if is_stolen else lost_at
-            host = stage.hosts[before]
+            self.previous_loss_at[service] = 0.0 if is_stolen else lost_at
+            host = shared.hosts[previous]
             instances = host.core.instances if host.core is not None else host.stored.instances
             if service in instances and service not in self._forgotten:
-                self.lost_at[before, service] = (stage.now, instances[service].epoch)
+                self.lost_at[previous, service] = (shared.now, instances[service].epoch)
         self._forgotten.discard(service)
-        if not self._is_looking:
-            self._is_looking = True
-            stage.timeline.after(stage.nature.watch_s, self._look)
+        if not self._is_polling:
+            self._is_polling = True
+            shared.timeline.after(shared.settings.watch_s, self._poll)
 
-    def end(self, node: str, service: str) -> None:
+    def release(self, node: str, service: str) -> None:
         """Release the disks of a service that has ended on a node."""
         if self._holders.get(service) == node:
             del self._holders[service]
-            self.free_since[service] = self._stage.now
+            self.free_since[service] = self._shared.now
 
-    def _look(self) -> None:
-        stage = self._stage
-        for node, host in stage.hosts.items():
+    def _poll(self) -> None:
+        shared = self._shared
+        for node, host in shared.hosts.items():
             if host.core is None or host.asleep:
                 continue
             for name in tuple(self.free_since):
                 lost = host.core.instances.get(name)
-                if lost is not None and is_lost(lost):
-                    stage.give(node, DisksGivenBack(name, lost.epoch))
+                if lost is not None and lost_disks(lost):
+                    shared.post(node, DisksReleased(name, lost.epoch))
         for (node, service), (_, epoch) in tuple(self.lost_at.items()):
-            host = stage.hosts[node]
+            host = shared.hosts[node]
             instance = host.core.instances.get(service) if host.core is not None else None
             if instance is None or host.asleep or not instance.verified or instance.epoch != epoch:
                 continue
             if instance.state in HAS_DISKS:
-                stage.give(node, DisksTaken(service, epoch, self._whose(service)))
-        stage.timeline.after(stage.nature.watch_s, self._look)
+                shared.post(node, DisksTaken(service, epoch, self._holder_text(service)))
+        shared.timeline.after(shared.settings.watch_s, self._poll)
 
-    def _whose(self, service: str) -> str:
+    def _holder_text(self, service: str) -> str:
         holder = self._holders.get(service)
         return "another node has had its disks" if holder is None else f"{holder} has its disks"

@@ -8,10 +8,10 @@ conversations, so that a failure found by chance can be kept as a text.
 from __future__ import annotations
 
 from dataclasses import dataclass, fields, replace
-from typing import Dict, List, Mapping, Tuple
+from typing import Mapping
 
 from opensvc_hb.core.config import (
-    NOTHING_WATCHED,
+    NO_MONITORING,
     Config,
     HealPolicy,
     LeasePolicy,
@@ -25,14 +25,14 @@ from opensvc_hb.core.config import (
     TakeoverPolicy,
 )
 from opensvc_hb.sim.network import Network
-from opensvc_hb.sim.stage import Nature
+from opensvc_hb.sim.stage import SimSettings
 from opensvc_hb.sim.world import World
 
 NODES = ("deb1", "deb2")  # the nodes of most clusters
 
 
 @dataclass(frozen=True)
-class Scene:
+class Spec:
     """A cluster of two or more nodes. Durations are in seconds; texts use the syntax of conversations."""
 
     seed: int = 1  # the seed of delays and losses
@@ -81,7 +81,7 @@ class Scene:
     @property
     def timeout_s(self) -> float:
         """The timeout T in the monitor file of node deb1."""
-        return max(float(word.partition(":")[2]) for word in self.links.split(","))
+        return max(float(item.partition(":")[2]) for item in self.links.split(","))
 
     @property
     def longest_timeout_s(self) -> float:
@@ -89,7 +89,7 @@ class Scene:
         return self.timeout_s * max(1.0, self.uneven)
 
     @property
-    def node_names(self) -> Tuple[str, ...]:
+    def node_names(self) -> tuple[str, ...]:
         """The names of all nodes, in their configured order."""
         return tuple(f"deb{number + 1}" for number in range(self.nodes))
 
@@ -99,17 +99,17 @@ class Scene:
         return bool(self.config(self.node_names[0]).lease_links)
 
     @property
-    def service_names(self) -> Tuple[str, ...]:
+    def service_names(self) -> tuple[str, ...]:
         """All services, those configured later included."""
-        return tuple(word.partition("@")[0] for word in self.services.split(","))
+        return tuple(item.partition("@")[0] for item in self.services.split(","))
 
     def all_services(self) -> Mapping[str, Service]:
-        made: Dict[str, Service] = {}
-        for word in self.services.split(","):
-            name, _, order = word.partition("@")
+        services: dict[str, Service] = {}
+        for item in self.services.split(","):
+            name, _, order = item.partition("@")
             nodes = tuple(order.split("+")) if order else self.node_names
             limits = (self.limit_s, self.limit_s)
-            made[name] = Service(
+            services[name] = Service(
                 name,
                 name,
                 nodes,
@@ -118,11 +118,11 @@ class Scene:
                 reserves=self.watch_s > 0,
                 replicates=("data",) if self.copies_s else (),
             )
-        return made
+        return services
 
     def _monitoring(self) -> Monitoring:
         if not self.monitor:
-            return NOTHING_WATCHED
+            return NO_MONITORING
         return Monitoring(
             resources=(Monitored("app#1", self.restarts),),
             action=MonitorAction(self.monitor),
@@ -133,15 +133,15 @@ class Scene:
         )
 
     def config(self, node: str) -> Config:
-        links: List[Link] = []
-        for place, sender in enumerate(self.node_names):
-            for number, word in enumerate(self.links.split(",")):
-                kind_text, _, timeout_text = word.partition(":")
+        links: list[Link] = []
+        for index, sender in enumerate(self.node_names):
+            for number, item in enumerate(self.links.split(",")):
+                kind_text, _, timeout_text = item.partition(":")
                 timeout_s = float(timeout_text) * (self.uneven if node == self.node_names[1] else 1.0)
                 kind = LinkType(kind_text)
                 disk = kind.is_slot
                 device = "/dev/shared" if disk else f"eth{number}"
-                address = str(10 * place + 100 * number) if disk else f"10.0.{number}.{place}"
+                address = str(10 * index + 100 * number) if disk else f"10.0.{number}.{index}"
                 links.append(
                     Link(sender, kind, device, address, 0 if disk else 1234, timeout_s, len(links) + 1)
                 )
@@ -160,38 +160,38 @@ class Scene:
         )
         digest = b"same    " if self.uneven == 1.0 else node.ljust(8).encode()
         fenced = frozenset(self.node_names) - {node} if self.fence_s else frozenset()
-        named = {name: services[name] for name in names if node in services[name].nodes}
-        return Config(node, self.node_names, tuple(links), named, policies, digest, fenced=fenced)
+        own_services = {name: services[name] for name in names if node in services[name].nodes}
+        return Config(node, self.node_names, tuple(links), own_services, policies, digest, fenced=fenced)
 
-    def world(self) -> Tuple[World, Network]:
+    def world(self) -> tuple[World, Network]:
         """Return a world in which nothing has happened yet."""
         rates = dict(zip(self.node_names, (float(rate) for rate in self.rates.split(","))))
-        alike = {field.name: getattr(self, field.name) for field in fields(Nature)}
-        nature = replace(Nature(**alike), rates=rates, evaluate_every_s=self.evaluate_every_s or None)
-        world = World(tuple(self.config(node) for node in self.node_names), nature)
-        world.manners.default_s = self.start_s
-        world.manners.ready_s = self.ready_s
-        network = Network(world.chance, lambda: world.now, self.silence_max_s or None)
+        common = {field.name: getattr(self, field.name) for field in fields(SimSettings)}
+        settings = replace(SimSettings(**common), rates=rates, evaluate_every_s=self.evaluate_every_s or None)
+        world = World(tuple(self.config(node) for node in self.node_names), settings)
+        world.faults.default_s = self.start_s
+        world.faults.ready_s = self.ready_s
+        network = Network(world.random, lambda: world.now, self.silence_max_s or None)
         world.on_deliver = network
-        world.on_bare = network.bares
+        world.loses_table = network.loses_table
         return world, network
 
     def line(self) -> str:
         """Return the spec as a conversation's `scene` line."""
-        usual = Scene()
-        words = []
+        defaults = Spec()
+        items = []
         for field in fields(self):
             value = getattr(self, field.name)
-            if value != getattr(usual, field.name):
-                words.append(f"{field.name}={value}")
-        return " ".join(["scene", *words])
+            if value != getattr(defaults, field.name):
+                items.append(f"{field.name}={value}")
+        return " ".join(["scene", *items])
 
 
-def parsed(words: List[str]) -> Scene:
-    usual = Scene()
-    values: Dict[str, object] = {}
-    for word in words:
-        name, _, text = word.partition("=")
-        kind = type(getattr(usual, name))
+def parse_spec(items: list[str]) -> Spec:
+    defaults = Spec()
+    values: dict[str, object] = {}
+    for item in items:
+        name, _, text = item.partition("=")
+        kind = type(getattr(defaults, name))
         values[name] = text == "True" if kind is bool else kind(text)
-    return Scene(**values)  # type: ignore[arg-type]  # each value has the type of its field's default
+    return Spec(**values)  # type: ignore[arg-type]  # each value has the type of its field's default

@@ -8,10 +8,10 @@ that does not hide the failure.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Callable, Dict, Optional, Sequence, Tuple
+from typing import Callable, Optional, Sequence
 
-from opensvc_hb.sim.deeds import Deed
-from opensvc_hb.sim.scenes import Scene
+from opensvc_hb.sim.deeds import ScriptLine
+from opensvc_hb.sim.scenes import Spec
 from opensvc_hb.sim.trial import TrialResult, perform
 
 ATTEMPTS_MAX = 400
@@ -27,27 +27,27 @@ class Shrinker:
         self._invariant = outcome.violation.invariant
         self._best = outcome
 
-    def shrunk(self) -> TrialResult:
+    def shrink(self) -> TrialResult:
         end = self._best.violation.at if self._best.violation is not None else 0.0
-        self._fails(self._best.scene, [deed for deed in self._best.deeds if deed.at <= end])
-        self._drop_deeds()
-        self._plain_scene()
-        self._drop_deeds()
+        self._still_fails(self._best.spec, [step for step in self._best.schedule if step.at <= end])
+        self._drop_lines()
+        self._simplify_spec()
+        self._drop_lines()
         return self._best
 
-    def _fails(self, scene: Scene, deeds: Sequence[Deed]) -> bool:
+    def _still_fails(self, spec: Spec, schedule: Sequence[ScriptLine]) -> bool:
         """Try a simpler cluster and schedule; keep them if the same invariant fails."""
         if self.attempts >= self._attempts_max:
             return False
         self.attempts += 1
-        outcome = perform(scene, deeds, with_liveness=self._best.is_live)
+        outcome = perform(spec, schedule, with_liveness=self._best.reached_liveness)
         if outcome.violation is None or outcome.violation.invariant != self._invariant:
             return False
         self._best = outcome
         return True
 
-    def _drop_deeds(self) -> None:
-        size = max(1, len(self._best.deeds) // 2)
+    def _drop_lines(self) -> None:
+        size = max(1, len(self._best.schedule) // 2)
         while self.attempts < self._attempts_max:
             dropped = self._drop_pieces(size)
             if size == 1 and not dropped:
@@ -58,45 +58,45 @@ class Shrinker:
     def _drop_pieces(self, size: int) -> bool:
         """Drop each run of `size` lines that the failure does not need, last first; tell whether any was."""
         dropped = False
-        start = len(self._best.deeds)
+        start = len(self._best.schedule)
         while start > 0:
             start = max(0, start - size)
-            deeds = list(self._best.deeds)
-            if self._fails(self._best.scene, deeds[:start] + deeds[start + size :]):
+            schedule = list(self._best.schedule)
+            if self._still_fails(self._best.spec, schedule[:start] + schedule[start + size :]):
                 dropped = True
         return dropped
 
-    def _plain_scene(self) -> None:
-        for plainer in _PLAINER:
-            scene = plainer(self._best.scene)
-            if scene is not None and scene != self._best.scene:
-                self._fails(scene, self._best.deeds)
+    def _simplify_spec(self) -> None:
+        for simplify in _SIMPLIFIERS:
+            spec = simplify(self._best.spec)
+            if spec is not None and spec != self._best.spec:
+                self._still_fails(spec, self._best.schedule)
 
 
-def _fewer_services(scene: Scene) -> Optional[Scene]:
-    names = scene.services.split(",")
-    return replace(scene, services=names[0], later=0) if len(names) > 1 else None
+def _fewer_services(spec: Spec) -> Optional[Spec]:
+    names = spec.services.split(",")
+    return replace(spec, services=names[0], later=0) if len(names) > 1 else None
 
 
-def _fewer_links(scene: Scene) -> Optional[Scene]:
-    first: Dict[str, str] = {}
-    for word in scene.links.split(","):
-        first.setdefault(word.partition(":")[0], word)
-    return replace(scene, links=",".join(first.values()))
+def _fewer_links(spec: Spec) -> Optional[Spec]:
+    first: dict[str, str] = {}
+    for item in spec.links.split(","):
+        first.setdefault(item.partition(":")[0], item)
+    return replace(spec, links=",".join(first.values()))
 
 
 # Each returns a simpler spec, or None if there is nothing to simplify.
-_PLAINER: Tuple[Callable[[Scene], Optional[Scene]], ...] = (
+_SIMPLIFIERS: tuple[Callable[[Spec], Optional[Spec]], ...] = (
     _fewer_services,
     _fewer_links,
-    lambda scene: replace(scene, rates="1.0,1.0"),
-    lambda scene: replace(scene, uneven=1.0),
-    lambda scene: replace(scene, holds_more=False),
-    lambda scene: replace(scene, has_others_begin=False),
-    lambda scene: replace(scene, kill_s=0.0),
-    lambda scene: replace(scene, takeover_frozen=False),
-    lambda scene: replace(scene, heal="freeze"),
-    lambda scene: replace(scene, wait_for_peer_s=0.0),
-    lambda scene: replace(scene, gone=""),
-    lambda scene: replace(scene, seed=1),
+    lambda spec: replace(spec, rates="1.0,1.0"),
+    lambda spec: replace(spec, uneven=1.0),
+    lambda spec: replace(spec, holds_more=False),
+    lambda spec: replace(spec, has_others_begin=False),
+    lambda spec: replace(spec, kill_s=0.0),
+    lambda spec: replace(spec, takeover_frozen=False),
+    lambda spec: replace(spec, heal="freeze"),
+    lambda spec: replace(spec, wait_for_peer_s=0.0),
+    lambda spec: replace(spec, gone=""),
+    lambda spec: replace(spec, seed=1),
 )

@@ -7,7 +7,7 @@ disk, the networks and the other node stay in the present.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Dict, FrozenSet, Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.guardian import GuardianMemory
 from opensvc_hb.core.node_state import NodeState, Phase
@@ -23,36 +23,36 @@ class Snapshot:
     stored: Stored
     timer: Optional[float]
     # newest_beats, forced_stops: as in `Host`
-    newest: Dict[str, Tuple[int, int]]
+    newest_beats: dict[str, tuple[int, int]]
     # the runner's sets of services: running, mixed, broken, hidden
-    parts: Tuple[FrozenSet[str], ...]
+    sets: tuple[frozenset[str], ...]
     guardian: GuardianMemory
-    reading: float  # the machine's clock at the snapshot
-    unasked: FrozenSet[str]
+    clock_reading: float  # the machine's clock at the snapshot
+    forced_stops: frozenset[str]
 
 
-def taken(host: Host, now: float) -> Optional[Snapshot]:
+def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
     """Return a snapshot of a machine; None if it is in the middle of a step, or was just restored."""
     core, runner = host.core, host.runner
-    at_work = host.is_busy or host.effects or host.waiting or host.writing is not None or runner.actions
-    if core is None or core.phase is not Phase.RUNNING or at_work or host.store.fails:
+    is_busy = host.is_busy or host.effects or host.queued_events or host.writing is not None or runner.actions
+    if core is None or core.phase is not Phase.RUNNING or is_busy or host.store.fails:
         return None
-    if core.look is not None or core.duplicates.raised_by_peer_at is not None:
+    if core.dup_check is not None or core.duplicates.raised_by_peer_at is not None:
         return None
-    parts = tuple(frozenset(known) for known in (runner.running, runner.mixed, runner.broken, runner.hidden))
-    watch, reading = host.guardian.watch, host.clock.reads(now)
-    ended = frozenset(host.unasked)
-    return Snapshot(core, host.stored, host.timer, dict(host.newest), parts, watch, reading, ended)
+    sets = tuple(frozenset(names) for names in (runner.running, runner.mixed, runner.broken, runner.hidden))
+    memory, reading = host.guardian.memory, host.clock.reading_at(now)
+    forced = frozenset(host.forced_stops)
+    return Snapshot(core, host.stored, host.timer, dict(host.newest_beats), sets, memory, reading, forced)
 
 
-def put_back(host: Host, snapshot: Snapshot) -> None:
+def restore_snapshot(host: Host, snapshot: Snapshot) -> None:
     """Load a snapshot's memory and store into a machine, which stays paused."""
     runner = host.runner
     host.core, host.stored, host.timer = snapshot.core, snapshot.stored, snapshot.timer
     host.config = snapshot.core.config  # its files are reverted too
-    host.newest.update(snapshot.newest)
-    for known, then in zip((runner.running, runner.mixed, runner.broken, runner.hidden), snapshot.parts):
-        known.update(then)
-    host.guardian.watch = snapshot.guardian
-    host.unasked = set(snapshot.unasked)
-    host.stopped_at_s = snapshot.reading
+    host.newest_beats.update(snapshot.newest_beats)
+    for names, saved in zip((runner.running, runner.mixed, runner.broken, runner.hidden), snapshot.sets):
+        names.update(saved)
+    host.guardian.memory = snapshot.guardian
+    host.forced_stops = set(snapshot.forced_stops)
+    host.frozen_clock_s = snapshot.clock_reading

@@ -9,13 +9,13 @@ from __future__ import annotations
 import hashlib
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
-from typing import Callable, Dict, FrozenSet, List, Mapping, Optional, Set, Tuple
+from typing import Callable, Mapping, Optional
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import Event
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.sim.actions import Manners
-from opensvc_hb.sim.chance import Chance
+from opensvc_hb.sim.actions import ActionFaults
+from opensvc_hb.sim.chance import SeededRandom
 from opensvc_hb.sim.disks import Disk
 from opensvc_hb.sim.hosts import Host
 from opensvc_hb.sim.network import USUAL_DELAYS
@@ -23,7 +23,7 @@ from opensvc_hb.sim.timeline import Timeline
 
 
 @dataclass(frozen=True)
-class Line:
+class LogLine:
     """One line of the world's log: who did what, when, and why."""
 
     at: float
@@ -32,7 +32,7 @@ class Line:
 
 
 @dataclass(frozen=True)
-class Nature:
+class SimSettings:
     """The properties of a world, apart from its faults."""
 
     # the seed of the delays; None: all delays are equal, and threads run in a fixed order
@@ -57,72 +57,72 @@ class Nature:
     has_twins: bool = False
 
 
-def _unwatched(*_told: object) -> None:
+def _no_callback(*_args: object) -> None:
     """Stand in for a watcher that a world does not have."""
 
 
-class Stage(ABC):
+class Shared(ABC):
     """All that the parts of a world share."""
 
-    def __init__(self, nature: Nature) -> None:
-        self.nature = nature
+    def __init__(self, settings: SimSettings) -> None:
+        self.settings = settings
         self.timeline = Timeline()
-        self.chance = Chance(nature.seed)
-        self.manners = Manners()
-        self.log: List[Line] = []
-        self.beats: List[Tuple[float, str, Beat]] = []
-        self.cuts: Set[Tuple[str, str]] = set()
+        self.random = SeededRandom(settings.seed)
+        self.faults = ActionFaults()
+        self.log: list[LogLine] = []
+        self.beats: list[tuple[float, str, Beat]] = []
+        self.cuts: set[tuple[str, str]] = set()
         # by (node, device); node "" has the shared disk of that device name
-        self.disks: Dict[Tuple[str, str], Disk] = {}
+        self.disks: dict[tuple[str, str], Disk] = {}
         # cancelled orders to power a node off: (node, `daemon_run`, token)
-        self.called_off: Set[Tuple[str, int, int]] = set()
-        self.overlaps: List[Tuple[float, str]] = []
+        self.cancelled_fences: set[tuple[str, int, int]] = set()
+        self.overlaps: list[tuple[float, str]] = []
         # operators' commands by id: (node, `daemon_run`, text)
-        self.orders: Dict[int, Tuple[str, int, str]] = {}
-        self.replies: Dict[int, fx.Reply] = {}  # by command id
+        self.orders: dict[int, tuple[str, int, str]] = {}
+        self.replies: dict[int, fx.Reply] = {}  # by command id
         # (link id, listener, beat) -> the delays in seconds of the copies that arrive over a network: none is
         # a loss, two a duplicate, and differing delays reorder
-        self.on_deliver: Callable[[str, str, Beat], FrozenSet[float]] = lambda *_told: USUAL_DELAYS
+        self.on_deliver: Callable[[str, str, Beat], frozenset[float]] = lambda *_args: USUAL_DELAYS
         # (link id, listener) -> whether the beat arrives without its table
-        self.on_bare: Callable[[str, str], bool] = lambda *_told: False
+        self.loses_table: Callable[[str, str], bool] = lambda *_args: False
         # called with (node, effects, performed) for each step, once before and once after its effects are
         # performed
-        self.on_step: Callable[[str, Tuple[fx.Effect, ...], bool], None] = _unwatched
+        self.on_step: Callable[[str, tuple[fx.Effect, ...], bool], None] = _no_callback
         # called with (node, beat) for each beat that is sent
-        self.on_send: Callable[[str, Beat], None] = _unwatched
+        self.on_send: Callable[[str, Beat], None] = _no_callback
         # called with (node, service) when a service comes up, or may
-        self.on_occupied: Callable[[str, str], None] = _unwatched
+        self.on_occupied: Callable[[str, str], None] = _no_callback
         # called with (node, service) when a guardian acts on the service
-        self.on_guardian: Callable[[str, str], None] = _unwatched
+        self.on_guardian: Callable[[str, str], None] = _no_callback
         # called with (node, victim) when the node's fencing order reaches the device
-        self.on_fence_told: Callable[[str, str], None] = _unwatched
+        self.on_fence_order: Callable[[str, str], None] = _no_callback
         # called with (node, victim) when that order powers the victim off
-        self.on_switched_off: Callable[[str, str], None] = _unwatched
+        self.on_switched_off: Callable[[str, str], None] = _no_callback
         # called with a node that resumes after it was suspended with its clock
-        self.on_resumed: Callable[[str], None] = _unwatched
+        self.on_resumed: Callable[[str], None] = _no_callback
         self.trace = hashlib.blake2b(digest_size=8)  # a hash of all steps
         self.steps_count = 0
         self.resets_count = 0
-        self.turned_at = 0.0  # when a machine was last turned on or off
-        self.hosts: Dict[str, Host] = {}
+        self.switched_at = 0.0  # when a machine was last turned on or off
+        self.hosts: dict[str, Host] = {}
 
     @property
     def now(self) -> float:
         """The true time, seconds from the world's beginning."""
         return self.timeline.now
 
-    def say(self, node: str, text: str) -> None:
-        self.log.append(Line(self.now, node, text))
+    def log_line(self, node: str, text: str) -> None:
+        self.log.append(LogLine(self.now, node, text))
 
-    def local(self, node: str) -> float:
-        return self.hosts[node].local(self.now)
+    def local_time(self, node: str) -> float:
+        return self.hosts[node].local_time(self.now)
 
     @abstractmethod
-    def give(self, node: str, event: Event) -> None:
+    def post(self, node: str, event: Event) -> None:
         """Put an event into a daemon's inbox."""
 
     @abstractmethod
-    def later(self, delay_s: float, node: str, event: Event) -> None:
+    def post_after(self, delay_s: float, node: str, event: Event) -> None:
         """Put an event into a daemon's inbox after `delay_s`."""
 
     @abstractmethod

@@ -5,42 +5,40 @@ A suspend may last any time, and the machine cannot notice it. A resumed node le
 
 from __future__ import annotations
 
-from typing import List
-
-from opensvc_hb.sim.reload_plots import later
-from opensvc_hb.sim.twin_plots import TwinPlots
+from opensvc_hb.sim.reload_plots import delay_lines
+from opensvc_hb.sim.twin_plots import CloneScenarios
 
 
-class SuspendPlots(TwinPlots):
+class SuspendScenarios(CloneScenarios):
     """All scenarios so far, plus those about suspended machines."""
 
-    def suspended(self, node: str) -> List[str]:
+    def suspended(self, node: str) -> list[str]:
         """A node is suspended, and resumes before, during or long after the takeover."""
         away_s = self.random.choice([self._time(0.0, 0.9), self._time(0.9, 1.4), self._time(1.5, 6.0)])
         return [f"suspend {node}", f"+{away_s:.4f} resume {node}"]
 
-    def suspended_unheard(self, node: str) -> List[str]:
+    def suspended_unheard(self, node: str) -> list[str]:
         """A node is suspended while the networks are cut, so that the nodes have only their slots."""
         return [*self._networks_cut(node, self._time(3.0, 8.0)), *self.suspended(node)]
 
-    def suspended_in_turn(self, node: str) -> List[str]:
+    def suspended_in_turn(self, node: str) -> list[str]:
         """n1 is suspended, and so is n2 after its takeover, before or after n1 resumes."""
-        behind_s = self._time(1.2, 5.0)
-        return [*self.suspended(node), *later(self.suspended(self.other(node)), behind_s)]
+        delay_s = self._time(1.2, 5.0)
+        return [*self.suspended(node), *delay_lines(self.suspended(self.other(node)), delay_s)]
 
-    def suspended_while_asking(self, node: str) -> List[str]:
+    def suspended_while_asking(self, node: str) -> list[str]:
         """A node is suspended just when it asks for permission to start, or has received it."""
         name = self._service()
-        asks = self.random.choice(
+        requests = self.random.choice(
             [
                 [f"switch {name} on {self.other(node)}"],
-                [f"stop {name} on {each}" for each in self.scene.node_names],
+                [f"stop {name} on {host}" for host in self.spec.node_names],
             ]
         )
-        asked_s = self.scene.start_s * self.random.choice([0.0, 1.0, 1.5]) + self.random.uniform(0.0, 0.01)
-        return [*asks, *later(self.suspended(node), asked_s)]
+        request_s = self.spec.start_s * self.random.choice([0.0, 1.0, 1.5]) + self.random.uniform(0.0, 0.01)
+        return [*requests, *delay_lines(self.suspended(node), request_s)]
 
-    def reverted(self, node: str) -> List[str]:
+    def reverted(self, node: str) -> list[str]:
         """A node is reverted to a memory snapshot, at once or after it was off or suspended."""
         old_s = self.random.choice([0.1 * self.t, self._time(0.5, 3.0), self._time(3.0, 12.0)])
         away_s = self.random.choice([0.0, self._time(0.0, 3.0)])

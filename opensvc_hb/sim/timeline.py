@@ -8,7 +8,7 @@ seed gives one trace.
 from __future__ import annotations
 
 import heapq
-from typing import Any, Callable, List, Tuple
+from typing import Any, Callable
 
 
 class Timeline:
@@ -16,24 +16,24 @@ class Timeline:
 
     def __init__(self) -> None:
         self.now = 0.0
-        self._heap: List[Tuple[float, int, int, Callable[..., None], Tuple[Any, ...]]] = []
+        self._heap: list[tuple[float, int, int, Callable[..., None], tuple[Any, ...]]] = []
         self._count = 0
 
-    def number(self) -> int:
+    def next_id(self) -> int:
         self._count += 1
         return self._count
 
-    def after(self, delay_s: float, do: Callable[..., None], *arguments: object) -> None:
-        heapq.heappush(self._heap, (self.now + delay_s, 0, self.number(), do, arguments))
+    def after(self, delay_s: float, callback: Callable[..., None], *arguments: object) -> None:
+        heapq.heappush(self._heap, (self.now + delay_s, 0, self.next_id(), callback, arguments))
 
-    def timer(self, at: float, do: Callable[..., None], *arguments: object) -> None:
-        """Call `do` at the time `at`, after everything else that is due at that time."""
-        heapq.heappush(self._heap, (at, 1, self.number(), do, arguments))
+    def timer(self, at: float, callback: Callable[..., None], *arguments: object) -> None:
+        """Call `callback` at the time `at`, after everything else that is due at that time."""
+        heapq.heappush(self._heap, (at, 1, self.next_id(), callback, arguments))
 
     def run_until(self, end: float) -> None:
         heap = self._heap
         while heap and heap[0][0] <= end:
-            at, _, _, do, arguments = heapq.heappop(heap)
+            at, _, _, callback, arguments = heapq.heappop(heap)
             self.now = max(self.now, at)
-            do(*arguments)
+            callback(*arguments)
         self.now = max(self.now, end)

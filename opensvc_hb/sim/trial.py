@@ -10,21 +10,21 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Dict, List, Optional, Sequence, Tuple
+from typing import Optional, Sequence
 
 from opensvc_hb.core.states import Verb
-from opensvc_hb.sim.deeds import Deed, Hands
-from opensvc_hb.sim.faults import Profile, draw_deeds, draw_gone, draw_scene
-from opensvc_hb.sim.healing import Healing
-from opensvc_hb.sim.invariants import InvariantWatch, Violation, log_lines
+from opensvc_hb.sim.deeds import ScriptLine, ScriptRunner
+from opensvc_hb.sim.faults import Profile, draw_gone, draw_script, draw_spec
+from opensvc_hb.sim.healing import LivenessPhase
+from opensvc_hb.sim.invariants import Checker, Violation, log_lines
 from opensvc_hb.sim.network import Network
-from opensvc_hb.sim.scenes import Scene
-from opensvc_hb.sim.twins import MARK
+from opensvc_hb.sim.scenes import Spec
+from opensvc_hb.sim.twins import CLONE_SUFFIX
 from opensvc_hb.sim.world import World
 
 CORE_RAISED = "core raised"
 
-_RAISED = (AssertionError, LookupError, TypeError, ValueError, AttributeError, ArithmeticError)
+_CORE_ERRORS = (AssertionError, LookupError, TypeError, ValueError, AttributeError, ArithmeticError)
 
 
 @dataclass
@@ -52,128 +52,127 @@ class Tally:
 class TrialResult:
     """How a trial ended."""
 
-    scene: Scene
-    deeds: Tuple[Deed, ...]
+    spec: Spec
+    schedule: tuple[ScriptLine, ...]
     violation: Optional[Violation]  # None if all invariants held
     trace: str  # the hash of all its steps, hexadecimal
     tally: Tally
-    rules: Dict[str, int] = field(default_factory=dict)  # how often each row was journaled, by id
-    is_live: bool = False  # the trial got as far as the end of the faults
-    ending: Tuple[Deed, ...] = ()  # the lines carried out from then on
+    rules: dict[str, int] = field(default_factory=dict)  # how often each row was journaled, by id
+    reached_liveness: bool = False  # the trial got as far as the end of the faults
+    liveness_script: tuple[ScriptLine, ...] = ()  # the lines carried out from then on
 
 
-def drawn(
+def draw_trial(
     profile: Profile, seed: int, number: int, only: Sequence[str] = (), nodes: int = 2
-) -> Tuple[Scene, List[Deed]]:
-    """Return the cluster and the schedule of a trial; `only` names scenarios, none for all of the profile's.
-    """
+) -> tuple[Spec, list[ScriptLine]]:
+    """Return the cluster and the schedule of a trial; `only` names scenarios, none for all of the profile's."""
     random = Random(f"{profile.value} {seed} {number}")  # noqa: S311  # repeatable is what it must be
-    scene = draw_scene(profile, random, nodes)
-    deeds = draw_deeds(profile, scene, random, only)
-    return replace(scene, gone=draw_gone(scene, random)), deeds
+    spec = draw_spec(profile, random, nodes)
+    schedule = draw_script(profile, spec, random, only)
+    return replace(spec, gone=draw_gone(spec, random)), schedule
 
 
-def try_one(
+def run_trial(
     profile: Profile, seed: int, number: int, only: Sequence[str] = (), nodes: int = 2
 ) -> TrialResult:
-    scene, deeds = drawn(profile, seed, number, only, nodes)
-    return perform(scene, deeds)
+    spec, schedule = draw_trial(profile, seed, number, only, nodes)
+    return perform(spec, schedule)
 
 
-def perform(scene: Scene, deeds: Sequence[Deed], with_liveness: bool = True) -> TrialResult:
+def perform(spec: Spec, schedule: Sequence[ScriptLine], with_liveness: bool = True) -> TrialResult:
     """Run a schedule and check all invariants; liveness is checked only if `with_liveness`."""
-    world, network = scene.world()
-    watch = InvariantWatch(world, one_instance=scene.judged)
+    world, network = spec.world()
+    checker = Checker(world, one_instance=spec.judged)
     violation: Optional[Violation] = None
-    trial = Trial(scene, world, network, watch)
+    trial = Trial(spec, world, network, checker)
     try:
-        trial.safety(deeds)
+        trial.safety(schedule)
         if with_liveness:
             trial.liveness()
     except Violation as found:
         violation = found
-    except _RAISED as error:
+    except _CORE_ERRORS as error:
         violation = Violation(CORE_RAISED, f"{type(error).__name__}: {error}", world.now, log_lines(world))
     for line in world.log:
         world.trace.update(f"{line.at:.6f} {line.node} {line.text}".encode())
     return TrialResult(
-        scene,
-        tuple(deeds),
+        spec,
+        tuple(schedule),
         violation,
         world.trace.hexdigest(),
-        _tally(world, watch, trial.steps_then),
-        dict(watch.rules),
-        watch.is_live,
-        tuple(trial.ending),
+        _tally(world, checker, trial.steps_at_calm),
+        dict(checker.rules),
+        checker.in_liveness_phase,
+        tuple(trial.liveness_script),
     )
 
 
-def _tally(world: World, watch: InvariantWatch, steps_then: Optional[int]) -> Tally:
+def _tally(world: World, checker: Checker, steps_at_calm: Optional[int]) -> Tally:
     return Tally(
         trials=1,
         steps=world.steps_count,
-        healing_steps=0 if steps_then is None else world.steps_count - steps_then,
+        healing_steps=0 if steps_at_calm is None else world.steps_count - steps_at_calm,
         simulated_s=world.now,
-        takeovers=watch.starts_against_silence,
+        takeovers=checker.takeover_count,
         claims=sum("[lease U10]" in line.text and " is ours" in line.text for line in world.log),
-        lease_ends=watch.lease_ends,
+        lease_ends=checker.lease_ends,
         guardian_deeds=sum(line.text.startswith("the guardian ") for line in world.log),
         resets=world.resets_count,
-        restarts=watch.restarts,
-        moves=watch.monitor_moves,
+        restarts=checker.restarts,
+        moves=checker.monitor_moves,
     )
 
 
 class Trial:
     """One cluster being tried."""
 
-    def __init__(self, scene: Scene, world: World, network: Network, watch: InvariantWatch) -> None:
-        self.scene = scene
+    def __init__(self, spec: Spec, world: World, network: Network, checker: Checker) -> None:
+        self.spec = spec
         self.world = world
-        self.watch = watch
+        self.checker = checker
         self.network = network
-        self.hands = Hands(world, network, scene.all_services(), is_truthful=True)
-        self.ending: List[Deed] = []
-        self._is_retimed = False
-        self.steps_then: Optional[int] = None  # the step count at which the faults ended
+        self.script = ScriptRunner(world, network, spec.all_services(), is_honest=True)
+        self.liveness_script: list[ScriptLine] = []
+        self._timeouts_changed = False
+        self.steps_at_calm: Optional[int] = None  # the step count at which the faults ended
 
     # -- safety ------------------------------------------------------------------------------
 
-    def safety(self, deeds: Sequence[Deed]) -> None:
+    def safety(self, schedule: Sequence[ScriptLine]) -> None:
         """Play the schedule."""
-        self.watch.calm_since = 0.0
-        for deed in deeds:
-            self.world.timeline.run_until(deed.at)
-            self.do(deed.line)
-        self.world.run(self.scene.longest_timeout_s)
+        self.checker.calm_since = 0.0
+        for step in schedule:
+            self.world.timeline.run_until(step.at)
+            self.do(step.line)
+        self.world.run(self.spec.longest_timeout_s)
 
     def do(self, line: str) -> None:
-        word = line.partition(" ")[0]
-        if word in ("lose-store", "restore", "revert"):
-            self.watch.forget_numbers(line.split()[1])
-        elif word == "copy-on":
-            self.watch.forget_numbers(line.split()[1] + MARK)
-        self._is_retimed = self._is_retimed or word == "timeout"
-        if self.watch.is_live:
-            self.ending.append(Deed(self.world.now, line))
-        self.world.say("-", line)
-        self.watch.calm_since = self.world.now  # time limits count from this line
-        if word in _VERBS:
-            with self.watch.operator():
-                self.hands.do(line)
+        keyword = line.partition(" ")[0]
+        if keyword in ("lose-store", "restore", "revert"):
+            self.checker.forget_numbers(line.split()[1])
+        elif keyword == "copy-on":
+            self.checker.forget_numbers(line.split()[1] + CLONE_SUFFIX)
+        self._timeouts_changed = self._timeouts_changed or keyword == "timeout"
+        if self.checker.in_liveness_phase:
+            self.liveness_script.append(ScriptLine(self.world.now, line))
+        self.world.log_line("-", line)
+        self.checker.calm_since = self.world.now  # time limits count from this line
+        if keyword in _VERBS:
+            with self.checker.operator():
+                self.script.do(line)
         else:
-            self.hands.do(line)
-        if word == "revert":
-            self.watch.goes_back(line.split()[1])
-        self.watch.late_s = max(self.watch.late_s, self.network.weather.delay_s)
+            self.script.do(line)
+        if keyword == "revert":
+            self.checker.on_revert(line.split()[1])
+        self.checker.late_s = max(self.checker.late_s, self.network.faults.delay_s)
 
     # -- liveness ------------------------------------------------------------------------------
 
     def liveness(self) -> None:
         """End the faults, and check that every service runs that is allowed to."""
-        self.watch.is_live = True
-        self.steps_then = self.world.steps_count
-        Healing(self.scene, self.world, self.watch, self.do).perform(self._is_retimed)
+        self.checker.in_liveness_phase = True
+        self.steps_at_calm = self.world.steps_count
+        LivenessPhase(self.spec, self.world, self.checker, self.do).perform(self._timeouts_changed)
 
 
 _VERBS = frozenset(verb.value for verb in Verb) | {"confirm-dead"}

@@ -12,41 +12,41 @@ from functools import partial
 from typing import Callable, Iterator, Optional
 
 from opensvc_hb.core.config import Link
-from opensvc_hb.core.events import NamesakeHeard, OwnLineHeard
+from opensvc_hb.core.events import DuplicateNodeDetected, OwnLinkListening
 from opensvc_hb.core.states import State
-from opensvc_hb.sim.disks import READ_PAUSE_MAX_S, READS_PER_TIMEOUT, Content, Disk, Port, Wait
-from opensvc_hb.sim.stage import Stage
+from opensvc_hb.sim.disks import READ_PAUSE_MAX_S, READS_PER_TIMEOUT, Content, DaemonPort, Disk, Wait
+from opensvc_hb.sim.stage import Shared
 
-MARK = "'"  # appended to a node's name for its clone
+CLONE_SUFFIX = "'"  # appended to a node's name for its clone
 
 _EMPTY = Content(b"", None)
 
 
-def unfound(stage: Stage, service: str) -> bool:
+def is_undetectable_clone(shared: Shared, service: str) -> bool:
     """Tell whether a clone sends beats for a node whose daemon is silent and has the service FROZEN_START.
 
     Such a service needs neither a daemon nor a lease, and the clone looks exactly like the node after a
     reboot. A double start is accepted here, because otherwise a rebooted node could not rejoin.
     """
-    for name, host in stage.hosts.items():
-        copy = stage.hosts.get(name + MARK)
-        kept = host.stored.instances.get(service)
-        is_frozen = service in host.running and kept is not None and kept.state is State.FROZEN_START
+    for name, host in shared.hosts.items():
+        clone = shared.hosts.get(name + CLONE_SUFFIX)
+        record = host.stored.instances.get(service)
+        is_frozen = service in host.running and record is not None and record.state is State.FROZEN_START
         is_silent = host.core is None or host.paused
-        if is_frozen and is_silent and copy is not None and copy.has_spoken:
+        if is_frozen and is_silent and clone is not None and clone.has_sent_beat:
             return True
     return False
 
 
-def own_slot(link: Link, disk: Disk, port: Port, speaks: Callable[[], bool]) -> Iterator[Wait]:
+def poll_slot(link: Link, disk: Disk, port: DaemonPort, is_sending: Callable[[], bool]) -> Iterator[Wait]:
     """Read the node's own slot now, and then periodically, until its daemon begins to write there."""
     # `is_sending`: tells whether this daemon has begun to send beats.
-    pace_s = port.lasts(min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
+    poll_s = port.true_duration(min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
     works: Optional[bool] = None
-    seen: Optional[Content] = None
+    last_content: Optional[Content] = None
     while True:
         yield port.when_running
-        if speaks():
+        if is_sending():
             return
         if port.path.hangs:
             yield port.path.stuck.append
@@ -54,10 +54,10 @@ def own_slot(link: Link, disk: Disk, port: Port, speaks: Callable[[], bool]) -> 
         content = port.open(disk).get(link.id, _EMPTY)
         promise_s = content.beat.restarting_for_s if content.beat is not None else 0.0
         if works is not (not port.path.fails):
-            works, seen = not port.path.fails, None
-            port.put(OwnLineHeard(link.id, works, promise_s if works else 0.0))
+            works, last_content = not port.path.fails, None
+            port.put(OwnLinkListening(link.id, works, promise_s if works else 0.0))
         if works:
-            if seen is not None and content != seen:
-                port.put(NamesakeHeard(link.id, promise_s))
-            seen = content
-        yield partial(port.timeline.after, pace_s)
+            if last_content is not None and content != last_content:
+                port.put(DuplicateNodeDetected(link.id, promise_s))
+            last_content = content
+        yield partial(port.timeline.after, poll_s)

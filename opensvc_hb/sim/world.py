@@ -11,42 +11,42 @@ Every event carries the time of its node's own clock; `now` is the world's true 
 
 from __future__ import annotations
 
-from typing import List, Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core import events as ev
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.node_state import new_node
 from opensvc_hb.core.start_permit import StartPermit
 from opensvc_hb.core.states import Avail, State, Verb
-from opensvc_hb.sim.agents import report
+from opensvc_hb.sim.agents import make_report
 from opensvc_hb.sim.clocks import Clock
 from opensvc_hb.sim.disk_threads import connect
 from opensvc_hb.sim.inboxes import Inboxes
 from opensvc_hb.sim.machines import new_clock, new_guardian, new_host
 from opensvc_hb.sim.openha_node import OpenHaNode
-from opensvc_hb.sim.reloads import as_read
+from opensvc_hb.sim.reloads import visible_config
 from opensvc_hb.sim.replicas import Replicas
 from opensvc_hb.sim.reservations import Reservations
-from opensvc_hb.sim.snapshots import Snapshot, put_back
-from opensvc_hb.sim.stage import Nature, Stage
-from opensvc_hb.sim.twins import MARK
+from opensvc_hb.sim.snapshots import Snapshot, restore_snapshot
+from opensvc_hb.sim.stage import Shared, SimSettings
+from opensvc_hb.sim.twins import CLONE_SUFFIX
 
 
-class World(Stage):
+class World(Shared):
     """The cluster in one process. All methods act at the world's present `now`."""
 
-    def __init__(self, configs: Tuple[Config, ...], nature: Optional[Nature] = None) -> None:
-        super().__init__(nature or Nature())
+    def __init__(self, configs: tuple[Config, ...], settings: Optional[SimSettings] = None) -> None:
+        super().__init__(settings or SimSettings())
         self.reservations = Reservations(self)
         self.replicas = Replicas(self)
         self.inboxes = Inboxes(self)
         for config in configs:
             self.hosts[config.node] = new_host(self, self.reservations, config, config.node)
 
-    def give(self, node: str, event: ev.Event) -> None:
+    def post(self, node: str, event: ev.Event) -> None:
         self.inboxes.give(node, event)
 
-    def later(self, delay_s: float, node: str, event: ev.Event) -> None:
+    def post_after(self, delay_s: float, node: str, event: ev.Event) -> None:
         self.inboxes.later(delay_s, node, event)
 
     # -- operations ----------------------------------------------------------------------
@@ -55,37 +55,39 @@ class World(Stage):
         """Start the daemon of a node; `booted` means that the machine was off before."""
         host = self.hosts[node]
         if booted:
-            self.turned_at = self.now
-            self.reservations.booted(node)
-            self.replicas.booted(node)
+            self.switched_at = self.now
+            self.reservations.on_boot(node)
+            self.replicas.on_boot(node)
             host.runner.power_off()
             host.guardian.power_off()
             host.guardian = new_guardian(self, node, host.runner)
             host.clock = new_clock(self, node)
             host.is_on, host.asleep = True, False
-            host.has_spoken = not self.nature.has_twins
+            host.has_sent_beat = not self.settings.has_twins
             host.path.booted_with = host.path.other
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
         host.forget_daemon()
         host.woke_at = self.now
-        config = as_read(host)
-        host.core, host.leave = new_node(config), StartPermit()
+        config = visible_config(host)
+        host.core, host.permit = new_node(config), StartPermit()
         connect(self, host)
-        self.say(node, "boots" if booted else "daemon starts")
-        was_off = not host.has_spoken
+        self.log_line(node, "boots" if booted else "daemon starts")
+        first_start = not host.has_sent_beat
         inherited = host.guardian.lease()
-        started = ev.DaemonStarted(config, host.stored, booted or was_off, *inherited, was_off=was_off)
+        started = ev.DaemonStarted(
+            config, host.stored, booted or first_start, *inherited, first_start=first_start
+        )
         self.inboxes.give(node, started)
         if host.is_deaf:
-            self.deafen(node)
+            self.block_ports(node)
         if host.frozen:
             self.inboxes.give(node, ev.AgentFlagsSeen(host.frozen))
         for reader in list(host.readers.values()):
             reader.begin()
 
-    def switch_on_copy(self, node: str) -> None:
+    def boot_clone(self, node: str) -> None:
         """Power on a clone of a node, with a copy of the node's current store."""
-        name = node + MARK
+        name = node + CLONE_SUFFIX
         if name not in self.hosts:
             self.hosts[name] = new_host(self, self.reservations, self.hosts[node].config, name)
         self.hosts[name].stored = self.hosts[node].stored
@@ -98,11 +100,11 @@ class World(Stage):
         host.runner.power_off()
         host.guardian.power_off()
         host.is_on, host.asleep = False, False
-        host.stopped_at_s = None
-        self.turned_at = self.now
-        arrives = f"stuck {node}"
-        host.path.stuck = [late for late in host.path.stuck if self.chance.draw(arrives) >= 0.5]
-        self.say(node, "is killed")
+        host.frozen_clock_s = None
+        self.switched_at = self.now
+        stream = f"stuck {node}"
+        host.path.stuck = [write for write in host.path.stuck if self.random.draw(stream) >= 0.5]
+        self.log_line(node, "is killed")
 
     def boot_openha(self, node: str, booted: bool = True) -> None:
         """Start the C program on a node; `booted` means that the machine was off before."""
@@ -118,7 +120,7 @@ class World(Stage):
         if host.openha is not None:
             host.openha.end()
             host.openha = None
-        if host.writing is not None and not host.store.fails and self.chance.draw(f"store {node}") < 0.5:
+        if host.writing is not None and not host.store.fails and self.random.draw(f"store {node}") < 0.5:
             host.stored = host.writing[1]  # a write in progress may still reach the disk
         host.core = None
         host.forget_daemon()
@@ -127,41 +129,41 @@ class World(Stage):
         """Pause all processes of a node, and its clock if `with_clock`; its resources stay up."""
         host = self.hosts[node]
         if with_clock:
-            host.stopped_at_s = host.clock.reads(self.now)
+            host.frozen_clock_s = host.clock.reading_at(self.now)
         host.paused = host.asleep = True
         host.runner.sleep()
         host.guardian.sleep()
-        self.say(node, "is paused")
+        self.log_line(node, "is paused")
 
-    def put_back(self, node: str, snapshot: Snapshot) -> None:
+    def revert(self, node: str, snapshot: Snapshot) -> None:
         """Restore a machine from a snapshot; it is paused until it is resumed."""
         host = self.hosts[node]
         self.kill(node)
         host.guardian = new_guardian(self, node, host.runner)
-        host.is_on = host.paused = host.asleep = host.has_spoken = True
+        host.is_on = host.paused = host.asleep = host.has_sent_beat = True
         host.forget_daemon()
-        put_back(host, snapshot)
+        restore_snapshot(host, snapshot)
         host.runner.sleep()
         host.guardian.sleep()
         connect(self, host)
         for reader in list(host.readers.values()):
             reader.begin()
-        self.say(node, "is put back to its snapshot")
+        self.log_line(node, "is put back to its snapshot")
 
     def pause_daemon(self, node: str) -> None:
         """Pause only the daemon, not the guardian and the services."""
         self.hosts[node].paused = True
-        self.say(node, "its daemon is paused")
+        self.log_line(node, "its daemon is paused")
 
     def resume(self, node: str) -> None:
         """Resume a paused node: its clock, its actions, its guardian and its daemon."""
         host = self.hosts[node]
         host.paused = False
         host.woke_at = self.now
-        self.say(node, "goes on")
-        if host.stopped_at_s is not None:
-            host.clock = Clock(self.now, host.stopped_at_s, host.clock.rate)
-            host.stopped_at_s = None
+        self.log_line(node, "goes on")
+        if host.frozen_clock_s is not None:
+            host.clock = Clock(self.now, host.frozen_clock_s, host.clock.rate)
+            host.frozen_clock_s = None
             self.on_resumed(node)
         if host.asleep:
             host.asleep = False
@@ -178,15 +180,15 @@ class World(Stage):
 
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
         """Give an operator's command on a node; return its id, the key in `replies`."""
-        number, core, to = self.timeline.number(), self.hosts[node].core, ""
+        command_id, core, to = self.timeline.next_id(), self.hosts[node].core, ""
         if core is not None:
-            self.orders[number] = (node, self.hosts[node].life, f"{verb.value} {service}")
+            self.orders[command_id] = (node, self.hosts[node].run_id, f"{verb.value} {service}")
             is_idle = service in core.instances and core.instances[service].state is State.STOPPED
             to = node if verb is Verb.SWITCH and is_idle else ""  # as a `switch` without `--to` advises
-        self.inboxes.give(node, ev.CommandGiven(number, service, verb, force, "operator", reason, to=to))
-        return number
+        self.inboxes.give(node, ev.CommandGiven(command_id, service, verb, force, "operator", reason, to=to))
+        return command_id
 
-    def deafen(self, node: str, is_deaf: bool = True) -> None:
+    def block_ports(self, node: str, is_deaf: bool = True) -> None:
         """Let another program occupy the ports of a node's listeners; free them if not `is_deaf`."""
         host = self.hosts[node]
         host.is_deaf = is_deaf
@@ -203,8 +205,8 @@ class World(Stage):
         """Set the state of a service's resources, and report it to the daemon at once."""
         host = self.hosts[node]
         host.runner.set_resources(service, avail)
-        answers = report(host, service).resources
-        self.inboxes.give(node, ev.ResourcesReported(service, avail, answers))
+        reports = make_report(host, service).resources
+        self.inboxes.give(node, ev.ResourcesReported(service, avail, reports))
 
     def freeze_in_agent(self, node: str, service: str, frozen: bool) -> None:
         """Have an operator freeze a service in the agent of a node, or thaw it there."""
@@ -224,7 +226,7 @@ class World(Stage):
             return host.openha.states[service].name
         return "-" if host.core is None else host.core.instances[service].state.name
 
-    def where(self, service: str) -> List[str]:
+    def nodes_running(self, service: str) -> list[str]:
         """Return the nodes where part of a service is really up, or may be."""
         return [node for node, host in self.hosts.items() if host.runner.occupies(service)]
 
@@ -233,13 +235,13 @@ class World(Stage):
     def reset(self, node: str) -> None:
         """Reset a machine on the order of its daemon or its guardian."""
         self.resets_count += 1
-        if self.nature.resets:
+        if self.settings.resets:
             self.switch_off(node)
 
     def switch_off(self, node: str) -> None:
         self.kill(node)
-        if self.nature.reboot_s is not None:
-            self.timeline.after(self.nature.reboot_s, self._boot_again, node)
+        if self.settings.reboot_s is not None:
+            self.timeline.after(self.settings.reboot_s, self._boot_again, node)
 
     def _boot_again(self, node: str) -> None:
         if not self.hosts[node].is_on:

@@ -24,7 +24,7 @@ import sys
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Callable, Dict, List, Optional, Sequence, Tuple, Type
+from typing import Callable, Optional, Sequence
 
 TREE = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(TREE / "tests/lab"), str(TREE / "tests")]
@@ -52,8 +52,8 @@ from pacemaker import Pacemaker  # noqa: E402
 from takeover import PowerCut, cut_power, halt, planned_switch, switch_of_many  # noqa: E402
 
 RESULTS = TREE / "build/bench"
-SOFTWARE: Tuple[Type[Cluster], ...] = (Opensvc, OpensvcWithDisk, Keepalived, Pacemaker)
-GUARDED: Tuple[Type[Cluster], ...] = (
+SOFTWARE: tuple[type[Cluster], ...] = (Opensvc, OpensvcWithDisk, Keepalived, Pacemaker)
+GUARDED: tuple[type[Cluster], ...] = (
     OpensvcWithDisk,
     OpensvcWithEtcd,
     OpensvcWithDevice,
@@ -75,20 +75,20 @@ class Plan:
     """
 
     quick: bool
-    services: Tuple[int, ...]
-    timeouts_s: Tuple[float, ...]
+    services: tuple[int, ...]
+    timeouts_s: tuple[float, ...]
     repeat: int
-    software: Tuple[Type[Cluster], ...]
-    guarded: Tuple[Type[Cluster], ...] = ()
-    figures: List[Figure] = field(default_factory=list)
-    failures: List[str] = field(default_factory=list)
-    speeds_s: List[float] = field(default_factory=list)
+    software: tuple[type[Cluster], ...]
+    guarded: tuple[type[Cluster], ...] = ()
+    figures: list[Figure] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
+    speeds_s: list[float] = field(default_factory=list)
 
-    def counts(self, *usual: int) -> Tuple[int, ...]:
+    def counts(self, *usual: int) -> tuple[int, ...]:
         """Return the numbers of services to take."""
         return self.services or usual
 
-    def timeouts(self, *usual: float) -> Tuple[float, ...]:
+    def timeouts(self, *usual: float) -> tuple[float, ...]:
         """Return the timeouts to take."""
         return self.timeouts_s or usual
 
@@ -96,7 +96,7 @@ class Plan:
         """Return how often to repeat."""
         return self.repeat or (quick if self.quick else usual)
 
-    def ours(self) -> Tuple[Type[Cluster], ...]:
+    def ours(self) -> tuple[type[Cluster], ...]:
         """Return ours of those that take part."""
         return tuple(kind for kind in self.software if issubclass(kind, Opensvc))
 
@@ -137,7 +137,7 @@ def services_text(count: int) -> str:
     return f"{count} service{'' if count == 1 else 's'}"
 
 
-def only_ours(kind: Type[Cluster], target: Optional[Target]) -> Optional[Target]:
+def only_ours(kind: type[Cluster], target: Optional[Target]) -> Optional[Target]:
     """Return the target for ours, None for the others."""
     return target if issubclass(kind, Opensvc) else None
 
@@ -164,7 +164,7 @@ def _takeovers(plan: Plan, count: int, timeout_s: float) -> None:
     quick = {1: 6 if timeout_s < 5 else 2, 100: 2}.get(count, 1)
     repeat = plan.times(_usual_cuts(count, timeout_s), quick)
     turns = 1 if plan.quick or repeat < 4 else 2
-    cuts: Dict[Type[Cluster], List[PowerCut]] = {kind: [] for kind in plan.software}
+    cuts: dict[type[Cluster], list[PowerCut]] = {kind: [] for kind in plan.software}
     case = f"{services_text(count)}, {timeout_s:g} s"
     chance = random.Random(count)
     for turn in range(turns):
@@ -173,7 +173,7 @@ def _takeovers(plan: Plan, count: int, timeout_s: float) -> None:
                 continue  # a thousand resources take it many minutes to begin with
             part = repeat // turns
 
-            def work(kind: Type[Cluster] = kind, part: int = part) -> None:
+            def work(kind: type[Cluster] = kind, part: int = part) -> None:
                 with kind(count, timeout_s) as cluster:
                     cluster.begin()
                     for number in range(part):
@@ -189,7 +189,7 @@ def _takeovers(plan: Plan, count: int, timeout_s: float) -> None:
 
 
 def _add_beside_keepalived(
-    plan: Plan, case: str, count: int, cuts: Dict[Type[Cluster], List[PowerCut]]
+    plan: Plan, case: str, count: int, cuts: dict[type[Cluster], list[PowerCut]]
 ) -> None:
     """Add how many times as long as keepalived's our first start takes: it proves nothing before."""
     mark = [cut.from_beat_s for cut in cuts.get(Keepalived, ())]
@@ -200,7 +200,7 @@ def _add_beside_keepalived(
         plan.add("takeover", case, "first start / keepalived's", "", kind.name, times)
 
 
-def _add_cuts(plan: Plan, case: str, count: int, kind: Type[Cluster], cuts: Sequence[PowerCut]) -> None:
+def _add_cuts(plan: Plan, case: str, count: int, kind: type[Cluster], cuts: Sequence[PowerCut]) -> None:
     def add(what: str, samples: Sequence[float], target: Optional[Target] = None) -> None:
         in_ms = [MS * sample for sample in samples]
         plan.add("takeover", case, what, "ms", kind.name, in_ms, only_ours(kind, target))
@@ -222,7 +222,7 @@ def _repeated(
     measure_once: Callable[[Cluster, str], float],
     what: str,
     target: Optional[Target],
-    kinds: Sequence[Type[Cluster]] = (),
+    kinds: Sequence[type[Cluster]] = (),
     count: int = 1,
 ) -> None:
     """Measure one thing between two nodes again and again, back and forth."""
@@ -231,13 +231,13 @@ def _repeated(
         case = f"{services_text(count)}, {timeout_s:g} s"
         repeat = plan.times(12, 8) if count == 1 else plan.times(4, 2)
         turns = 1 if plan.quick or repeat < 4 else 2
-        samples: Dict[Type[Cluster], List[float]] = {kind: [] for kind in kinds}
+        samples: dict[type[Cluster], list[float]] = {kind: [] for kind in kinds}
 
         def work(
-            kind: Type[Cluster],
+            kind: type[Cluster],
             timeout_s: float = timeout_s,
             part: int = repeat // turns,
-            samples: Dict[Type[Cluster], List[float]] = samples,
+            samples: dict[type[Cluster], list[float]] = samples,
         ) -> None:
             with kind(count, timeout_s) as cluster:
                 cluster.begin()
@@ -266,8 +266,8 @@ def bench_outage(plan: Plan) -> None:
     for size, kinds, behind_ms, moved in OUTAGES:
         there = [kind for kind in kinds if kind.name in known]
         for timeout_s in plan.timeouts(5.0):
-            cuts: Dict[str, List[float]] = {kind.name: [] for kind in there}
-            moves: Dict[str, List[float]] = {kind.name: [] for kind in there}
+            cuts: dict[str, list[float]] = {kind.name: [] for kind in there}
+            moves: dict[str, list[float]] = {kind.name: [] for kind in there}
             for turn in range(1 if plan.quick else 2):
                 for kind in there:
                     work = functools.partial(
@@ -282,7 +282,7 @@ def bench_outage(plan: Plan) -> None:
 
 
 def _outages(
-    plan: Plan, kind: Type[Cluster], timeout_s: float, cuts: List[float], moves: List[float]
+    plan: Plan, kind: type[Cluster], timeout_s: float, cuts: list[float], moves: list[float]
 ) -> None:
     chance = random.Random(2)
     with kind(timeout_s) as cluster:
@@ -302,7 +302,7 @@ def bench_database(plan: Plan) -> None:
             plan.attempt(f"database, {kind.name}", functools.partial(_database, plan, kind, timeout_s))
 
 
-def _database(plan: Plan, kind: Type[database.Database], timeout_s: float) -> None:
+def _database(plan: Plan, kind: type[database.Database], timeout_s: float) -> None:
     # the nodes print each command; an error repeats what matters of that
     with contextlib.redirect_stdout(io.StringIO()), kind(timeout_s) as cluster:
         cluster.begin()
@@ -355,9 +355,9 @@ def bench_false(plan: Plan) -> None:
 
 
 def _overload(plan: Plan, timeout_s: float, for_s: float, running: contextlib.ExitStack) -> None:
-    clusters: List[Cluster] = []
+    clusters: list[Cluster] = []
 
-    def begin(kind: Type[Cluster]) -> None:
+    def begin(kind: type[Cluster]) -> None:
         with contextlib.ExitStack() as own:
             cluster = own.enter_context(kind(1, timeout_s))
             cluster.begin()
@@ -376,7 +376,7 @@ def _overload(plan: Plan, timeout_s: float, for_s: float, running: contextlib.Ex
         plan.attempt(f"false takeovers, {timeout_s:g} s, {for_s:g} s of load", work)
 
 
-def _add_moves(plan: Plan, case: str, kind: Type[Cluster], moves: FalseMoves) -> None:
+def _add_moves(plan: Plan, case: str, kind: type[Cluster], moves: FalseMoves) -> None:
     none = only_ours(kind, Target(0.0, "max"))
     plan.add("false", case, "false starts", "", kind.name, [moves.starts], none)
     plan.add("false", case, "stops", "", kind.name, [moves.stops], none)
@@ -399,7 +399,7 @@ def bench_idle(plan: Plan) -> None:
                 say(f"idle: {kind.name} left out beside {OpensvcWithDisk.name}: a third link costs more")
                 continue
 
-            def work(kind: Type[Cluster] = kind, count: int = count) -> None:
+            def work(kind: type[Cluster] = kind, count: int = count) -> None:
                 with kind(count, plan.timeouts(10.0)[0]) as cluster:
                     cluster.begin()
                     for node, cost in measure(cluster, for_s).items():
@@ -432,7 +432,7 @@ def bench_commands(plan: Plan) -> None:
     for count in plan.counts(1, 50, 200, 1000):
         for kind in plan.ours()[:1]:
 
-            def work(kind: Type[Cluster] = kind, count: int = count) -> None:
+            def work(kind: type[Cluster] = kind, count: int = count) -> None:
                 with kind(count, 10.0) as cluster:
                     cluster.begin()
                     _time_commands(plan, cluster, count)
@@ -467,7 +467,7 @@ def _time_commands(plan: Plan, cluster: Opensvc, count: int) -> None:
             add(" ".join(argv), time_command(node, argv, many))
 
 
-def thinned(samples: Sequence[float], most: int = 200) -> List[float]:
+def thinned(samples: Sequence[float], most: int = 200) -> list[float]:
     """Return that many of the samples, evenly over their order by size, smallest and largest included."""
     ordered = sorted(samples)
     if len(ordered) <= most:
@@ -502,7 +502,7 @@ def _add_asked(plan: Plan, cluster: Cluster, clients: int, for_s: float) -> None
         )
 
 
-BENCHMARKS: Dict[str, Callable[[Plan], None]] = {
+BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "outage": bench_outage,
     "database": bench_database,
     "takeover": bench_takeover,
@@ -546,7 +546,7 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     return options
 
 
-def _numbers(kind: Callable[[str], float]) -> Callable[[str], Tuple[float, ...]]:
+def _numbers(kind: Callable[[str], float]) -> Callable[[str], tuple[float, ...]]:
     return lambda text: tuple(kind(part) for part in text.split(","))
 
 

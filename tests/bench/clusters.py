@@ -11,7 +11,7 @@ import sys
 import tempfile
 from abc import ABC, abstractmethod
 from pathlib import Path
-from typing import Sequence, Tuple
+from typing import Sequence
 
 import scripts_alone
 from bench_service import BenchService, service_names
@@ -20,7 +20,7 @@ from machine import LabError
 from readiness import is_ready
 from stamps import Stamps
 
-from opensvc_hb.core.config import interval_within
+from opensvc_hb.core.config import beat_interval_for
 
 READY_LIMIT_S = 300.0
 """A thousand services on a slow machine are waited for."""
@@ -34,7 +34,7 @@ class BenchLab(Lab):
         self._with_disk = with_disk
         super().__init__(workdir)
 
-    def _disk(self) -> Tuple[str, str]:
+    def _disk(self) -> tuple[str, str]:
         return super()._disk() if self._with_disk else ("", "")
 
 
@@ -139,7 +139,7 @@ class Opensvc(Cluster):
     @property
     def beat_interval_s(self) -> float:
         """Return the pause between two beats of a node that runs services."""
-        return interval_within((self.timeout_s,))
+        return beat_interval_for((self.timeout_s,))
 
     def begin(self) -> None:
         """Configure, start, and hand all services over, to n1 first."""
@@ -223,6 +223,6 @@ class OpensvcWithDisk(Opensvc):
     with_disk = True
 
 
-def hbmgr() -> Tuple[str, ...]:
+def hbmgr() -> tuple[str, ...]:
     """Return how a node calls hbmgr."""
     return (sys.executable, "-m", "opensvc_hb.cli.hbmgr")

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import List, Sequence, Tuple
+from typing import Sequence
 
 import command_timer
 from clusters import READY_LIMIT_S
@@ -19,7 +19,7 @@ from machine import LabError
 
 from opensvc_hb.client import request
 
-START_UP: Tuple[Tuple[str, ...], ...] = (
+START_UP: tuple[tuple[str, ...], ...] = (
     ("hbmgr", "--version"),
     ("hbmgr", "--help"),
     ("hbmgr", "status"),
@@ -32,7 +32,7 @@ START_UP: Tuple[Tuple[str, ...], ...] = (
 )
 
 
-def time_command(node: Node, argv: Sequence[str], repetitions: int) -> List[float]:
+def time_command(node: Node, argv: Sequence[str], repetitions: int) -> list[float]:
     """Return how long each run of one of our installed commands took, seconds.
 
     Raises:
@@ -58,7 +58,7 @@ def drop_page_cache() -> None:
     Path("/proc/sys/vm/drop_caches").write_text("1")
 
 
-def time_first(node: Node, argv: Sequence[str], repetitions: int) -> List[float]:
+def time_first(node: Node, argv: Sequence[str], repetitions: int) -> list[float]:
     """Return how long a command takes with nothing in memory, seconds."""
     seconds = []
     for _ in range(repetitions):

@@ -9,7 +9,6 @@ import json
 import sys
 import time
 from dataclasses import dataclass
-from typing import Tuple
 
 import asker
 from clusters import Cluster
@@ -31,7 +30,7 @@ class Asked:
     """
 
     answers_per_s: float
-    took_s: Tuple[float, ...]
+    took_s: tuple[float, ...]
     longest_gap_s: float
 
 

@@ -15,7 +15,7 @@ import subprocess
 import tempfile
 import time
 from pathlib import Path
-from typing import Callable, Dict, List, Set, Tuple
+from typing import Callable
 from xml.etree import ElementTree
 
 from installed_lab import CleanSystem
@@ -139,13 +139,13 @@ class Database:
         self.wait_ready("n1")
         return self._wait_back(asked_at)
 
-    def lost(self) -> List[int]:
+    def lost(self) -> list[int]:
         """Return the rows that were confirmed, and are not there."""
         confirmed = {number for number, _ in self._confirmed()}  # before the question: more come meanwhile
         said = self.n2.run(f"psql -h {ADDRESS} -U postgres -Atc 'select number from rows'")
         return sorted(confirmed - set(map(int, said.split())))
 
-    def _confirmed(self) -> List[Tuple[int, float]]:
+    def _confirmed(self) -> list[tuple[int, float]]:
         lines = [line.split() for line in self._log.read_text().split("\n")[:-1]]
         return [(int(number), float(at)) for number, at in lines]
 
@@ -224,7 +224,7 @@ class OpensvcDatabase(Database):
                 lambda node=node: self._states(node) == wanted, f"{node.name} sees the database on {owner}"
             )
 
-    def _states(self, node: SystemdNode) -> Dict[str, str]:
+    def _states(self, node: SystemdNode) -> dict[str, str]:
         said = node.status("hbmgr status --format json")
         services = json.loads(said)["services"] if said.startswith("{") else {}
         return {name: each["state"] for name, each in services.get("db", {}).get("instances", {}).items()}
@@ -277,7 +277,7 @@ class PacemakerDatabase(Database):
             )
         self.n2.run("crm_resource --wait", READY_LIMIT_S)
 
-    def _state(self, node: SystemdNode) -> Tuple[Set[str], Set[str]]:
+    def _state(self, node: SystemdNode) -> tuple[set[str], set[str]]:
         """Return which nodes are there, and which have the database."""
         said = node.status("crm_mon --one-shot --output-as=xml")
         if not said.startswith("<"):

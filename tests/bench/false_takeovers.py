@@ -13,7 +13,7 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Iterator, List, Sequence, Tuple
+from typing import Iterator, Sequence
 
 import load
 from clusters import Cluster, Opensvc
@@ -75,7 +75,7 @@ def _be_killed_first() -> None:
     Path("/proc/self/oom_score_adj").write_text("1000")
 
 
-def watch_under_load(clusters: Sequence[Cluster], for_s: float) -> List[FalseMoves]:
+def watch_under_load(clusters: Sequence[Cluster], for_s: float) -> list[FalseMoves]:
     """Load the machine, and count what moves in each cluster. n1 runs all services."""
     begun_at = now_s()
     watcher = subprocess.Popen(
@@ -107,18 +107,18 @@ def watch_under_load(clusters: Sequence[Cluster], for_s: float) -> List[FalseMov
     return found
 
 
-def _moved_since(cluster: Cluster, begun_at: float) -> Tuple[int, int]:
+def _moved_since(cluster: Cluster, begun_at: float) -> tuple[int, int]:
     """Return how many starts there were on n2, and stops on n1."""
     n1, n2 = cluster.lab.nodes
     starts = cluster.stamps.since(begun_at, n2.name, "start")
     return len(starts), len(cluster.stamps.since(begun_at, n1.name, "stopped"))
 
 
-def _entries_since(cluster: Cluster, begun_at: float) -> List[dict]:
+def _entries_since(cluster: Cluster, begun_at: float) -> list[dict]:
     """Return what both nodes' journals say since a moment; nothing for the others' software."""
     if not isinstance(cluster, Opensvc):
         return []
-    entries: List[dict] = []
+    entries: list[dict] = []
     for node in cluster.lab.nodes:
         entries += node.hbmgr("events", "--last", "0", "--format", "json", timeout_s=60).json()
     return [entry for entry in entries if entry["at"] > begun_at]

@@ -15,7 +15,7 @@ import time
 from dataclasses import asdict, dataclass
 from datetime import datetime, timezone
 from pathlib import Path
-from typing import Dict, List, Mapping, Optional, Sequence, Tuple
+from typing import Mapping, Optional, Sequence
 
 OURS = "opensvc_hb"
 """Every variant of ours begins with it."""
@@ -52,7 +52,7 @@ class Figure:
     what: str
     unit: str
     software: str
-    samples: Tuple[float, ...]
+    samples: tuple[float, ...]
     target: Optional[Target] = None
 
     @property
@@ -74,15 +74,15 @@ class Results:
     """All figures of a run, and where they were taken."""
 
     machine: Mapping[str, str]
-    figures: Tuple[Figure, ...]
+    figures: tuple[Figure, ...]
 
     @property
-    def missed(self) -> List[Figure]:
+    def missed(self) -> list[Figure]:
         """Return the figures that miss their target."""
         return [figure for figure in self.figures if figure.verdict == "MISSED"]
 
 
-def machine_facts(versions: Mapping[str, str]) -> Dict[str, str]:
+def machine_facts(versions: Mapping[str, str]) -> dict[str, str]:
     """Return what a reader must know of this machine.
 
     Args:
@@ -120,7 +120,7 @@ def loop_text(seconds: Sequence[float]) -> str:
     return f"{median:.0f} ms ({least:.0f} .. {most:.0f})"
 
 
-def processor_time() -> Tuple[int, int]:
+def processor_time() -> tuple[int, int]:
     """Return what all processors were needed for since boot, and what of it the host took; clock ticks.
 
     Source: proc(5), /proc/stat, the first line: user, nice, system, idle, iowait, irq, softirq, steal.
@@ -130,7 +130,7 @@ def processor_time() -> Tuple[int, int]:
     return user + nice + system + irq + softirq + steal, steal
 
 
-def taken_text(before: Tuple[int, int], after: Tuple[int, int]) -> str:
+def taken_text(before: tuple[int, int], after: tuple[int, int]) -> str:
     """Return which share of the processor time needed meanwhile the host of this virtual machine took.
 
     Args:
@@ -214,9 +214,9 @@ def ratio_text(figure: Figure, figures: Sequence[Figure]) -> str:
 HEADINGS = ("benchmark", "case", "what", "software", "median", "unit", "range", "n", "target", "", "ratio")
 
 
-def rows(figures: Sequence[Figure]) -> List[Tuple[str, ...]]:
+def rows(figures: Sequence[Figure]) -> list[tuple[str, ...]]:
     """Return the cells of the table, one row for each figure, the compared ones together."""
-    order: Dict[Tuple[str, str, str], int] = {}
+    order: dict[tuple[str, str, str], int] = {}
     for figure in figures:
         order.setdefault((figure.benchmark, figure.case, figure.what), len(order))
     arranged = sorted(figures, key=lambda f: order[(f.benchmark, f.case, f.what)])
@@ -244,7 +244,7 @@ def text_table(results: Results) -> str:
     widths = [max(len(row[column]) for row in cells) for column in range(len(HEADINGS))]
     lines = [f"{name}: {value}" for name, value in results.machine.items()]
     lines.append("")
-    previous: Tuple[str, ...] = ("",) * 3
+    previous: tuple[str, ...] = ("",) * 3
     for row in cells:
         # What is the same as above is not said again.
         same = 0
@@ -256,13 +256,13 @@ def text_table(results: Results) -> str:
     return "\n".join(lines) + "\n"
 
 
-def merged(figures: Sequence[Figure]) -> List[Tuple[Figure, str, List[Figure]]]:
+def merged(figures: Sequence[Figure]) -> list[tuple[Figure, str, list[Figure]]]:
     """Return what has a target: one of its figures, its cases in common words, and all its figures.
 
     The same thing under the same target is one row, whatever the timeout or the number of services.
     """
     aimed = {(f.benchmark, f.case, f.what): f for f in figures if f.target is not None}
-    together: Dict[Tuple[str, str, Optional[Target]], List[Figure]] = {}
+    together: dict[tuple[str, str, Optional[Target]], list[Figure]] = {}
     for figure in figures:
         ours = aimed.get((figure.benchmark, figure.case, figure.what))
         if ours is not None:

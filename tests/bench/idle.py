@@ -6,7 +6,6 @@ import os
 import statistics
 import time
 from dataclasses import dataclass
-from typing import Dict
 
 import node_init
 from clusters import Cluster
@@ -55,7 +54,7 @@ class _Used:
     written_bytes: int
 
 
-def measure(cluster: Cluster, for_s: float) -> Dict[str, IdleCost]:
+def measure(cluster: Cluster, for_s: float) -> dict[str, IdleCost]:
     """Watch the nodes, all at once, while they are left alone; returns what each cost, by name."""
     time.sleep(SETTLE_S)
     nodes = cluster.lab.nodes
@@ -89,7 +88,7 @@ def _cost(cluster: Cluster, node: Node, before: _Used, after: _Used, took_s: flo
     )
 
 
-def _processes(machine: Machine) -> Dict[int, str]:
+def _processes(machine: Machine) -> dict[int, str]:
     """Return the processes of a node but its process 1, which is the lab's."""
     return node_init.descendants(machine.pid)
 
@@ -107,7 +106,7 @@ def _cpu_s(machine: Machine) -> float:
     return total / TICKS_PER_S
 
 
-def _memory_mib(machine: Machine) -> Dict[str, float]:
+def _memory_mib(machine: Machine) -> dict[str, float]:
     total = {"Pss": 0.0, "Rss": 0.0}
     for pid in _processes(machine):
         try:

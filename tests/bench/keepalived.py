@@ -12,7 +12,6 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
-from typing import List, Set
 
 from bench_service import notify_text
 from clusters import READY_LIMIT_S, Cluster
@@ -90,7 +89,7 @@ class Keepalived(Cluster):
         begins_at = node.log_path.stat().st_size if node.log_path.exists() else 0
         self._launch(node)
 
-        def backups() -> Set[str]:
+        def backups() -> set[str]:
             with node.log_path.open("rb") as log:
                 log.seek(begins_at)
                 return _backups(log.read().decode(errors="replace").splitlines())
@@ -115,7 +114,7 @@ class Keepalived(Cluster):
         self.start_node(node.name)
 
 
-def _backups(lines: List[str]) -> Set[str]:
+def _backups(lines: list[str]) -> set[str]:
     """Return the routers that say that they have become backup."""
     marked = [line for line in lines if "Entering BACKUP STATE" in line]
     return {line.partition("(")[2].partition(")")[0] for line in marked}

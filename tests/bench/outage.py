@@ -19,7 +19,6 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Dict, List, Tuple
 
 import page_client
 from clusters import READY_LIMIT_S, BenchLab, Cluster, OpensvcWithDisk
@@ -62,7 +61,7 @@ class DataDisk:
 
     def __init__(self, image: Path, content: Path) -> None:
         self._image = image
-        self._devices: Dict[str, str] = {}
+        self._devices: dict[str, str] = {}
         with image.open("wb") as file:
             file.truncate(DISK_BYTES)
         _run("mkfs.ext4", "-q", "-F", "-d", str(content), str(image))
@@ -140,7 +139,7 @@ class UsersLab(BenchLab):
             disk.attach(self.node(name))
 
     @property
-    def addresses(self) -> List[str]:
+    def addresses(self) -> list[str]:
         """Those of the service."""
         network = self.switch.address(0, "eth0").rpartition(".")[0]
         return [f"{network}.{100 + number}" for number in range(self.size.addresses)]
@@ -152,7 +151,7 @@ class UsersLab(BenchLab):
         self.client.spawn([*argv, self.addresses[-1], str(79 + self.size.pages)], log=self._log)
         self.wait(lambda: self._log.exists() and self._log.read_text(), "the page")
 
-    def away(self, since: float) -> Tuple[float, float]:
+    def away(self, since: float) -> tuple[float, float]:
         """Return when the page was away for longest since a moment; it is back."""
         lines = [line.split() for line in self._log.read_text().splitlines()[1:] if line.count(" ") == 1]
         gaps = [(float(begin), float(end)) for begin, end in lines if float(end) > since]

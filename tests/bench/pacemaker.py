@@ -10,7 +10,7 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
-from typing import Dict, Mapping
+from typing import Mapping
 from xml.etree import ElementTree
 
 from bench_service import ocf_text
@@ -62,7 +62,7 @@ _RESOURCE = (
 OPTION = '<nvpair id="option-{name}" name="{name}" value="{value}"/>\n'
 
 
-def corosync_timeouts_ms(timeout_s: float) -> Dict[str, int]:
+def corosync_timeouts_ms(timeout_s: float) -> dict[str, int]:
     """Return those that together are the timeout asked for."""
     whole_ms = round(1000 * timeout_s)
     consensus_ms = max(CONSENSUS_MIN_MS, round(CONSENSUS_SHARE * whole_ms))
@@ -148,7 +148,7 @@ class Pacemaker(Cluster):
         )
         node.daemon = node.spawn(["pacemakerd", "-f"])
 
-    def _seen(self, node: Node) -> Dict[str, int]:
+    def _seen(self, node: Node) -> dict[str, int]:
         """Return the number of nodes that are there, and of resources started on each node."""
         answer = node.run(["crm_mon", "--one-shot", "--output-as=xml"])
         if answer.status != 0:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import sys
 from pathlib import Path
-from typing import Dict, List, Sequence, Tuple
+from typing import Sequence
 from xml.sax.saxutils import escape
 
 import figures
@@ -35,7 +35,7 @@ class LogScale:
         share = math.log(value / self.low) / math.log(self.high / self.low)
         return self._begin + self._length * share
 
-    def ticks(self) -> List[float]:
+    def ticks(self) -> list[float]:
         """Return round numbers within the scale; fewer when there are many decades."""
         decades = range(math.floor(math.log10(self.low)), math.ceil(math.log10(self.high)) + 1)
         steps = TICK_STEPS if len(decades) <= 4 else (1,)
@@ -72,7 +72,7 @@ def picture(title: str, parts: Sequence[str], height: int = HEIGHT) -> str:
     )
 
 
-def strips(title: str, unit: str, rows: Sequence[Tuple[str, Figure]], limit: float = 0.0) -> str:
+def strips(title: str, unit: str, rows: Sequence[tuple[str, Figure]], limit: float = 0.0) -> str:
     """Return one strip of dots for each figure, one dot for each sample, a bar for the median.
 
     Args:
@@ -103,7 +103,7 @@ def strips(title: str, unit: str, rows: Sequence[Tuple[str, Figure]], limit: flo
     return picture(title, parts, height)
 
 
-def curves(title: str, x_name: str, y_name: str, lines: Dict[str, List[Tuple[float, float]]]) -> str:
+def curves(title: str, x_name: str, y_name: str, lines: dict[str, list[tuple[float, float]]]) -> str:
     """Return lines over logarithmic axes.
 
     Args:
@@ -152,7 +152,7 @@ def takeover_plot(results: Results) -> str:
 
 def commands_plot(results: Results) -> str:
     """Return how long commands take by the number of services; "" without figures."""
-    lines: Dict[str, List[Tuple[float, float]]] = {}
+    lines: dict[str, list[tuple[float, float]]] = {}
     for figure in results.figures:
         count = figure.case.split(" ")[0]
         if figure.benchmark == "commands" and figure.what in DRAWN_COMMANDS:
@@ -163,7 +163,7 @@ def commands_plot(results: Results) -> str:
     return curves("How long a command takes", "services on the node", "milliseconds", ordered)
 
 
-def draw(results: Results, directory: Path) -> List[Path]:
+def draw(results: Results, directory: Path) -> list[Path]:
     """Write the plots for which there are figures; return where."""
     directory.mkdir(parents=True, exist_ok=True)
     drawn = []

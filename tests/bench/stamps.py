@@ -9,7 +9,6 @@ import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import List
 
 import stamper
 from machine import LabError
@@ -35,7 +34,7 @@ class Stamps:
         self.fifo = fifo
         os.mkfifo(fifo)
         fifo.chmod(0o666)
-        self._stamps: List[Stamp] = []
+        self._stamps: list[Stamp] = []
         self._changed = threading.Condition()
         self._process = subprocess.Popen(
             [sys.executable, "-I", "-S", stamper.__file__, str(fifo)],
@@ -55,18 +54,18 @@ class Stamps:
                 self._stamps.append(Stamp(float(at), node, service, word))
                 self._changed.notify_all()
 
-    def since(self, at: float, node: str, word: str) -> List[Stamp]:
+    def since(self, at: float, node: str, word: str) -> list[Stamp]:
         """Return what a node did since a moment, in order."""
         with self._changed:
             return [s for s in self._stamps if s.at >= at and s.node == node and s.word == word]
 
-    def wait(self, at: float, node: str, word: str, count: int, limit_s: float) -> List[Stamp]:
+    def wait(self, at: float, node: str, word: str, count: int, limit_s: float) -> list[Stamp]:
         """Return the first `count` stamps since a moment as soon as they are there.
 
         Raises:
             LabError: they were not there within `limit_s`.
         """
-        found: List[Stamp] = []
+        found: list[Stamp] = []
         looked_at = 0
         deadline = time.monotonic() + limit_s
         with self._changed:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 import time
 from dataclasses import dataclass
-from typing import List, Optional, Tuple
+from typing import Optional
 
 from clusters import READY_LIMIT_S, Cluster, Opensvc
 from lab import Node
@@ -99,7 +99,7 @@ def switch_of_many(cluster: Cluster, owner: str) -> float:
     return starts[-1].at - stops[0].at
 
 
-def _switched(cluster: Cluster, owner: str) -> Tuple[List[Stamp], List[Stamp]]:
+def _switched(cluster: Cluster, owner: str) -> tuple[list[Stamp], list[Stamp]]:
     """Move all services; return when each had stopped, and when each was started."""
     survivor = cluster.lab.peer_of(owner)
     begun_at = now_s()

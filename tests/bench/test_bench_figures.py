@@ -20,7 +20,7 @@ def aimed(limit, of="median"):
     return Figure("b", "c", "w", "ms", "opensvc_hb", (1.0, 2.0, 9.0), Target(limit, of))
 
 
-def test_a_target_holds_by_the_median_or_by_the_largest_sample():
+def test_target_is_judged_by_median_or_by_largest_sample():
     """A median of 2 meets 2; a largest sample of 9 misses 8; no target, no verdict."""
     assert aimed(2.0).verdict == "ok"
     assert aimed(1.9).verdict == "MISSED"
@@ -29,7 +29,7 @@ def test_a_target_holds_by_the_median_or_by_the_largest_sample():
     assert OURS.verdict == ""
 
 
-def test_ours_is_compared_with_the_same_thing_of_others():
+def test_our_figure_is_compared_with_same_case_of_other_products():
     """6 ms against 4 ms is 1.5 times keepalived; theirs is compared with nobody, another case neither."""
     other_case = Figure("takeover", "100 services, 1 s", OURS.what, "ms", "keepalived", (1.0,))
     everything = [OURS, THEIRS, other_case]
@@ -43,7 +43,7 @@ def test_a_figure_below_zero_has_no_ratio():
     assert figures.ratio_text(early, [early, THEIRS]) == ""
 
 
-def test_a_run_is_read_as_it_was_written(tmp_path):
+def test_run_survives_json_round_trip(tmp_path):
     """Written as JSON and read again, a run gives the same table."""
     results = Results({"kernel": "6"}, (OURS, THEIRS, aimed(1.0)))
     figures.write(results, tmp_path / "deep" / "run.json")
@@ -61,7 +61,7 @@ def test_the_table_has_one_row_for_each_figure_and_repeats_nothing():
     assert "MISSED" in lines[5]
 
 
-def test_the_documents_table_replaces_the_old_one_only():
+def test_updating_document_replaces_only_the_old_table():
     """What stands around the marks stays; a document without marks is refused."""
     page = f"above\n{figures.BEGIN.format('results')}old\n{figures.END.format('results')}below\n"
     table = figures.markdown_table(Results({"kernel": "6"}, (OURS, aimed(1.0))))
@@ -89,7 +89,7 @@ def test_the_guards_have_a_table_of_their_own():
     assert "| guards | w: c |" in both
 
 
-def test_the_documents_table_has_one_row_for_what_has_one_target():
+def test_document_table_has_one_row_per_target():
     """Whatever the timeout: the least and the most median, beside the others' in the same cases."""
     target = Target(20.0)
     mine = [replace(OURS, case=f"1 service, {s} s", samples=(s + 3.0,), target=target) for s in (1, 10)]
@@ -109,7 +109,7 @@ def test_the_documents_table_has_one_row_for_what_has_one_target():
     ]
 
 
-def test_plots_are_drawn_from_what_there_is(tmp_path):
+def test_plots_are_drawn_from_available_figures(tmp_path):
     """Two plots from two kinds of figures, each well-formed; none without figures."""
     slower = [
         Figure("commands", f"{count} services", "svcmon, warm", "ms", "opensvc_hb", (count / 2,))
@@ -131,7 +131,7 @@ def test_a_sample_that_a_logarithmic_axis_cannot_hold_is_left_out(tmp_path):
     assert svg.count("<circle") == 1
 
 
-def test_what_was_measured_again_replaces_what_was_there():
+def test_repeated_measurement_replaces_earlier_one():
     """A part of a run can be taken again; the facts of both are told, those that differ beside each other."""
     again = replace(OURS, samples=(1.0,))
     earlier = Results({"when": "monday", "python": "3.13"}, (OURS, THEIRS))
@@ -139,13 +139,13 @@ def test_what_was_measured_again_replaces_what_was_there():
     assert run == Results({"when": "monday / friday", "python": "3.13"}, (again, THEIRS))
 
 
-def test_the_speed_of_the_machine_is_told_with_its_changes():
+def test_machine_speed_is_shown_as_median_and_range():
     """The median, and the range, in milliseconds."""
     assert figures.loop_text([0.02, 0.03, 0.05]) == "30 ms (20 .. 50)"
     assert figures.loop_s() > 0
 
 
-def test_what_the_host_took_is_a_share_of_what_was_needed_meanwhile():
+def test_steal_time_is_share_of_cpu_time_during_measurement():
     """What had run before the measurement counts for neither."""
     assert figures.taken_text((1000, 10), (3000, 110)) == "5.0%"
     assert figures.taken_text((1000, 10), (1000, 10)) == "0.0%"

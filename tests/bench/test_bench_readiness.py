@@ -15,7 +15,7 @@ def seen_by_owner(standby_state="STOPPED", owner_state="STARTED", liveness="aliv
     }
 
 
-def test_it_is_ready_with_the_service_on_one_node_and_both_heard():
+def test_cluster_is_ready_when_service_runs_once_and_both_nodes_are_heard():
     """STARTED on n2, STOPPED on n1, which is alive and hears n2."""
     assert is_ready(seen_by_owner(), "n1", "n2")
     assert not is_ready(seen_by_owner(), "n2", "n1")
@@ -23,6 +23,6 @@ def test_it_is_ready_with_the_service_on_one_node_and_both_heard():
 
 
 @pytest.mark.parametrize(("liveness", "hears_us"), [("left", False), ("unproven", False), ("alive", False)])
-def test_the_last_states_of_a_node_that_does_not_speak_yet_do_not_make_it_ready(liveness, hears_us):
+def test_stale_states_of_silent_node_do_not_make_cluster_ready(liveness, hears_us):
     """It left, and was switched on again: its old table says STOPPED, and it can take nothing over."""
     assert not is_ready(seen_by_owner(liveness=liveness, hears_us=hears_us), "n1", "n2")

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass
-from typing import IO, List, Optional
+from typing import IO, Optional
 
 import sniffer
 from machine import LabError, Machine
@@ -40,7 +40,7 @@ class Wire:
         self._switch = switch
         self._process: Optional[subprocess.Popen] = None
         self._written: Optional[IO[str]] = None
-        self.frames: List[Frame] = []
+        self.frames: list[Frame] = []
 
     def __enter__(self) -> Wire:
         network = f"--net=/proc/{self._switch.pid}/ns/net"

@@ -25,7 +25,7 @@ def performed(path):
 
 
 @pytest.mark.parametrize("path", PLAYS, ids=lambda path: path.stem)
-def test_a_conversation_goes_as_written(path, golden):
+def test_conversation_matches_golden_file(path, golden):
     """The world says today what the golden file says."""
     golden(path, performed(path)[0])
 

@@ -43,18 +43,18 @@ def monitor_row_text(rule):
     return f"{headline(rule)}   {others}\n"
 
 
-def test_the_table_is_the_one_reviewed(golden):
+def test_decision_table_matches_golden_file(golden):
     """Rows, conditions, sentences and their order are those of the golden file."""
     golden(Path(__file__).parent / "core" / "rules.txt", "".join(map(row_text, RULES)))
 
 
-def test_the_monitors_table_is_the_one_reviewed(golden):
+def test_resource_monitor_table_matches_golden_file(golden):
     """So are those of the resource monitor."""
     text = "".join(map(monitor_row_text, MONITOR_RULES))
     golden(Path(__file__).parent / "core" / "monitor-rules.txt", text)
 
 
-def test_the_documentation_draws_every_row():
+def test_documentation_lists_every_rule():
     """docs/rules.md has a line for each row, with its id and its sentence."""
     text = (Path(__file__).parents[2] / "docs" / "rules.md").read_text(encoding="utf-8")
     rows = [(rule.id, rule.sentence) for rule in (*RULES, *MONITOR_RULES)]

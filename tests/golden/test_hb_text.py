@@ -7,24 +7,24 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.arguments import DAILY, OTHERS, make_parser
-from opensvc_hb.cli.hbmgr.asking import folded
+from opensvc_hb.cli.hbmgr.arguments import DAILY, OTHER_GROUPS, make_parser
+from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import Findings
-from opensvc_hb.cli.hbmgr.check.guard_test import lines_of
-from opensvc_hb.cli.hbmgr.check.guards import GuardLook, GuardStep, GuardVerdict
-from opensvc_hb.cli.hbmgr.check.verdict import further_lines, verdict_lines
-from opensvc_hb.cli.hbmgr.command import RUNS
+from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
+from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
+from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
+from opensvc_hb.cli.hbmgr.command import HANDLERS
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
 from opensvc_hb.cli.hbmgr.text import duration_text, events_text, links_text, services_lines, status_text
 from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
-from opensvc_hb.core.history import Cause, History, Outage, Start, When
+from opensvc_hb.core.history import Cause, History, Outage, Span, Start
 from opensvc_hb.core.node_state import Lease, Liveness
 from opensvc_hb.core.states import ActionVerb, Verb
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import instance_document, status_document
-from opensvc_hb.daemon.failure_forecast import grade
+from opensvc_hb.daemon.failure_forecast import forecast
 from opensvc_hb.daemon.journal import JournalRecord
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.carrier import LinkRole
@@ -55,7 +55,7 @@ def counters(world, node):
     return found
 
 
-NOTHING = Notices()
+NOTHING = DaemonProblems()
 ZONE = timezone(timedelta(hours=2))
 
 
@@ -87,7 +87,7 @@ def check(golden):
     return compare
 
 
-def test_the_status_page_of_a_cluster_in_order(world, check):
+def test_status_page_of_healthy_cluster(world, check):
     """Peers, links, lease and services, and no word of alarm."""
     check("status.txt", status_text(page(world, NODES[0])))
 
@@ -95,17 +95,17 @@ def test_the_status_page_of_a_cluster_in_order(world, check):
 def test_the_status_page_puts_alarms_first(world, check):
     """A silent peer, a failed start, a full disk and a wrong file, before all that is well."""
     world.kill(NODES[0])
-    world.manners.failing.add((NODES[1], "registry", ActionVerb.START))
+    world.faults.failing.add((NODES[1], "registry", ActionVerb.START))
     world.run(20)
-    notices = Notices(
+    notices = DaemonProblems(
         store="no space",
-        damaged="no copy can be read",
+        store_damage="no copy can be read",
         services=("web.env:3: app#1.start: 'x' is not an integer",),
     )
     check("status-alarms.txt", status_text(page(world, NODES[1], notices)))
 
 
-def test_a_silent_link_whose_beats_are_rejected_says_so(world):
+def test_silent_link_shows_that_its_beats_are_rejected(world):
     """A peer with another key is silent on every link, and yet it lives."""
     world.kill(NODES[1])
     world.run(20)
@@ -114,18 +114,18 @@ def test_a_silent_link_whose_beats_are_rejected_says_so(world):
     link["rejected"] = {"unknown key": 12}
     lines = status_text(document).splitlines()
     assert lines.count("        beats arrive and are rejected: 12 (unknown key)") == 1
-    link["rejected"] = {RejectReason.CALL.value: 10}
+    link["rejected"] = {RejectReason.NAME_QUERY.value: 10}
     assert "rejected" not in status_text(document), "it has booted once, and is dead: nothing arrives"
 
 
-def test_a_frozen_service_says_who_and_why(world, check):
+def test_frozen_service_shows_user_and_reason(world, check):
     """The colleague who finds it frozen need not ask around."""
     world.command(NODES[0], "registry", Verb.FREEZE_START, reason="kernel upgrade")
     world.run(1)
     check("status-frozen.txt", status_text(page(world, NODES[0])))
 
 
-def test_a_service_that_is_to_be_off_says_who_and_why_on_both_nodes(world, check):
+def test_target_off_shows_user_and_reason_on_both_nodes(world, check):
     """Whoever is asked why it does not run need not know on which node that was said."""
     world.command(NODES[1], "registry", Verb.OFF, reason="its disk is moved")
     world.run(2)
@@ -138,17 +138,20 @@ def test_a_service_that_is_to_be_off_says_who_and_why_on_both_nodes(world, check
     ("lease", "words"),
     [
         (Lease(None), "lease  none yet: no other node has answered"),
-        (Lease(1.0, 0.5, "it ran", is_broken=True), "lease  run out: nothing renews it before what ran here"),
+        (
+            Lease(1.0, 0.5, "it ran", is_expired=True),
+            "lease  run out: nothing renews it before what ran here",
+        ),
         (Lease(9e9, 0.5, "n2 answered"), ", last renewed: n2 answered\n"),
     ],
 )
-def test_the_lease_is_told_in_a_line(world, lease, words):
+def test_lease_is_shown_in_one_line(world, lease, words):
     """How much is left, and by whom it was renewed; or why there is none."""
     core = replace(world.hosts[NODES[0]].core, lease=lease)
     assert words in status_text(status_document(core, {}, NOTHING, world.now))
 
 
-def test_only_a_node_that_may_come_to_grief_has_notes_on_its_instances(world):
+def test_instances_have_warning_notes_only_on_node_at_risk(world):
     """Networks only: a split brain is possible. A disk: said when the other node is gone."""
     core = world.hosts[NODES[0]].core
     instance = core.instances["registry"]
@@ -174,7 +177,7 @@ def test_links_show_one_line_per_line_of_the_monitor_file(world, check):
     check("links.txt", text)
 
 
-def test_down_stands_only_on_a_link_that_is_down(world):
+def test_down_is_printed_only_for_link_that_is_down(world):
     """`grep DOWN` finds what is broken, and nothing else."""
     assert "DOWN" not in status_text(page(world, NODES[0]))
     world.kill(NODES[1])
@@ -191,7 +194,7 @@ def test_colours_change_nothing_but_colour(world):
     assert re.sub(r"\033\[\d+m", "", coloured) == plain
 
 
-def test_events_tell_the_rule_the_reason_and_the_inputs(check):
+def test_events_show_rule_reason_and_inputs(check):
     """Enough to look the decision up, and to check it."""
     entries = [
         JournalRecord(
@@ -227,7 +230,7 @@ ORIGIN = {
 }
 
 
-def test_a_service_that_was_taken_over_says_since_when_from_whom_and_why(world, check):
+def test_taken_over_service_shows_time_previous_node_and_reason(world, check):
     """In the local time, with its offset."""
     document = page(world, NODES[0])
     document["services"]["registry"]["instances"][NODES[0]]["origin"] = ORIGIN
@@ -250,7 +253,7 @@ def test_one_service_has_a_page_of_its_own(world, check):
         "app#1": {"status": "warn", "label": "launcher", "log": "warn: check reports errors (2)\n"},
     }
     kept = {"registry.opensvc.com": {"age_s": 12.0, "status": {"resources": resources}}}
-    gone, back = (When(at_s, at_s, at_s) for at_s in (1781831518.0, 1781831529.3))
+    gone, back = (Span(at_s, at_s, at_s) for at_s in (1781831518.0, 1781831529.3))
     outage = Outage(
         gone, back, NODES[1], NODES[0], Cause(f"{NODES[1]} was silent"), Start(taken_from=NODES[1])
     )
@@ -269,17 +272,17 @@ def test_the_live_view_fits_the_screen(world, check):
     assert live_lines(document, 5)[-1].endswith(" more lines: hbmgr status")
 
 
-def test_each_guard_has_its_line_and_what_to_do_below_it(check):
+def test_each_guard_has_result_line_and_remedy_below(check):
     """One that would pass, one that hangs, one that is read from a file, and one that is not there."""
     found = [
         (
             GuardStep("lease", "lease, dio /dev/mapper/disk.hb.0", lambda: None, 5.0),
-            GuardLook(GuardVerdict.PASSES, "the slots of all nodes were read; deb1 wrote 0.4 s ago"),
+            GuardResult(GuardVerdict.PASSES, "the slots of all nodes were read; deb1 wrote 0.4 s ago"),
             0.012,
         ),
         (
             GuardStep("device", "fence#deb2 (fence_ipmilan)", lambda: None, 60.0),
-            GuardLook(
+            GuardResult(
                 GuardVerdict.FAILS,
                 "/usr/sbin/fence_ipmilan did not answer within 60 s",
                 ("see /etc/opensvc/hb/hb.conf:4", "hbmgr fence test deb2.opensvc.com"),
@@ -288,18 +291,18 @@ def test_each_guard_has_its_line_and_what_to_do_below_it(check):
         ),
         (
             GuardStep("disks", "disks of registry", lambda: None, 10.0),
-            GuardLook(
+            GuardResult(
                 GuardVerdict.PASSES, "/dev/sdc is reserved by deb1.opensvc.com (key 0x6f68407fdd643bcb)"
             ),
             0.3,
         ),
         (
             GuardStep("watchdog", "watchdog", lambda: None),
-            GuardLook(GuardVerdict.ABSENT, "see watchdog in docs/lease.md"),
+            GuardResult(GuardVerdict.ABSENT, "see watchdog in docs/lease.md"),
             0.0,
         ),
     ]
-    check("guard-test.txt", "\n".join(line for one in found for line in lines_of(*one)) + "\n")
+    check("guard-test.txt", "\n".join(line for one in found for line in result_lines(*one)) + "\n")
 
 
 MISSING = "/etc/opensvc/registry.opensvc.com.env:6: app#1.script: /srv/registry is not executable"
@@ -314,25 +317,25 @@ REFUSED = "/etc/opensvc/shop.env:9: fs#1.dev: is missing"
         ("check-to-mend.txt", (REFUSED,), (MISSING, "busybox: deb2.opensvc.com does not know it"), False),
     ],
 )
-def test_a_check_says_first_whether_all_is_right(name, errors, obstacles, is_all, check):
+def test_check_prints_overall_verdict_first(name, errors, obstacles, is_all, check):
     """Then a line for each service; one whose file or state must be mended says so, by whichever name."""
     pair = config(NODES[0])
     notes = ("fence_ipmilan was never tried with --off: hbmgr fence test deb2.opensvc.com --off",)
     names = {service.name: service.svcname for service in pair.services.values()}
     summary = f"{NODES[0]} with 4 links and 2 services"
-    found = Findings(errors, notes, summary, obstacles, grade(pair), names)
-    lines = [*verdict_lines(found), *errors, *obstacles, *further_lines(found, "hbmgr check", is_all)]
-    check(name, folded("\n".join(lines)) + "\n")
+    found = Findings(errors, notes, summary, obstacles, forecast(pair), names)
+    lines = [*verdict_lines(found), *errors, *obstacles, *detail_lines(found, "hbmgr check", is_all)]
+    check(name, wrap_text("\n".join(lines)) + "\n")
 
 
-def test_the_help_shows_every_command_by_what_it_is_for(check):
+def test_help_groups_commands_by_purpose(check):
     """At 80 columns."""
-    parser = make_parser(RUNS)
-    assert set(parser.texts) == {name for _title, names in (*DAILY, *OTHERS) for name in names}
+    parser = make_parser(HANDLERS)
+    assert set(parser.texts) == {name for _title, names in (*DAILY, *OTHER_GROUPS) for name in names}
     check("help.txt", parser.format_help())
 
 
-def test_of_many_nodes_a_service_shows_who_has_it_and_who_is_next():
+def test_with_many_nodes_service_shows_owner_and_next_node():
     """In columns as long as they fit."""
     names = [f"node{number}" for number in range(1, 7)]
 

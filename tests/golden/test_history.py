@@ -12,11 +12,11 @@ import pytest
 
 from opensvc_hb.cli.hbmgr.history.explain import Journals, explain
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.cli.hbmgr.report.facts import report
-from opensvc_hb.core.clocks import wall_s
+from opensvc_hb.cli.hbmgr.report.facts import build
+from opensvc_hb.core.clocks import parse_wall_s
 from opensvc_hb.core.history import histories
 from opensvc_hb.daemon.journal import read_entries
-from opensvc_hb.daemon.notifications.happenings import Happenings
+from opensvc_hb.daemon.notifications.happenings import EventFilter
 
 DATA = Path(__file__).resolve().parents[1] / "data/journals"
 GOLDEN = Path(__file__).parent / "hbmgr"
@@ -51,12 +51,12 @@ def is_at(when, clock):
     """Whether a moment of the history is this one, or not known better."""
     if when is None or clock is None:
         return when is clock is None
-    at_s = wall_s(f"2026-12-22T{clock}Z")
-    return when.after_s - 1 <= at_s <= when.before_s
+    at_s = parse_wall_s(f"2026-12-22T{clock}Z")
+    return when.earliest_s - 1 <= at_s <= when.latest_s
 
 
 @pytest.mark.parametrize("service", RAN)
-def test_the_journals_of_both_nodes_tell_where_a_service_ran(service):
+def test_journals_of_both_nodes_show_where_service_ran(service):
     """Also where nobody saw it go: then between two moments."""
     runs = histories(journals("n1", "n2"))[service].runs
     assert [run.node for run in runs] == [node for node, _begin, _end in RAN[service]]
@@ -65,7 +65,7 @@ def test_the_journals_of_both_nodes_tell_where_a_service_ran(service):
         assert is_at(run.end, end), run
 
 
-def test_every_view_tells_the_same(golden):
+def test_all_views_show_same_history(golden):
     """The lines of `events` by either journal, the story of the last move, and the report."""
     both = journals("n1", "n2")
     text = ""
@@ -75,8 +75,8 @@ def test_every_view_tells_the_same(golden):
             lines = history_lines(known[service], 50, timezone.utc)
             text += "\n".join([f"{service}, as {node} knows it", *lines, "", ""])
     golden(GOLDEN / "events-of-an-evening.txt", text)
-    now_s = wall_s("2026-12-22T20:00:00Z")
-    told = report(both, {}, (), now_s - 7200, now_s).as_json()["services"]
+    now_s = parse_wall_s("2026-12-22T20:00:00Z")
+    told = build(both, {}, (), now_s - 7200, now_s).as_json()["services"]
     for service, one in told.items():
         last = explain(Journals(both, []), [service]).as_json()
         outage = one["outages"][-1]
@@ -85,12 +85,12 @@ def test_every_view_tells_the_same(golden):
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-def test_who_was_notified_of_a_takeover_has_read_the_same_times(node):
+def test_takeover_notification_has_same_times_as_history(node):
     """As its node has told them, entry by entry."""
     [journal] = journals(node)
-    happenings, told = Happenings(), []
+    happenings, told = EventFilter(), []
     for record in journal:
-        event = happenings.of_record(record, record.service)
+        event = happenings.event_for(record, record.service)
         if event is not None and event["away_s"] is not None:
             told.append((event["service"], event["peer"], event["away_s"]))
     known = histories([journal])

@@ -7,9 +7,9 @@ from pathlib import Path
 from test_story import Cluster
 
 from opensvc_hb import __version__
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import status_document
-from opensvc_hb.daemon.notifications.metrics import down_text, metrics_text
+from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_text
 from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.codec_native import RejectReason
@@ -20,7 +20,7 @@ NOW_S = 1_403_000_000.25
 
 def document(cluster, node, notices):
     """The status of a node."""
-    host, now = cluster.world.hosts[node], cluster.world.local(node)
+    host, now = cluster.world.hosts[node], cluster.world.local_time(node)
     counters = {}
     for link in host.config.links:
         role = LinkRole.SENDER if link.node == node else LinkRole.LISTENER
@@ -37,14 +37,14 @@ def test_the_metrics_of_a_node_that_took_a_service_over(golden):
     cluster.world.kill("n1")
     cluster.world.run(30)
     notify = {"command": "/usr/local/bin/notify-mail", "told": 7, "failed": 1, "dropped": 0, "problem": ""}
-    text = metrics_text(document(cluster, "n2", Notices(takeovers=1, notify=notify)), NOW_S)
+    text = metrics_text(document(cluster, "n2", DaemonProblems(takeovers=1, notify=notify)), NOW_S)
     golden(GOLDEN, text.replace(__version__, "VERSION"))
 
 
 def test_a_name_with_quotes_breaks_no_line():
     """The files of others may hold anything."""
     cluster = Cluster()
-    told = document(cluster, "n1", Notices())
+    told = document(cluster, "n1", DaemonProblems())
     told["services"] = {'a"b\\c\nd': told["services"]["web"]}
     lines = metrics_text(told, NOW_S).splitlines()
     assert 'opensvc_hb_service_running{service="a\\"b\\\\c\\nd",nodes="n1 n2"} 1' in lines
@@ -52,4 +52,4 @@ def test_a_name_with_quotes_breaks_no_line():
 
 def test_without_a_daemon_there_is_one_metric():
     """It says that nobody answers."""
-    assert down_text().splitlines()[-1] == "opensvc_hb_up 0"
+    assert daemon_down_text().splitlines()[-1] == "opensvc_hb_up 0"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from two_journals import BEGAN, ZONE, Cluster, config
 
-from opensvc_hb.cli.hbmgr.report.facts import report
+from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.states import ActionVerb, Verb
 
@@ -24,7 +24,7 @@ def told(cluster, *nodes, since_s=0.0):
     """What the journals of these nodes tell, until a minute later."""
     now_s = BEGAN.timestamp() + cluster.world.now + 60
     journals = [cluster.journals[node] for node in nodes]
-    return report(journals, {"web": "", "old": "n1"}, config("n1").links, BEGAN.timestamp() + since_s, now_s)
+    return build(journals, {"web": "", "old": "n1"}, config("n1").links, BEGAN.timestamp() + since_s, now_s)
 
 
 @pytest.fixture(scope="module")
@@ -45,10 +45,10 @@ def night():
         world.run(out_s)
         world.cuts.discard((cable.id, listener))
         world.run(100)
-    world.manners.failing.add(("n2", "web", ActionVerb.START))
+    world.faults.failing.add(("n2", "web", ActionVerb.START))
     world.kill("n1")
     world.run(100)
-    world.manners.failing.clear()
+    world.faults.failing.clear()
     world.boot("n1")
     world.run(600)
     world.command("n1", "web", Verb.STOP, reason="a new disk")
@@ -57,7 +57,7 @@ def night():
     return cluster
 
 
-def test_the_page_has_all_that_became_of_a_service(night, golden):
+def test_report_page_shows_full_history_of_service(night, golden):
     """As one reads it, without its colours."""
     page = page_text(told(night, "n1", "n2"), ZONE)
     body = page.partition("<body>")[2]
@@ -82,7 +82,7 @@ class Reader(HTMLParser):
         assert self.open.pop() == tag
 
 
-def test_the_page_loads_nothing_and_reasons_stay_text(night):
+def test_report_page_loads_no_resources_and_escapes_reasons(night):
     """Whoever may give a reason writes no page for the boss."""
     page = page_text(told(night, "n1", "n2"), ZONE)
     reader = Reader()
@@ -96,13 +96,13 @@ def test_the_page_loads_nothing_and_reasons_stay_text(night):
     assert "\x1b" not in page
 
 
-def test_one_journal_tells_the_same_runs(night):
+def test_single_journal_shows_same_runs(night):
     """Where the other node is off: but for the moments, and for why it gave a service away."""
     both, alone = (told(night, *nodes).services[1] for nodes in (("n1", "n2"), ("n1",)))
     assert [run.node for run in alone.runs] == [run.node for run in both.runs]
 
 
-def test_what_was_before_is_left_out(night):
+def test_report_omits_events_before_its_period(night):
     """The runs that reach into the time begin with it."""
     whole, later = told(night, "n1", "n2"), told(night, "n1", "n2", since_s=900.0)
     assert len(later.services[1].outages) == len(whole.services[1].outages) - 1

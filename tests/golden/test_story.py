@@ -14,9 +14,9 @@ from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, read_journals
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.core.history import histories
 from opensvc_hb.core.states import ActionVerb, Verb
-from opensvc_hb.daemon.notifications.happenings import Happenings
+from opensvc_hb.daemon.notifications.happenings import EventFilter
 from opensvc_hb.linux.limited import TooLongError
-from opensvc_hb.sim.deeds import Hands
+from opensvc_hb.sim.deeds import ScriptRunner
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 
@@ -31,10 +31,10 @@ def check(golden):
     return compare
 
 
-def test_a_takeover_is_told_from_the_last_beat_to_the_end_of_the_start(check):
+def test_takeover_is_explained_from_last_beat_to_end_of_start(check):
     """Last beats by path, when the node was believed dead and why, the lease, the action, the outage."""
     cluster = Cluster()
-    cluster.world.manners.action_s["n2", "web", ActionVerb.START] = 4.2
+    cluster.world.faults.action_s["n2", "web", ActionVerb.START] = 4.2
     cluster.world.run(30)
     cluster.world.kill("n1")
     cluster.world.run(30)
@@ -44,24 +44,24 @@ def test_a_takeover_is_told_from_the_last_beat_to_the_end_of_the_start(check):
     check("explain-takeover.txt", story)
 
 
-def test_who_is_notified_reads_the_same_times_as_who_asks():
+def test_notification_and_explain_show_same_times():
     """Of a node that was still stopping the service, slowly, as it lost its power."""
     cluster = Cluster()
-    cluster.world.manners.action_s["n1", "web", ActionVerb.STOP] = 30.0
+    cluster.world.faults.action_s["n1", "web", ActionVerb.STOP] = 30.0
     cluster.world.run(30)
     cluster.world.command("n1", "web", Verb.SWITCH)
     cluster.world.run(8)
     cluster.world.kill("n1")
     cluster.world.run(30)
-    happenings = Happenings()
-    events = [happenings.of_record(record, "web") for record in cluster.journals["n2"]]
+    happenings = EventFilter()
+    events = [happenings.event_for(record, "web") for record in cluster.journals["n2"]]
     told = cluster.story("n2").as_json()
     assert events[-1] is not None
     assert (events[-1]["peer"], events[-1]["away_s"]) == (told["from"], told["away_s"])
     assert told["away_s"] > 18, "it was away since its stop began"
 
 
-def test_a_node_that_had_to_be_off_first_is_part_of_the_story(check):
+def test_explanation_includes_fencing(check):
     """Who asked its device, what that said, and how long it took."""
     cluster = Cluster(fence_s=4.0)
     cluster.world.run(30)
@@ -70,7 +70,7 @@ def test_a_node_that_had_to_be_off_first_is_part_of_the_story(check):
     check("explain-switched-off.txt", cluster.story("n2"))
 
 
-def test_the_journal_of_the_other_node_joins_in_the_right_order(check):
+def test_peer_journal_is_merged_in_order_despite_clock_skew(check):
     """Its wall clock is off by 40 minutes, and what the nodes heard of each other tells that."""
     cluster = Cluster(wrong_by_s=2400.0)
     cluster.world.run(30)
@@ -81,18 +81,18 @@ def test_the_journal_of_the_other_node_joins_in_the_right_order(check):
     check("explain-both-journals.txt", cluster.story("n1", "n2"))
 
 
-def test_a_node_that_was_cut_off_tells_its_own_side(check):
+def test_isolated_node_explains_its_own_side(check):
     """It had ended the service before the other node could start it: the outage counts from there."""
     cluster = Cluster()
     cluster.world.run(30)
-    hands = Hands(cluster.world)
+    hands = ScriptRunner(cluster.world)
     assert hands.do("cut net n1<>n2")
     assert hands.do("disk n1 fails")
     cluster.world.run(30)
     check("explain-cut-off.txt", cluster.story("n1", "n2"))
 
 
-def test_a_planned_move_begins_with_who_asked_for_it(check):
+def test_planned_move_begins_with_requesting_user(check):
     """Both nodes live: the service was away from its stop here to the end of its start there."""
     cluster = Cluster(wrong_by_s=-3.0)
     cluster.world.run(30)
@@ -104,24 +104,24 @@ def test_a_planned_move_begins_with_who_asked_for_it(check):
     check("explain-switch.txt", story)
 
 
-def test_a_switch_that_fails_comes_home(check):
+def test_failed_switch_is_explained_with_return_to_first_node(check):
     """The service was away from its stop here to its start here, and the try there stands between."""
     cluster = Cluster()
     cluster.world.command("n1", "web", Verb.SWITCH)
     cluster.world.run(30)
     cluster.world.command("n2", "web", Verb.SWITCH)
     cluster.world.run(30)
-    cluster.world.manners.failing.add(("n2", "web", ActionVerb.START))
+    cluster.world.faults.failing.add(("n2", "web", ActionVerb.START))
     cluster.world.command("n1", "web", Verb.SWITCH, reason="new memory")
     cluster.world.run(30)
     assert cluster.world.state("n1", "web") == "STARTED"
     check("explain-came-back.txt", cluster.story("n1", "n2"))
 
 
-def test_a_takeover_that_fails_says_so(check):
+def test_failed_takeover_is_explained_as_failed(check):
     """Nobody has the service: no outage that is over can be told."""
     cluster = Cluster()
-    cluster.world.manners.failing.add(("n2", "web", ActionVerb.START))
+    cluster.world.faults.failing.add(("n2", "web", ActionVerb.START))
     cluster.world.run(30)
     cluster.world.kill("n1")
     cluster.world.run(30)
@@ -130,7 +130,7 @@ def test_a_takeover_that_fails_says_so(check):
     check("explain-failed.txt", story)
 
 
-def test_a_power_cut_of_both_nodes_ends_with_who_had_the_service_last(check):
+def test_after_power_cut_of_both_nodes_explanation_names_last_owner(check):
     """n1 had it, then n2; n1 was off when n2 took it over, and has it since both were switched on."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -149,7 +149,7 @@ def test_a_power_cut_of_both_nodes_ends_with_who_had_the_service_last(check):
     check("explain-power-cut.txt", story)
 
 
-def test_a_service_that_came_back_where_it_was_has_a_story_too(check):
+def test_restart_on_same_node_after_power_cut_is_explained(check):
     """Both nodes lost their power at once."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -164,7 +164,7 @@ def test_a_service_that_came_back_where_it_was_has_a_story_too(check):
     check("explain-same-node.txt", story)
 
 
-def test_a_start_that_a_person_asked_for_is_no_move():
+def test_manual_start_is_not_a_move():
     """It was stopped and started where it was, after a boot too: the story is that of the takeover."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -191,7 +191,7 @@ def test_a_start_that_a_person_asked_for_is_no_move():
         (TooLongError(64 << 20), "ssh: answers with more than 64 MiB"),
     ],
 )
-def test_a_journal_that_cannot_be_had_is_named_in_words(tmp_path, fails, why):
+def test_unavailable_journal_is_reported_in_plain_text(tmp_path, fails, why):
     """And not by the command line that failed."""
 
     def run(_argv, _limit_s):
@@ -206,7 +206,7 @@ def test_a_journal_that_cannot_be_had_is_named_in_words(tmp_path, fails, why):
 @pytest.mark.parametrize(
     "greeting", [b"", "Zugriff nur für Befugte\n".encode("latin-1"), b"[INFO] a backup\n"]
 )
-def test_a_login_script_may_greet(tmp_path, monkeypatch, greeting):
+def test_login_banner_does_not_break_reading_peer_journal(tmp_path, monkeypatch, greeting):
     """In whatever letters."""
     entry = {"version": 1, "at": 1.0, "wall": "", "node": "n2", "service": "web", "kind": "state"}
     entry.update(rule="", text="STOPPED -> STARTING", reason="", inputs={"a": "[1]"})
@@ -216,10 +216,10 @@ def test_a_login_script_may_greet(tmp_path, monkeypatch, greeting):
     ssh.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     journals = read_journals(tmp_path / "hb.journal", (), {"peers": {"n2": {"liveness": "alive"}}})
-    assert ([each.node for each in journals.found[1]], journals.missing) == (["n2"], [])
+    assert ([each.node for each in journals.entries[1]], journals.missing) == (["n2"], [])
 
 
-def test_a_service_that_never_moved_has_no_story():
+def test_service_that_never_moved_has_no_explanation():
     """One line says so, and what is missing."""
     cluster = Cluster()
     with pytest.raises(NothingToExplain, match="web: no journal tells that it came from another node"):

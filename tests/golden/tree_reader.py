@@ -4,7 +4,6 @@ aggregated and rendered again and compared with itself, byte for byte."""
 from __future__ import annotations
 
 import re
-from typing import List, Tuple
 
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.status.aggregate import Aggregate, ResourceStatus, ServiceStatus, aggregate
@@ -30,7 +29,7 @@ CUT_WORD = re.compile(r"/STAT$|/STATE\.$")
 def read_tree(text: str) -> ServiceStatus:
     """Return the service that a tree shows, aggregated anew."""
     lines = text.split("\n")
-    entries: List[Tuple[re.Match[str], List[str]]] = []
+    entries: list[tuple[re.Match[str], list[str]]] = []
     for line in lines[2:]:
         found = RESOURCE.match(line)
         if found:
@@ -50,7 +49,7 @@ def read_tree(text: str) -> ServiceStatus:
     )
 
 
-def _resource(found: re.Match[str], parts: List[str]) -> ResourceStatus:
+def _resource(found: re.Match[str], parts: list[str]) -> ResourceStatus:
     group, set_name = SET_NAMES[found["rid"].partition("#")[0]]
     paragraph = ""
     for part in parts:
@@ -82,7 +81,7 @@ LATER_RESOURCE = re.compile(
 def read_later_tree(text: str) -> ServiceStatus:
     """Return the service that a tree in 1.8's look shows, its totals as printed."""
     lines = text.split("\n")
-    resources: List[ResourceStatus] = []
+    resources: list[ResourceStatus] = []
     totals = {}
     for line in lines[1:]:
         found = LATER_RESOURCE.match(line)

@@ -11,7 +11,7 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.states import Verb
 from opensvc_hb.daemon.journal import JournalWriter
-from opensvc_hb.sim.stage import Nature
+from opensvc_hb.sim.stage import SimSettings
 from opensvc_hb.sim.world import World
 
 NODES = ("n1", "n2")
@@ -37,7 +37,7 @@ class Cluster:
         self.ahead_s = {"n1": wrong_by_s, "n2": 0.0}
         fenced = frozenset(NODES if fence_s else ())
         configs = [replace(config(node), fenced=fenced - {node}) for node in NODES]
-        self.world = World(tuple(configs), Nature(fence_s=fence_s))
+        self.world = World(tuple(configs), SimSettings(fence_s=fence_s))
         self.world.on_step = self._note
         for node in NODES:
             self.world.boot(node)
@@ -51,7 +51,7 @@ class Cluster:
         wall = BEGAN + timedelta(seconds=self.world.now + self.ahead_s[node])
         for effect in effects if performed else ():
             if isinstance(effect, fx.Journal):
-                at_s = self.world.local(node)
+                at_s = self.world.local_time(node)
                 text = wall.isoformat(timespec="milliseconds").replace("+00:00", "Z")
                 clocks = {"clock": lambda: at_s, "wall_clock": lambda: text}  # noqa: B023  # of this moment
                 self.journals[node].append(JournalWriter(Path(), node, **clocks).stamp(effect))

@@ -39,7 +39,7 @@ class AgentNode(Node):
         """Do as a person does with the agent's command for services."""
         agent = find_agent(self.root)
         command = f"/{agent.command.relative_to(self.root)}"
-        names = [svcname] if agent.family is Family.TWO else ["-s", svcname]
+        names = [svcname] if agent.family is Family.V2 else ["-s", svcname]
         return self.run([command, *names, *words], timeout_s)
 
     def shown(self, svcname: str, rid: str = "hb#0") -> str:
@@ -52,7 +52,7 @@ class AgentNode(Node):
     def start_agent(self) -> None:
         """Start the daemon of the agent, where it has one."""
         agent = find_agent(self.root)
-        if agent.family is Family.TWO:
+        if agent.family is Family.V2:
             self.run([f"/{agent.command.relative_to(self.root)}", "daemon", "start"]).check()
 
     def journal_tail(self, lines: int = 40) -> str:
@@ -114,5 +114,5 @@ class AgentLab(Lab):
                     (etc / f"{service.name}.dir/{kind}10probe").symlink_to(self.script_of(service.name))
             else:
                 (etc / f"{service.name}.env").rename(etc / f"{service.name}.conf")
-            if self.kind.family is Family.ONE:
+            if self.kind.family is Family.V1:
                 (etc / service.name).symlink_to(f"/{self.kind.command.relative_to(self.agent)}")

@@ -27,7 +27,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Callable, Dict, Iterable, List, Optional, Sequence, Tuple, TypeVar
+from typing import Callable, Iterable, Optional, Sequence, TypeVar
 
 import probe_service
 from lab_config import FIRST_PORT, ProbeService, monitor_text
@@ -153,7 +153,7 @@ class Node:
             raise LabError(f"{self.name}: {answer}")
         return answer
 
-    def states(self, service: str) -> Dict[str, str]:
+    def states(self, service: str) -> dict[str, str]:
         """Return {node: state} of a service as this node sees it."""
         instances = self.status()["services"][service]["instances"]
         return {name: instance["state"] for name, instance in instances.items()}
@@ -224,14 +224,14 @@ class Node:
 class BaseLab:
     """What both labs share: nodes, configuration, operators' steps, waiting, evidence."""
 
-    interfaces: Tuple[str, ...] = ()
+    interfaces: tuple[str, ...] = ()
     namespaces = True
     node_class = Node
 
     def __init__(self, workdir: Path, nodes: Sequence[str] = ("n1", "n2")) -> None:
         self.workdir = Path(workdir).resolve()
         (self.workdir / "logs").mkdir(parents=True, exist_ok=True)
-        self.nodes: List[Node] = [
+        self.nodes: list[Node] = [
             self.node_class(name, place + 1, self.workdir, self.namespaces)
             for place, name in enumerate(nodes)
         ]
@@ -253,7 +253,7 @@ class BaseLab:
         for node in self.nodes:
             self.boot(node.name)
 
-    def _disk(self) -> Tuple[str, str]:
+    def _disk(self) -> tuple[str, str]:
         """Return (device, link type) of the shared disk."""
         raise NotImplementedError
 
@@ -368,7 +368,7 @@ class BaseLab:
         place = self.node(node)
         self.wait(lambda: place.state(service) == state, f"{service} is {state} on {node}")
 
-    def wait_states(self, place: Node, service: str, states: Dict[str, str]) -> None:
+    def wait_states(self, place: Node, service: str, states: dict[str, str]) -> None:
         """Wait until a node knows the instances of all nodes in these states."""
         self.wait(lambda: place.states(service) == states, f"{place.name} has {service} {states}")
 
@@ -392,16 +392,16 @@ class BaseLab:
 
     # Evidence.
 
-    def spans(self, service: Optional[str] = None, pause_s: Optional[float] = None) -> List[Span]:
+    def spans(self, service: Optional[str] = None, pause_s: Optional[float] = None) -> list[Span]:
         """Return where and when instances lived, by the services' own log."""
         return spans(self.probe_log, service, pause_s)
 
-    def living(self, service: str) -> List[Span]:
+    def living(self, service: str) -> list[Span]:
         """Return the instances whose process exists and is not paused, however seldom it gets a CPU."""
         newest = {span.node: span for span in self.spans(service)}  # a new boot counts its pids anew
         return [span for span in newest.values() if not span.stopped and goes_on(self.probe_log, span)]
 
-    def overlaps(self, service: Optional[str] = None, pause_s: Optional[float] = None) -> List[Overlap]:
+    def overlaps(self, service: Optional[str] = None, pause_s: Optional[float] = None) -> list[Overlap]:
         """Return every pair of instances of one service that ran at once."""
         return overlaps(self.probe_log, service, pause_s)
 
@@ -415,7 +415,7 @@ class Lab(BaseLab):
     """
 
     interfaces = ("eth1", "eth2")
-    ways: Tuple[str, ...] = ()
+    ways: tuple[str, ...] = ()
     """Further cables, which carry no beats."""
 
     def __init__(
@@ -432,7 +432,7 @@ class Lab(BaseLab):
         self.switch.boot()
         super()._build()
 
-    def _disk(self) -> Tuple[str, str]:
+    def _disk(self) -> tuple[str, str]:
         return str(self.disk.path), "dio"
 
     def boot(self, name: str) -> None:
@@ -506,7 +506,7 @@ class LoopbackLab(BaseLab):
     interfaces = ("lo", "lo")
     namespaces = False
 
-    def _disk(self) -> Tuple[str, str]:
+    def _disk(self) -> tuple[str, str]:
         image = self.workdir / "shared-disk.img"
         if not image.exists():
             image.write_bytes(bytes(DISK_BYTES))

@@ -12,14 +12,14 @@ import fcntl
 import json
 import sys
 from pathlib import Path
-from typing import Dict, Iterator, List, Optional, Sequence
+from typing import Iterator, Optional, Sequence
 
 MAPPER = Path("/dev/mapper")
 TAGS = "tags"
 FAILED = 5
 
 
-def volumes(group: Path) -> List[Path]:
+def volumes(group: Path) -> list[Path]:
     """Return the images of a group's logical volumes."""
     return sorted(path for path in group.iterdir() if path.name != TAGS)
 
@@ -39,7 +39,7 @@ def is_mounted(volume: Path) -> bool:
     return False
 
 
-def rows(group: Path, tool: str) -> Iterator[Dict[str, str]]:
+def rows(group: Path, tool: str) -> Iterator[dict[str, str]]:
     """Return what a report says of a group."""
     if tool == "vgs":
         yield {

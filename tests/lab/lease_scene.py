@@ -8,7 +8,6 @@ the machine's disk.
 from __future__ import annotations
 
 import time
-from typing import Dict, List
 
 from lab import LATE_S, BaseLab, Node
 from lab_config import ProbeService
@@ -41,7 +40,7 @@ def ready(
         lab.hand_over(service.name, first)
 
 
-def places(lab: BaseLab, service: str = "web") -> List[str]:
+def places(lab: BaseLab, service: str = "web") -> list[str]:
     """Return the nodes on which the service's own process lives."""
     return [span.node for span in lab.living(service)]
 
@@ -72,7 +71,7 @@ def assert_handed_over(lab: BaseLab, timeout_s: float, begun_at: float, done_at:
     assert decided_at - done_at < timeout_s + LATE_S, lab.report()
 
 
-def one_after_the_other(lab: BaseLab) -> List[Span]:
+def one_after_the_other(lab: BaseLab) -> list[Span]:
     """Return the two instances of web: first n1's, then n2's, never both."""
     lived = lab.spans("web")
     assert [span.node for span in lived] == ["n1", "n2"], lab.report()
@@ -96,19 +95,19 @@ def wait_until_both_agree(lab: BaseLab) -> None:
     lab.wait(agree, "both agree that web runs on n2")
 
 
-def decisions(node: Node, rule: str, service: str = "web") -> List[Dict]:
+def decisions(node: Node, rule: str, service: str = "web") -> list[dict]:
     """Return the entries of the node's journal in which this rule decided about the service."""
     return [entry for entry in node.events(service) if entry["rule"] == rule]
 
 
-def the_decision(node: Node, rule: str, service: str = "web") -> Dict:
+def the_decision(node: Node, rule: str, service: str = "web") -> dict:
     """Return the newest of them; there must be one."""
     found = decisions(node, rule, service)
     assert found, f"{node.name} never decided {rule}:\n{node.journal_tail()}"
     return found[-1]
 
 
-def alarms(node: Node, service: str = "") -> List[str]:
+def alarms(node: Node, service: str = "") -> list[str]:
     """Return the alarms of the node, those of one service only if it is named."""
     return [alarm["text"] for alarm in node.status()["alarms"] if service in ("", alarm["service"])]
 

@@ -21,7 +21,7 @@ import tempfile
 import threading
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Dict, Mapping, Optional, Sequence, Tuple
+from typing import Mapping, Optional, Sequence
 
 import node_init
 
@@ -40,7 +40,7 @@ class LabError(AssertionError):
 class Result:
     """How a command ended: exit status (negative for a signal), and what it wrote."""
 
-    argv: Tuple[str, ...]
+    argv: tuple[str, ...]
     status: int
     out: str
     err: str
@@ -105,8 +105,8 @@ class Machine:
         self._channel: Optional[socket.socket] = None
         self._reader: Optional[threading.Thread] = None
         self._lock = threading.Lock()
-        self._asked: Dict[int, Tuple[Optional[Sequence[str]], concurrent.futures.Future]] = {}
-        self._processes: Dict[int, Process] = {}
+        self._asked: dict[int, tuple[Optional[Sequence[str]], concurrent.futures.Future]] = {}
+        self._processes: dict[int, Process] = {}
         self._next_id = 0
 
     @property
@@ -244,7 +244,7 @@ class Machine:
         """Send a signal to a process of this machine (a negative number means a process group)."""
         self._ask({"verb": "signal", "pid": pid, "number": number})
 
-    def processes(self) -> Dict[int, str]:
+    def processes(self) -> dict[int, str]:
         """Return {pid as this side numbers it: state letter}, process 1 left out."""
         return node_init.descendants(self.pid)
 

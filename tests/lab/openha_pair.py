@@ -14,7 +14,7 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, Sequence, Tuple
+from typing import Callable, Sequence
 
 import openha_program
 from lab import TREE, BaseLab, Lab, Node
@@ -42,7 +42,7 @@ class HbService:
     """
 
     name: str
-    nodes: Tuple[str, str] = ("n1", "n2")
+    nodes: tuple[str, str] = ("n1", "n2")
     is_agents: bool = False
 
     @property
@@ -157,7 +157,7 @@ class Pair:
         """Run the stand-in's command for services."""
         return node.run([str(node.root / CLUSTER / "bin/service"), *words])
 
-    def links_shown(self, node: Node) -> List[str]:
+    def links_shown(self, node: Node) -> list[str]:
         """Return the lines of the stand-in's `hb -s`, without their dates."""
         shown = node.run([str(node.root / CLUSTER / "bin/hb"), "-s"]).check().out
         return [line.partition(", updated")[0] for line in shown.splitlines()]
@@ -180,15 +180,15 @@ class Pair:
 
     # What is told.
 
-    def theirs(self, node: Node, service: str) -> Dict[str, str]:
+    def theirs(self, node: Node, service: str) -> dict[str, str]:
         """Return {node: state} by the stand-in's state files."""
         return state_files(node.root / CLUSTER, service)
 
-    def ours(self, node: Node, service: str) -> Dict[str, str]:
+    def ours(self, node: Node, service: str) -> dict[str, str]:
         """Return {node: state} by the state files that our daemon keeps."""
         return state_files(node.root / OUR_TREE, service)
 
-    def same_instances(self) -> List[Tuple[str, str, int, str]]:
+    def same_instances(self) -> list[tuple[str, str, int, str]]:
         """Return (service, node, pid, run) of what lives; a restart would change the run."""
         return [
             (span.service, span.node, span.pid, span.run)
@@ -197,7 +197,7 @@ class Pair:
         ]
 
 
-def state_files(tree: Path, service: str) -> Dict[str, str]:
+def state_files(tree: Path, service: str) -> dict[str, str]:
     """Return {node: state} of the state files of a service."""
     states = {}
     for path in (tree / "services" / service).glob("STATE.*"):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import List, Optional, Tuple
+from typing import Optional
 
 from probe_service import lock_holder, lock_path
 
@@ -36,7 +36,7 @@ class Overlap:
     seconds: float
 
 
-def read_lines(log: Path) -> List[Tuple[float, str, str, str, int, str]]:
+def read_lines(log: Path) -> list[tuple[float, str, str, str, int, str]]:
     """Return (time, node, service, run, pid, word) of each whole line, by time."""
     try:
         text = log.read_text()
@@ -62,9 +62,9 @@ def goes_on(log: Path, span: Span) -> bool:
     return bool(fields) and not is_paused and int(fields["NSpid"].split()[-1]) == span.pid
 
 
-def spans(log: Path, service: Optional[str] = None, pause_s: Optional[float] = None) -> List[Span]:
+def spans(log: Path, service: Optional[str] = None, pause_s: Optional[float] = None) -> list[Span]:
     """Return the spans of every instance, in order of their beginning."""
-    found: List[Span] = []
+    found: list[Span] = []
     open_spans = {}
     for at, node, name, run, pid, word in read_lines(log):
         if service not in (None, name) or run == "-":
@@ -78,7 +78,7 @@ def spans(log: Path, service: Optional[str] = None, pause_s: Optional[float] = N
     return sorted(found + list(open_spans.values()), key=lambda span: span.began)
 
 
-def overlaps(log: Path, service: Optional[str] = None, pause_s: Optional[float] = None) -> List[Overlap]:
+def overlaps(log: Path, service: Optional[str] = None, pause_s: Optional[float] = None) -> list[Overlap]:
     """Return every pair of spans of one service, of different instances, that ran at once."""
     found = []
     sorted_spans = spans(log, service, pause_s)

@@ -7,7 +7,7 @@ however fast the machine is.
 from __future__ import annotations
 
 import random
-from typing import List, Mapping, NamedTuple, Sequence
+from typing import Mapping, NamedTuple, Sequence
 
 
 class Deed(NamedTuple):
@@ -72,7 +72,7 @@ WEIGHTS = {
 }
 
 
-def plan(seed: int, steps: int, nodes: Sequence[str], services: Sequence[str]) -> List[Deed]:
+def plan(seed: int, steps: int, nodes: Sequence[str], services: Sequence[str]) -> list[Deed]:
     """Return the deeds of a seed; each seed has a mixture of its own."""
     chance = random.Random(seed)
     kinds = list(WEIGHTS)

@@ -14,7 +14,7 @@ import threading
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Callable, Dict, FrozenSet, List, Optional, Protocol, Sequence, Set, Tuple
+from typing import Callable, Optional, Protocol, Sequence
 
 from lab import POLL_S, Lab, Node
 from lab_config import ProbeService
@@ -60,7 +60,7 @@ class Typed:
     """
 
     node: Node
-    words: Tuple[str, ...]
+    words: tuple[str, ...]
     service: str
     changes: int
     thread: Optional[threading.Thread] = None
@@ -68,7 +68,7 @@ class Typed:
     took_s: float = 0.0
     hangs: str = ""
     is_alone: bool = False
-    where: Dict[str, FrozenSet[str]] = field(default_factory=dict)
+    where: dict[str, frozenset[str]] = field(default_factory=dict)
 
     @property
     def runs(self) -> bool:
@@ -109,9 +109,9 @@ class User:
         self.tell = witness.tell
         self.witness = witness
         self.changes = 0
-        self.flying: List[Typed] = []
-        self.later: List[Tuple[float, Callable[[], None]]] = []
-        self.is_wanted: Set[str] = {node.name for node in lab.nodes}
+        self.flying: list[Typed] = []
+        self.later: list[tuple[float, Callable[[], None]]] = []
+        self.is_wanted: set[str] = {node.name for node in lab.nodes}
         """Where systemd keeps a daemon."""
         self.seen_in = {
             service.name: [
@@ -140,7 +140,7 @@ class User:
 
     # Seen from outside.
 
-    def where(self) -> Dict[str, FrozenSet[str]]:
+    def where(self) -> dict[str, frozenset[str]]:
         """Return the nodes on which the process of each service lives."""
         return {
             service: frozenset(
@@ -151,7 +151,7 @@ class User:
             for service in self.services
         }
 
-    def holders(self, service: str) -> List[str]:
+    def holders(self, service: str) -> list[str]:
         """Return the nodes that have the file system of a service, or its address, as the kernel says."""
         wanted = self.seen_in[service]
         found = []

@@ -17,7 +17,7 @@ import os
 import struct
 import subprocess
 from pathlib import Path
-from typing import Collection, Dict
+from typing import Collection
 
 from hung_disk import Passthrough
 
@@ -43,9 +43,9 @@ class SharedDisk:
         self.image = image
         self.path = path
         self._hangable = frozenset(hangable)
-        self._ways: Dict[str, Passthrough] = {}
-        self._devices: Dict[str, str] = {}
-        self._descriptors: Dict[str, int] = {}
+        self._ways: dict[str, Passthrough] = {}
+        self._devices: dict[str, str] = {}
+        self._descriptors: dict[str, int] = {}
         image.write_bytes(bytes(size))
         path.touch()
 

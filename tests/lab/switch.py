@@ -8,7 +8,6 @@ cable stays cut while its node is off and on again.
 from __future__ import annotations
 
 import subprocess
-from typing import Set, Tuple
 
 from machine import LabError, Machine
 
@@ -32,10 +31,10 @@ class Switch:
             on the first one is 10.101.0.N/24, on the second 10.102.0.N/24.
     """
 
-    def __init__(self, machine: Machine, cables: Tuple[str, ...] = ("eth1", "eth2")) -> None:
+    def __init__(self, machine: Machine, cables: tuple[str, ...] = ("eth1", "eth2")) -> None:
         self.machine = machine
         self.cables = cables
-        self._cut: Set[Tuple[int, str]] = set()
+        self._cut: set[tuple[int, str]] = set()
 
     def boot(self) -> None:
         """Turn the switch on; multicast is flooded, as a switch without a querier does."""

@@ -10,7 +10,7 @@ import subprocess
 import threading
 import time
 from pathlib import Path
-from typing import Dict, List, Mapping, Set, Tuple
+from typing import Mapping
 
 import pytest
 import released
@@ -204,7 +204,7 @@ systemctl enable --now opensvc-hb
 
 GUARDIAN_LOG = "/var/log/opensvc/guardian.log"
 DAEMON = "$(systemctl show --property MainPID --value opensvc-hb)"
-Applications = Mapping[str, Tuple[str, ...]]
+Applications = Mapping[str, tuple[str, ...]]
 
 
 class Watch(threading.Thread):
@@ -215,11 +215,11 @@ class Watch(threading.Thread):
         twice: when a service was on both nodes, for the first time and the last.
     """
 
-    def __init__(self, nodes: List[SystemdNode], applications: Applications) -> None:
+    def __init__(self, nodes: list[SystemdNode], applications: Applications) -> None:
         super().__init__(daemon=True)
-        self.where: Dict[str, Tuple[Set[str], Set[str]]] = {}
+        self.where: dict[str, tuple[set[str], set[str]]] = {}
         self._begins = {name: begins for name, (_, *begins) in applications.items()}
-        self.twice: Dict[str, Tuple[str, str]] = {}
+        self.twice: dict[str, tuple[str, str]] = {}
         self._nodes = {node.group: node.name for node in nodes}
         self._group = re.compile("|".join(self._nodes))
         self._is_over = threading.Event()
@@ -353,7 +353,7 @@ def site(workdir, needs_root, request):
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [DELEGATED], indirect=True, ids=["delegated"])
 @pytest.mark.parametrize("started_by", ["today", "66a4db5f"])
-def test_what_others_begin_for_a_service_runs_on_one_node(site, started_by, tmp_path):
+def test_work_delegated_to_other_managers_runs_on_one_node(site, started_by, tmp_path):
     """It is no process of the unit or the script that has asked for it, and moves with the service."""
     n1, n2 = site.nodes
     site.boot(n1, n2)
@@ -388,7 +388,7 @@ def test_what_others_begin_for_a_service_runs_on_one_node(site, started_by, tmp_
 
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [APPLICATIONS], indirect=True, ids=["applications"])
-def test_each_runs_on_one_node(site):
+def test_each_application_runs_on_one_node_through_all_faults(site):
     """Started, switched, cut off, upgraded, without a daemon, without power, booted, halted."""
     n1, n2 = site.nodes
     site.boot(n1, n2)

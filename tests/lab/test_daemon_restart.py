@@ -33,7 +33,7 @@ def ready(lab, timeout_s=TIMEOUT_S):
     lab.hand_over("web")
 
 
-def test_an_orderly_restart_leaves_the_service_running_and_adopted(lab):
+def test_clean_restart_leaves_service_running_and_adopted(lab):
     """SIGTERM, a wait of twice the timeout, a new start: no takeover, and the new daemon owns web."""
     ready(lab)
     n1, n2 = lab.nodes
@@ -48,7 +48,7 @@ def test_an_orderly_restart_leaves_the_service_running_and_adopted(lab):
 
 
 @pytest.mark.parametrize("node_dies", [True, False])
-def test_a_promise_to_come_back_ends(lab, node_dies):
+def test_peer_waits_only_for_promised_restart_time(lab, node_dies):
     """n1's daemon says that it restarts within 10 s, and never does: n2 waits these 10 s, not longer.
 
     So it is when n1 dies meanwhile, and when it lives: then its guardian ends web before the 10 s are over,
@@ -87,7 +87,7 @@ def test_a_killed_daemon_that_is_back_in_time_adopts_its_service(lab):
 
 
 @pytest.mark.nightly
-def test_both_daemons_killed_and_started_again_adopt_what_runs(lab):
+def test_both_daemons_killed_and_restarted_adopt_running_service(lab):
     """Both daemons die at once; when they are back, web is where it was, the same process."""
     ready(lab, KILLED_TIMEOUT_S)
     for node in lab.nodes:

@@ -25,7 +25,7 @@ def run_demo(*options):
     return told
 
 
-def test_the_demo_on_real_nodes(needs_root):
+def test_demo_runs_on_real_nodes(needs_root):
     """As root: real nodes, a service with address and file system, the rule that took it over."""
     told = run_demo()
     for words in ("n1 is killed", "[U12]", "fs#1           .... up", "ip#1           .... up", "Takeover "):
@@ -42,7 +42,7 @@ def test_the_demo_on_real_nodes(needs_root):
 
 
 @pytest.mark.nightly
-def test_the_demo_without_namespaces():
+def test_demo_runs_without_namespaces():
     """Without root: plain processes on the loopback interface, and what differs is said."""
     told = run_demo("--loopback")
     for words in (

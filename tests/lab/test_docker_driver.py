@@ -207,7 +207,7 @@ def test_containers_outlive_a_killed_daemon_and_are_found(site):
     site.expect_nothing(node)
 
 
-def test_the_other_node_takes_over_data_in_which_containers_run(site):
+def test_peer_takes_over_data_with_containers_recorded_as_running(site):
     """After a power cut they are marked running in the data; a pid file of before names a stranger."""
     first, second = site.lab.nodes
     site.bring_image(first)
@@ -267,7 +267,7 @@ print(json.dumps(sorted({member.process.name for member in members})))
 """
 
 
-def test_the_guardian_finds_and_ends_every_process_of_the_containers(site):
+def test_guardian_finds_and_kills_every_container_process(site):
     """Daemon, containerd, shims and what runs in containers, also one whose shim was killed."""
     node = site.lab.node("n1")
     site.bring_image(node)

@@ -6,7 +6,6 @@ import re
 import shlex
 import sys
 from pathlib import Path
-from typing import List
 
 import pytest
 from lab import LIMIT_S, Lab, Node
@@ -46,7 +45,7 @@ REFUSED = {
 DISABLES = "disable --rid hb#0"
 
 
-def typed(last: str) -> List[str]:
+def typed(last: str) -> list[str]:
     """Return the command lines that this cluster can do, each once; those with the word `last` come last."""
     found = dict.fromkeys(line for page in PAGES for line in commands(page))
     lines = [
@@ -70,7 +69,7 @@ def settle(lab: Lab) -> Node:
     return lab.wait(lambda: next((node for node in on if node.state("web") == "STARTED"), None), "web runs")
 
 
-def test_each_command_does_what_its_page_says(lab: Lab):
+def test_each_documented_command_works_as_documented(lab: Lab):
     """All end by 0, but those of another case, and the service has never run twice."""
     with_commands(lab)
     ssh = SshNodes(lab)

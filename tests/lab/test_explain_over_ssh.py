@@ -13,7 +13,7 @@ from ssh_node import SshNodes
 pytestmark = pytest.mark.lab
 
 
-def test_both_nodes_tell_the_story_once_both_are_there(lab: Lab):
+def test_explain_merges_both_journals_once_peer_is_back(lab: Lab):
     """While n1 is gone its journal is missing, and nobody waits for it; later it joins by ssh."""
     programs = lab.workdir / "bin"
     programs.mkdir()

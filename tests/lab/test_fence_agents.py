@@ -13,7 +13,7 @@ from lab_config import ProbeService
 from machine import Machine
 from power_strip import PowerStrip
 
-from opensvc_hb.fencing.agent_metadata import installed
+from opensvc_hb.fencing.agent_metadata import installed_agents
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
@@ -59,7 +59,7 @@ class CardLab(Lab):
 @pytest.fixture
 def lab(workdir, needs_root):
     """Two nodes, and a machine for their cards."""
-    assert "fence_redfish" in installed(), "install fence-agents"
+    assert "fence_redfish" in installed_agents(), "install fence-agents"
     with CardLab(workdir) as made:
         yield made
 
@@ -68,7 +68,7 @@ def shown(node):
     return " ".join(node.hbmgr("status").out.split())
 
 
-def test_a_card_that_hangs_or_lies_proves_nothing_and_one_that_does_its_work_is_believed(lab):
+def test_only_working_bmc_proves_node_is_powered_off(lab):
     """Networks alone. n1 falls silent; n2 has what ran there once the card of n1 says that it is off."""
     with PowerStrip(lab) as strip:
         more = f"lease = no\nfence_delay = 1\n{lab.serve(strip)}"

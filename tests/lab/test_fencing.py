@@ -39,7 +39,7 @@ def heal_all(lab):
     lab.disk.mend("n1")
 
 
-def test_of_two_that_live_the_one_that_runs_the_service_stays(lab, strip):
+def test_in_split_brain_the_node_running_the_service_survives(lab, strip):
     """All links are cut while n1's action runner hangs: n2 is off before it starts anything."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -61,7 +61,7 @@ def test_of_two_that_live_the_one_that_runs_the_service_stays(lab, strip):
     lab.wait(lambda: lab.node("n2").states("web")["n1"] == "STARTED", "they hear each other again")
 
 
-def test_a_dead_owner_is_proven_off_and_a_strip_that_is_broken_proves_nothing(lab, strip):
+def test_takeover_waits_until_power_strip_proves_owner_off(lab, strip):
     """n1 loses its power. While nobody can tell that, web stays where it was; then n2 has it."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -79,7 +79,7 @@ def test_a_dead_owner_is_proven_off_and_a_strip_that_is_broken_proves_nothing(la
     assert lab.overlaps() == []
 
 
-def test_an_order_ends_when_the_node_is_heard_again(lab, strip):
+def test_fence_order_is_cancelled_when_node_is_heard_again(lab, strip):
     """The networks are back before the strip has the order: both nodes live, also when it is quick again."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -94,7 +94,7 @@ def test_an_order_ends_when_the_node_is_heard_again(lab, strip):
     assert [span.node for span in lab.living("web")] == ["n1"]
 
 
-def test_a_service_can_say_itself_how_the_other_node_is_switched_off(lab, strip):
+def test_service_can_define_its_own_fence_device(lab, strip):
     """By its own section, as the agents have it; hb.conf names no device."""
     section = "[stonith#1]\ntype = callout\ncmd@n1 = switch-off n2\ncmd@n2 = switch-off n1\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=section)], more="lease = no\nfence_delay = 1\n")
@@ -112,7 +112,7 @@ def shown(node):
     return " ".join(node.hbmgr("status").out.split())
 
 
-def test_hbmgr_tells_whether_a_device_would_do_it(lab, strip):
+def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
     """Before it is needed: what is wrong with a section, with the device, and the way to try it."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")
     n1 = lab.node("n1")
@@ -134,7 +134,7 @@ def test_hbmgr_tells_whether_a_device_would_do_it(lab, strip):
     assert "never tried" not in n1.hbmgr("check", "--all").out
 
 
-def test_a_section_that_its_agent_would_not_take_is_refused_when_it_is_read(lab, strip):
+def test_invalid_fence_section_is_refused_at_load(lab, strip):
     """And not in the night in which it is needed; what is right is shown with its age."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")
     lab.start_daemons()

@@ -19,7 +19,7 @@ def alarms(node):
     return " ".join(alarm["text"] for alarm in node.status()["alarms"])
 
 
-def test_a_running_service_is_brought_to_its_new_file_on_both_nodes(lab):
+def test_changed_service_file_is_applied_on_both_nodes_while_running(lab):
     """The alarm of the node with the older file would not undo the change."""
     with_commands(lab)
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -68,7 +68,7 @@ def test_a_named_volume_moves_to_the_disk_and_stays_there_after_remove(readers, 
     )
 
 
-def test_a_container_that_runs_becomes_a_service(readers, containers):
+def test_running_container_can_be_added_as_service(readers, containers):
     """It runs on; the other node makes one like it, and a removed service leaves neither running."""
     n1, n2 = readers.nodes
     group = f"--network host --cgroup-parent=/{containers.group}/n1"

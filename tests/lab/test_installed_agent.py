@@ -47,7 +47,7 @@ def _wait_shown(lab, **wanted):
 
     Agent 2.1 shows what the last look saw, and each of its commands holds up that look: so wait for that.
     """
-    if lab.kind.family is Family.TWO:
+    if lab.kind.family is Family.V2:
         lab.wait(lambda: {name: _picture(lab.node(name)) for name in wanted} == wanted, f"looks saw {wanted}")
     lab.wait(
         lambda: {name: lab.node(name).shown("web") for name in wanted} == wanted,
@@ -68,7 +68,7 @@ def _picture(node):
         return ""
 
 
-def test_a_service_in_an_installed_agent(lab):
+def test_heartbeat_drives_service_in_installed_agent(lab):
     """Its output shows where the heartbeat has the service; a person's orders and a power cut move it."""
     n1, n2 = lab.nodes
     _wait_shown(lab, n1="up", n2="down")
@@ -78,9 +78,7 @@ def test_a_service_in_an_installed_agent(lab):
     _wait_shown(lab, n1="down", n2="up")
 
     # frozen there, no start of the heartbeat's would succeed: nobody hands it over
-    here = (
-        ["--local"] if lab.kind.family is Family.TWO else []
-    )  # else its own daemon does it, some time later
+    here = ["--local"] if lab.kind.family is Family.V2 else []  # else its own daemon does it, some time later
     n1.agent("web", "freeze", *here).check()
     lab.wait(lambda: n2.states("web")["n1"] == "FROZEN_STOP", "n2 hears it")
     refused = n2.hbmgr("switch", "web")
@@ -135,7 +133,7 @@ def test_commands_work_on_either_node(lab):
         (n1, "switch", "n1"),
         (n2, "restart", "n1"),
     ]
-    if lab.kind.family is Family.TWO:
+    if lab.kind.family is Family.V2:
         steps += [
             (n2, "shutdown --local", "n1"),
             (n2, "stop --local", "n1"),
@@ -158,9 +156,7 @@ def test_the_daemon_is_the_only_resource_monitor(lab):
     """It restarts a resource once, then moves the service; the agent's screen says that it is unprotected."""
     n1, n2 = lab.nodes
     _edit(lab, "[ip#1]\n", "[ip#1]\nmonitor = true\nrestart = 1\n")
-    n1.agent(
-        "web", "stop", "--rid", "ip#1", *([] if lab.kind.family is Family.TWO else ["--cluster"])
-    ).check()
+    n1.agent("web", "stop", "--rid", "ip#1", *([] if lab.kind.family is Family.V2 else ["--cluster"])).check()
     lab.wait(lambda: "restart 1/1" in n1.hbmgr("events", "web").out, "the daemon restarts it")
     lab.wait(lambda: "ip#1 is up" in n1.hbmgr("events", "web", "--all").out, "it is back")
     assert _runs_on(lab) == ["n1"]
@@ -175,9 +171,9 @@ def test_the_daemon_is_the_only_resource_monitor(lab):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
 @pytest.mark.parametrize("lab", [REAL or "2.1"], indirect=True)
-def test_a_twin_in_a_namespace_is_a_service_of_its_own(lab):
+def test_same_name_in_another_namespace_is_separate_service(lab):
     """It is made while the daemons run. Whatever is done to it leaves the original alone."""
-    if lab.kind.family is not Family.TWO:
+    if lab.kind.family is not Family.V2:
         pytest.skip("only agent 2.1 has namespaces")
     n1, n2 = lab.nodes
     address = "[ip#1]\nipname = 10.99.99.2\nipdev = eth1\nnetmask = 24\n"
@@ -201,7 +197,7 @@ def test_a_twin_in_a_namespace_is_a_service_of_its_own(lab):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("timeout_s", [10.0])
-def test_an_address_that_the_file_has_lost_fails_the_stop(lab):
+def test_address_removed_from_file_fails_the_stop(lab):
     """The agent no longer removes it. The operator does, and then the service moves."""
     n1, _ = lab.nodes
     _edit(lab, "10.99.99.1", "10.99.99.3")
@@ -212,7 +208,7 @@ def test_an_address_that_the_file_has_lost_fails_the_stop(lab):
 
 
 @pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop
-def test_a_node_that_is_cut_off_ends_what_its_agent_runs(lab):
+def test_isolated_node_stops_services_of_installed_agent(lab):
     """Its lease runs out, and the service is stopped there by the agent before the other node starts it."""
     lab.isolate("n1")
     lab.wait_state("n2", "web", "STARTED")

@@ -140,7 +140,7 @@ def take_over(workdir, system, request):
     return CleanSystem(workdir / "n2")
 
 
-def test_make_deb_brings_what_it_needs_or_says_what_it_lacks(system):
+def test_make_deb_installs_or_names_missing_dependencies(system):
     """On a clean system, with `make` alone: nobody is told what to install, root gets it and the packages."""
     subprocess.run([released.TOP / "packaging/copy-tree", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && {INSTALL} make")
@@ -148,7 +148,7 @@ def test_make_deb_brings_what_it_needs_or_says_what_it_lacks(system):
     assert "opensvc-hb-agent_" in system.run("make -C /src deb")
 
 
-def test_the_demo_needs_make_alone(system):
+def test_demo_needs_only_make(system):
     """It brings what the product itself needs, and nothing that runs from then on."""
     subprocess.run([released.TOP / "packaging/copy-tree", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && {INSTALL} make")
@@ -158,7 +158,7 @@ def test_the_demo_needs_make_alone(system):
     assert system.run(enabled) == before
 
 
-def test_debian_packages_from_their_installation_to_their_purge(workdir, system, request):
+def test_debian_packages_install_take_over_and_purge(workdir, system, request):
     """apt brings what they depend on, two nodes take over, purge leaves people's files and names them."""
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && cd /src && {INSTALL} ./opensvc-hb*.deb")
@@ -178,7 +178,7 @@ def test_debian_packages_from_their_installation_to_their_purge(workdir, system,
     assert sorted(used.run(FIND_OURS).split()) == sorted([*folders, *yours])
 
 
-def test_rpm_packages_by_their_names_and_scripts(workdir, red_hat, request):
+def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_hat, request):
     """rpm finds what they need by name and runs their scripts in a root of their own; two nodes take over."""
     packages = red_hat.ours()
     red_hat.rpm("--install", *packages.values())
@@ -190,7 +190,7 @@ def test_rpm_packages_by_their_names_and_scripts(workdir, red_hat, request):
     assert [path for path in used.run(FIND_OURS).split() if not path.startswith(places)] == []
 
 
-def test_dpkg_keeps_our_driver_in_the_agent_and_gives_it_back(workdir, system):
+def test_dpkg_keeps_our_driver_in_agent_and_restores_original_on_removal(workdir, system):
     """Beside an agent's package ours is enough; that is upgraded, ours removed: the driver is its newest."""
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "debs"], check=True)
     for release in (1, 2):
@@ -213,7 +213,7 @@ def test_dpkg_keeps_our_driver_in_the_agent_and_gives_it_back(workdir, system):
     )
 
 
-def test_rpm_keeps_our_driver_in_the_agent_and_gives_it_back(workdir, red_hat):
+def test_rpm_keeps_our_driver_in_agent_and_restores_original_on_removal(workdir, red_hat):
     """rpm knows no diversion: the triggers of ours put the driver back after each upgrade of the agent."""
     ours = red_hat.ours()["opensvc-hb"]
     first, second = (
@@ -233,7 +233,7 @@ def test_rpm_keeps_our_driver_in_the_agent_and_gives_it_back(workdir, red_hat):
 
 
 @pytest.mark.parametrize("source", ["wheel", "folder"])
-def test_what_pip_installs_runs_the_main_job(workdir, lab, source):
+def test_pip_installation_performs_takeover(workdir, lab, source):
     """From a wheel, and from a clone as docs/install.md has it: two nodes, a power cut, a takeover."""
     installed = workdir / "installed"
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet"]

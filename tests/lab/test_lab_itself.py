@@ -88,7 +88,7 @@ def test_a_command_gives_its_output_status_and_signal(lab):
         node.run(["/no/such/program"])
 
 
-def test_nodes_reach_each_other_on_each_cable_and_nobody_else(lab):
+def test_nodes_reach_each_other_on_each_cable_but_nothing_outside(lab):
     """Both cables carry both ways; a node reaches nothing outside the lab."""
     for cable in ("eth1", "eth2"):
         assert ping(lab, "n1", "n2", cable)
@@ -96,7 +96,7 @@ def test_nodes_reach_each_other_on_each_cable_and_nobody_else(lab):
     assert "unreachable" in lab.node("n1").run(["ping", "-c", "1", "-W", "1", "192.0.2.1"]).err
 
 
-def test_a_cut_cable_carries_nothing_and_the_other_one_does(lab):
+def test_cutting_one_cable_leaves_other_cable_working(lab):
     """Cutting one end stops both directions and the carrier; healing brings them back."""
     lab.cut("n1", "eth1")
     assert not ping(lab, "n2", "n1", "eth1")
@@ -158,7 +158,7 @@ def test_a_deaf_node_is_heard_and_hears_nothing(lab):
     lab.wait(lambda: passes(2, 1), "n1 hears again")
 
 
-def test_power_off_ends_every_process_at_once(lab):
+def test_power_off_kills_every_process_at_once(lab):
     """After kill() nothing of the node runs, daemons with sessions of their own included."""
     log = lab.workdir / "count"
     node = lab.node("n1")
@@ -263,7 +263,7 @@ else:
 """
 
 
-def test_a_disk_that_can_hang_is_the_same_disk(hanging_lab):
+def test_hangable_disk_is_shared_between_nodes(hanging_lab):
     """What n1 writes through the passthrough n2 reads, and the other way round, whole and at once."""
     path = str(hanging_lab.disk.path)
     for number, letter in enumerate("abcdefghij"):
@@ -272,7 +272,7 @@ def test_a_disk_that_can_hang_is_the_same_disk(hanging_lab):
         assert reader.run(python(WRITE_AND_READ, path, "read")).check().out == f"1 {letter}\n"
 
 
-def test_a_disk_hangs_on_one_node_and_goes_on(hanging_lab):
+def test_disk_hangs_on_one_node_and_resumes(hanging_lab):
     """n1's write waits in state D, where SIGKILL does not end it; n2 writes all the while; n1's goes on."""
     n1, n2 = hanging_lab.nodes
     path = str(hanging_lab.disk.path)
@@ -289,7 +289,7 @@ def test_a_disk_hangs_on_one_node_and_goes_on(hanging_lab):
     assert n2.run(python(WRITE_AND_READ, path, "read")).check().out == "1 z\n"
 
 
-def test_a_disk_that_hangs_keeps_no_lab_from_closing(workdir, needs_root):
+def test_lab_closes_despite_hung_disk(workdir, needs_root):
     """With a writer in state D, close() leaves no process, mount or loop device."""
     interfaces = set(os.listdir("/sys/class/net"))
     lab = Lab(workdir, hangable=["n1"])
@@ -300,7 +300,7 @@ def test_a_disk_that_hangs_keeps_no_lab_from_closing(workdir, needs_root):
     assert_nothing_left(workdir, interfaces, lab)
 
 
-def test_a_machine_that_resets_itself_is_off(lab):
+def test_self_reset_powers_node_off(lab):
     """Process 1 agrees to be ended from inside, as a guardian does; the node can be booted again."""
     node = lab.node("n1")
     assert "OPENSVC_HB_RESET=process1" in Path(f"/proc/{node.machine.pid}/environ").read_text().split("\0")
@@ -313,7 +313,7 @@ def test_a_machine_that_resets_itself_is_off(lab):
     assert node.run(["true"]).status == 0
 
 
-def test_the_probe_service_tells_where_it_lived(lab):
+def test_probe_service_logs_where_it_ran(lab):
     """Start, status and stop of a probe service; its log shows two instances at once, or none."""
     lab.add_service(ProbeService("web"))
     assert probe(lab, "web", "n1", "status").status == 1
@@ -344,7 +344,7 @@ def test_a_pause_splits_a_span_and_hides_no_overlap(tmp_path):
     assert len(spans(log, pause_s=1.0)) == 3
 
 
-def test_a_condition_that_stays_false_shows_every_nodes_log(lab):
+def test_failed_wait_shows_log_of_every_node(lab):
     """A wait that fails names what it waited for and shows what the nodes wrote."""
     lab.node("n2").spawn(["echo", "last words of n2"]).wait(5)
     with pytest.raises(LabError, match=r"the moon(.|\n)*last words of n2"):

@@ -31,7 +31,7 @@ def alarms_of(node):
     return [alarm["text"] for alarm in node.status()["alarms"]]
 
 
-def test_a_disk_that_is_late_keeps_no_node_off_and_proves_nothing_before_it_is_there(lab):
+def test_late_disk_blocks_no_start_and_proves_nothing_until_present(lab):
     """Two nodes that hear each other start the service; one alone first reads the other's slot."""
     n1, n2 = lab.nodes
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -65,7 +65,7 @@ def test_a_hung_disk_moves_nothing_while_the_networks_live(hanging_lab):
     assert len(lab.spans("web")) == 1
 
 
-def test_a_hung_disk_and_cut_networks_end_the_owner_in_time(hanging_lab):
+def test_owner_with_hung_disk_and_cut_networks_self_fences_in_time(hanging_lab):
     """The disk of n1 hangs and its networks are cut: web ends there by 0.9 T and begins on n2 after T.
 
     When all is mended, n1 is in order again: what waited for the disk went on, and renewed nothing.

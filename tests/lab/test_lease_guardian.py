@@ -53,7 +53,7 @@ SLACK_S = 0.5
     ],
     ids=lambda value: getattr(value, "name", value),
 )
-def test_a_daemon_that_is_gone_for_good_leaves_nothing_running(lab, number, lease):
+def test_guardian_stops_services_when_daemon_stays_dead(lab, number, lease):
     """n1's daemon is killed, or paused, for good: the guardian ends web there, then n2 starts it.
 
     So it is without a lease, too, where the guardian only watches that the daemon lives. The daemon
@@ -97,7 +97,7 @@ def test_a_killed_guardian_is_replaced_and_nothing_moves(lab):
     assert_handed_over(lab, TIMEOUT_S, gone_at, gone_at)
 
 
-def test_a_service_that_does_not_want_to_end_is_killed_in_time(lab):
+def test_service_that_ignores_stop_is_killed_in_time(lab):
     """web ignores SIGTERM and its stop script hangs; n1 is cut off: killed by 0.9 T, then n2 starts it."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True))
     n1 = lab.node("n1")
@@ -111,7 +111,7 @@ def test_a_service_that_does_not_want_to_end_is_killed_in_time(lab):
     lab.wait(lambda: alarms(n1, "web"), "n1 says that its stop failed")
 
 
-def test_what_does_not_end_as_its_node_leaves_starts_on_the_other_one(lab):
+def test_service_that_fails_to_stop_at_leave_is_killed_and_starts_on_peer(lab):
     """web does not stop when n1 leaves: the guardian kills it there, and n2 starts it behind the lease."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True), more="leave_within = 1\n")
     n1 = lab.node("n1")
@@ -140,7 +140,7 @@ esac
 """What can be in one place alone, as an address; its stop takes its time."""
 
 
-def test_what_ends_too_late_for_the_other_node_comes_back(lab):
+def test_service_that_stopped_too_late_for_takeover_runs_again(lab):
     """n1 is cut off for a moment, and lets go after T: n2 cannot start web before that."""
     script = lab.workdir / "one-place"
     script.write_text(ONE_PLACE.format(held=lab.workdir / "held", stop_s=0.6 * LONG_TIMEOUT_S))
@@ -167,7 +167,7 @@ def make_it_busy(lab, node):
     lab.wait(lambda: node.run(look).out == "/srv/web\nhbmgr\0", "the program holds the file system")
 
 
-def test_a_node_that_cannot_let_go_resets_itself_in_time(lab):
+def test_node_that_cannot_unmount_resets_itself_in_time(lab):
     """web's file system cannot be unmounted; n1 is cut off: reset by 0.9 T, it tells of that later."""
     ready(lab, LONG_TIMEOUT_S, busy_file_system(lab), more="reset = process1\n")
     n1 = lab.node("n1")
@@ -194,7 +194,7 @@ def test_a_node_that_cannot_let_go_resets_itself_in_time(lab):
     assert "mount point /srv/web of web" in told[0]
 
 
-def test_a_node_that_stood_still_and_cannot_let_go_is_gone_on_waking(lab):
+def test_stalled_node_that_cannot_unmount_resets_on_resume(lab):
     """All of n1 is paused, guardian included, and web's file system cannot be unmounted: gone on waking.
 
     The overlap is outside the guarantee (see `test_pause`), measured, and ends with the node.

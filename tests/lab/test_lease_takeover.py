@@ -27,7 +27,7 @@ TIMEOUT_S = 4.0
 SHORT_TIMEOUT_S = 2.0
 
 
-def test_the_disk_alone_keeps_everything_where_it_is(lab):
+def test_disk_link_alone_prevents_takeover(lab):
     """Both networks are cut for three timeouts, the disk lives: nothing moves, no service has an alarm."""
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -49,7 +49,7 @@ def test_the_disk_alone_keeps_everything_where_it_is(lab):
     assert len(lab.spans("web")) == 1
 
 
-def test_an_owner_cut_off_from_everything_ends_before_the_other_starts(lab):
+def test_isolated_owner_stops_service_before_peer_starts_it(lab):
     """n1's networks and its disk are cut: web ends there by 0.9 T, and begins on n2 after T.
 
     Both journals say why, with evidence. When the links are back, web stays on n2.
@@ -74,7 +74,7 @@ def test_an_owner_cut_off_from_everything_ends_before_the_other_starts(lab):
     assert len(lab.spans("web")) == 2
 
 
-def test_a_survivor_whose_disk_fails_ends_its_instance(lab):
+def test_survivor_whose_disk_fails_stops_its_instance(lab):
     """n2 is dead and n1's disk fails: nobody can tell n1 that its lease holds, so web ends there.
 
     Status says why. When the disk is mended, n1 claims the dead node's lease and starts web again.
@@ -114,7 +114,7 @@ def test_a_node_that_boots_alone_needs_no_long_wait(lab):
     assert not lab.overlaps()
 
 
-def test_a_takeover_that_asks_waits_for_the_operator(lab):
+def test_takeover_ask_waits_for_operator(lab):
     """takeover = ask: n1 dies and n2 waits, with an alarm. `hbmgr start` claims the lease and starts."""
     ready(lab, SHORT_TIMEOUT_S, more="takeover = ask\n")
     n1, n2 = lab.nodes
@@ -126,7 +126,7 @@ def test_a_takeover_that_asks_waits_for_the_operator(lab):
     assert not lab.overlaps()
 
 
-def test_an_operator_goes_around_a_lease_that_cannot_be_had(lab):
+def test_operator_can_bypass_lease_that_cannot_be_acquired(lab):
     """n1 dies and n2's disk fails: n2 cannot claim n1's lease, says so, and waits.
 
     `hbmgr confirm-dead` is the way around: web starts on n2, and goes on there without a disk.

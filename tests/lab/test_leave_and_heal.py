@@ -94,7 +94,7 @@ def test_a_dead_action_runner_is_replaced(lab):
     assert not lab.overlaps()
 
 
-def test_a_daemon_killed_in_the_middle_of_a_start_finds_what_it_began(lab):
+def test_daemon_killed_during_start_ends_with_one_instance(lab):
     """SIGKILL of n1's daemon while the start script is at work: one instance in the end, and never two."""
     lab.configure(KILLED_TIMEOUT_S, [ProbeService("web", start_waits=True)])
     lab.start_daemons()

@@ -12,7 +12,7 @@ OLD_LOCKS = ("run/opensvc/hb.lock", "run/opensvc/guardian.lock", "var/lib/opensv
 """Those of release 0.1.0, which everybody could open."""
 
 
-def test_locks_that_a_user_has_held_since_the_release_before_stop_nothing(lab):
+def test_user_locks_from_previous_release_block_nothing(lab):
     """On n1: daemon and guardian begin, and the service starts; afterwards nobody else can open a lock."""
     n1, _ = lab.nodes
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.lab
 TIMEOUT_S = 2.0
 
 
-def test_nodes_that_see_sectors_of_other_lengths_understand_each_other(lab):
+def test_nodes_with_different_sector_sizes_hear_each_other(lab):
     """With the disk as their only path they go on hearing each other: none touches the other's slot."""
     n1, n2 = lab.nodes
     lab.disk.lengthen_sectors("n2", 4096)

@@ -50,7 +50,7 @@ def test_a_new_service_is_sent_started_and_up_and_its_takeover_is_explained(lab)
     assert n2.hbmgr("events", "web").check().out.count("taken over") == 1, "each line once"
 
 
-def test_a_stop_that_hangs_is_told_and_ended(lab):
+def test_hung_stop_is_reported_and_can_be_unblocked(lab):
     """With the program that it waits for; the stop goes on when that is ended."""
     lab.configure(TIMEOUT_S, [ProbeService("web", stubborn=True)])
     for node in lab.nodes:

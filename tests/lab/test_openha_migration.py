@@ -168,7 +168,7 @@ def test_a_running_cluster_moves_node_by_node(lab):
 
 
 @pytest.mark.nightly
-def test_the_way_back_leaves_what_runs_running(lab):
+def test_migration_back_leaves_services_running(lab):
     """n1, on which registry runs, goes back to the C program by hand; n2, with busybox, stays with us.
 
     Both spoke natively: first they learn to understand the C program.
@@ -254,7 +254,7 @@ def test_one_command_moves_a_node_there_and_back_beside_openha(lab):
 
 
 @pytest.mark.nightly
-def test_a_move_that_is_killed_at_any_step_goes_on_by_the_same_command(lab, workdir):
+def test_interrupted_migration_resumes_with_same_command(lab, workdir):
     """There and back, as by a connection that is lost: the service's process notices nothing."""
     pair = Pair(lab, [REGISTRY], TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -287,7 +287,7 @@ def test_a_move_that_is_killed_at_any_step_goes_on_by_the_same_command(lab, work
     assert pair.same_instances() == instances
 
 
-def test_the_last_step_switches_the_lease_on_below_what_runs(lab):
+def test_last_migration_step_enables_lease_without_restarting_services(lab):
     """both becomes native by a reload on each node, everything frozen: the processes are the same.
 
     Then n1's power is cut: n2 takes registry over, which now needs the lease of the shared disk.
@@ -318,7 +318,7 @@ def test_the_last_step_switches_the_lease_on_below_what_runs(lab):
     assert not lab.overlaps()
 
 
-def test_the_tree_of_openha_is_left_as_it_was(lab):
+def test_import_leaves_openha_tree_unchanged(lab):
     """The import reads OpenHA's tree and writes nothing there: the way back needs it."""
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)
     n1, _ = lab.nodes

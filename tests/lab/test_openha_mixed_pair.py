@@ -108,7 +108,7 @@ def seen_by_us(pair, c, ours, times):
 
 
 @pytest.mark.parametrize("protocol", ["openha", pytest.param("both", marks=pytest.mark.nightly)])
-def test_a_change_is_seen_by_the_other(lab, protocol):
+def test_state_change_is_seen_by_peer(lab, protocol):
     """On all links, and on the disk alone; either way. How long it took is printed.
 
     web runs under the C program on n1; n2 is frozen and unfrozen, n1 is frozen while started.
@@ -164,7 +164,7 @@ def test_a_takeover_and_a_freeze_move_the_service(lab, openha):
     assert moved_s < BEAT_S + LOOK_S + OFFER_S + LATE_S
 
 
-def test_a_freeze_moves_the_service_where_the_disk_alone_is_left(lab):
+def test_freeze_moves_service_when_only_disk_link_is_left(lab):
     """Both networks are cut: the offer stands for a timeout more, and there are never two."""
     pair, c, ours = mixed(lab, "n1")
     for cable in lab.interfaces:
@@ -202,7 +202,7 @@ def clusters(needs_root):
 
 
 @pytest.mark.nightly
-def test_ten_boots_of_both_at_once_start_it_once(clusters):
+def test_ten_simultaneous_boots_each_start_service_once(clusters):
     """No instance is frozen, and both nodes boot together: one of them starts web, ten times of ten."""
     pairs = []
     for number, lab in enumerate(clusters):

@@ -13,7 +13,7 @@ TIMEOUT_S = 1.0
 KEY = "etc/opensvc/hb/key"
 
 
-def test_with_another_key_on_one_node_nothing_starts_until_it_is_copied(lab):
+def test_mismatched_key_blocks_starts_until_key_is_copied(lab):
     """Beats arrive that nobody understands: both nodes name the key, and neither starts the service."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=0)
     _n1, n2 = lab.nodes

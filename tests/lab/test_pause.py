@@ -16,7 +16,7 @@ GAP_S = 1.0
 
 
 @pytest.mark.parametrize("lease", ["auto", "no"])
-def test_a_paused_node_ends_its_instance_when_it_wakes(lab, lease):
+def test_paused_node_stops_its_instance_on_resume(lab, lease):
     """n1, guardian included, is paused for three timeouts; n2 takes web over; n1 wakes and ends it.
 
     Exactly one instance remains, n2's, and n1 has an alarm. How long both ran after the waking is

@@ -17,7 +17,6 @@ from __future__ import annotations
 import os
 import re
 import time
-from typing import List, Set, Tuple
 
 import pytest
 from lab import LATE_S
@@ -59,9 +58,9 @@ class Judge:
     def __init__(self, lab, services):
         self.lab = lab
         self.began = time.monotonic()
-        self.lines: List[Tuple[str, str]] = []
-        self.wrong: List[Tuple[str, str]] = []
-        self.seen_twice: Set[str] = set()
+        self.lines: list[tuple[str, str]] = []
+        self.wrong: list[tuple[str, str]] = []
+        self.seen_twice: set[str] = set()
         self.user = User(lab, services, self)
 
     def tell(self, service: str, text: str) -> None:
@@ -118,11 +117,11 @@ class Judge:
                 self.seen_twice.add(service)
                 self.blame(service, "its file system, or its address, is on both nodes")
 
-    def down(self) -> Set[str]:
+    def down(self) -> set[str]:
         """Return the services that do not run on exactly one node."""
         return {service for service, up in self.user.where().items() if len(up) != 1}
 
-    def wanted(self) -> Set[str]:
+    def wanted(self) -> set[str]:
         """Return the services that nobody has ordered to be off, held, or frozen as they are."""
         found = set(self.user.services)
         for node in self.lab.nodes:
@@ -133,7 +132,7 @@ class Judge:
                     found.discard(name)
         return found
 
-    def waiting(self) -> Set[str]:
+    def waiting(self) -> set[str]:
         """Return the services of which an alarm says that they wait for a person."""
         found = set()
         for node in self.lab.nodes:
@@ -175,7 +174,7 @@ class Judge:
 
     def repair(self) -> None:
         """Type what the alarms of services say, as it stands; where there is none, have the service on."""
-        typed: Set[Tuple[str, str]] = set()
+        typed: set[tuple[str, str]] = set()
         for node in self.lab.nodes:
             page = node.hbmgr("status").out
             for command in FOR_A_PERSON.findall(page.partition("\nlinks")[0]):
@@ -196,7 +195,7 @@ class Judge:
             for node in self.lab.nodes:
                 self.user.type_and_wait(node, service, "hbmgr", "unfreeze", service)
 
-    def disagreements(self) -> List[Tuple[str, str]]:
+    def disagreements(self) -> list[tuple[str, str]]:
         """Return what a node says of where a service runs, and is not so."""
         where, found = self.user.where(), []
         pages = {node.name: node.status() for node in self.lab.nodes}
@@ -238,7 +237,7 @@ class Judge:
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(SEED, SEED + ROUNDS))
-def test_whatever_is_done_each_service_runs_once_and_nobody_is_told_an_untruth(lab, seed):
+def test_under_random_use_each_service_runs_once_and_status_is_true(lab, seed):
     """A round of random use; then all is mended, and all must run."""
     services = [
         MoodyService("web", address="10.101.0.100"),

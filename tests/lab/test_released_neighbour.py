@@ -99,7 +99,7 @@ def test_old_and_new_make_one_cluster_and_take_over_from_each_other(lab, release
     assert lab.overlaps() == []
 
 
-def test_what_a_released_node_leaves_without_ending_it_is_ended_by_its_guardian(lab, released_source):
+def test_guardian_of_old_release_stops_services_left_running_at_leave(lab, released_source):
     """The release's own guardian does so before the lease has run out: today's node then starts it."""
     n1 = lab.node("n1")
     n1.runs_from(released.install(released_source, lab.workdir / "installed"))
@@ -115,7 +115,7 @@ def test_what_a_released_node_leaves_without_ending_it_is_ended_by_its_guardian(
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=lambda number: number.name)
-def test_an_upgrade_in_place_keeps_what_runs_and_what_was_stored(lab, released_source, number):
+def test_upgrade_in_place_keeps_services_and_stored_state(lab, released_source, number):
     """Both nodes run the release; on n1 today's files replace it, then its daemon is stopped, or killed.
 
     web stays the one process that it is, and the peer keeps out of it. What was frozen is frozen for the same
@@ -158,7 +158,7 @@ def test_an_upgrade_in_place_keeps_what_runs_and_what_was_stored(lab, released_s
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("guards", ["release", "today"])
-def test_a_daemon_that_is_gone_in_an_upgrade_leaves_nothing_running(lab, released_source, guards):
+def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, released_source, guards):
     """The release started web, its files are replaced, and a daemon dies for good: that, or the next one.
 
     The release's guardian stops web by a module of today's. Today's kills what the release has started, and
@@ -185,7 +185,7 @@ def test_a_daemon_that_is_gone_in_an_upgrade_leaves_nothing_running(lab, release
 
 
 @pytest.mark.nightly
-def test_a_start_that_an_upgrade_meets_goes_on(lab, released_source):
+def test_start_in_flight_continues_through_upgrade(lab, released_source):
     """web takes 6 s to start; meanwhile the files are replaced and the daemon is restarted: one process."""
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"
@@ -204,7 +204,7 @@ def test_a_start_that_an_upgrade_meets_goes_on(lab, released_source):
 
 
 @pytest.mark.nightly
-def test_the_way_back_keeps_what_runs(lab, released_source):
+def test_downgrade_keeps_services_running(lab, released_source):
     """On n1 the release's files replace today's, and the daemon is restarted: web is the same process."""
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"

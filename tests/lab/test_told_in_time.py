@@ -26,7 +26,7 @@ def told(node):
     return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
 
-def test_a_takeover_is_told_also_while_the_command_hangs(lab):
+def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     """The command hangs as the takeover begins: the service starts all the same, and its start is told."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes

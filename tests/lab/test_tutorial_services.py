@@ -17,7 +17,6 @@ from __future__ import annotations
 import re
 import sys
 import time
-from typing import List, Tuple
 
 import attach_and_detach
 import pytest
@@ -55,7 +54,7 @@ class LabServices(Services):
         attaches = " docker attach " in command
         return [sys.executable, attach_and_detach.__file__, argv[-1]] if attaches else argv
 
-    def guided(self) -> List[Tuple[str, str]]:
+    def guided(self) -> list[tuple[str, str]]:
         """Return the command lines of the guide, node and words, with the names and files of this run."""
         lines = re.findall(r"(?m)^ {4,}n([12])# (.+)$", GUIDE.read_text())
         words = {
@@ -79,7 +78,7 @@ def servers(workdir, needs_root, request):
         yield made
 
 
-def test_the_tutorial_from_its_services_to_its_failback(servers):
+def test_docker_tutorial_runs_from_services_to_failback(servers):
     """Two docker services get a cluster; deb1 loses its power, deb2 has every container; deb1 comes back."""
     replay = LabServices(servers)
     deb1, deb2 = servers.nodes

@@ -15,7 +15,7 @@ import re
 import sys
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import List, Sequence
+from typing import Sequence
 
 import node_devices
 import pytest
@@ -48,13 +48,13 @@ class Step:
     text: str = ""
 
 
-def parts() -> List[List[Step]]:
+def parts() -> list[list[Step]]:
     """Return what each part of the page tells its reader to do, in order."""
     return [_steps(part) for part in (TREE / "docs/two-nodes.md").read_text().split("\n## ")]
 
 
-def _steps(part: str) -> List[Step]:
-    found: List[Step] = []
+def _steps(part: str) -> list[Step]:
+    found: list[Step] = []
     for line in part.splitlines():
         path = re.fullmatch(r" {7}# (/\S+)", line)
         prompt = re.fullmatch(r" {7}(n1|n2|both)# (.+)", line)
@@ -180,7 +180,7 @@ def test_setup_leads_to_a_healthy_service(readers):
 
 
 @pytest.mark.nightly
-def test_files_by_hand_are_those_of_setup_and_the_data_move(readers):
+def test_manual_configuration_equals_setup_and_data_move_with_service(readers):
     """So `hbmgr setup` finds nothing to do; a file system on a disk that both see goes with the service."""
     first, by_hand, on_disk = parts()
     added = next(at for at, step in enumerate(first) if step.command.startswith("hbmgr add"))

@@ -34,7 +34,7 @@ def test_a_clone_starts_nothing_and_the_original_goes_on(lab):
     assert [span.node for span in lab.spans("mail")] == ["n2"]
 
 
-def test_a_clone_hears_its_original_where_nobody_else_does(lab):
+def test_clone_detects_original_without_help_of_peer(lab):
     """Networks alone, and the other node is dead: nothing but the clone's own lines tells of n1.
 
     Its cables come later than its daemon, too.

@@ -106,7 +106,7 @@ def test_an_upgrade_touches_no_service_and_a_removal_hands_it_over(pair):
     assert n1.status("test -e /run/web.pid && echo runs") == ""
 
 
-def test_a_boot_beside_agent_2_1_starts_both(workdir, needs_root):
+def test_boot_starts_both_our_unit_and_agent_2_1(workdir, needs_root):
     """Their units are ordered for a halt; systemd leaves out neither at the boot."""
     system = CleanSystem(workdir / "n1")
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")

@@ -58,7 +58,7 @@ def test_the_node_that_reaches_etcd_wins(lab):
     assert len(lab.spans("web")) == 2
 
 
-def test_etcd_alone_moves_nothing_and_is_missed_when_the_peer_is_dead(lab):
+def test_etcd_failure_matters_only_when_peer_is_dead(lab):
     """It hangs, and every beat goes on; n1 dies, and n2 has web; etcd dies as well, and n2 ends web."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -81,7 +81,7 @@ def test_etcd_alone_moves_nothing_and_is_missed_when_the_peer_is_dead(lab):
     assert lab.overlaps() == []
 
 
-def test_a_node_whose_etcd_is_another_one_by_now_has_no_lease_there(lab):
+def test_node_that_reaches_different_etcd_has_no_lease(lab):
     """What n1 reaches by the same URL is not what n2 reads; then all cables between them are cut."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes

@@ -23,7 +23,7 @@ def wish(node, service="web"):
     return said and (said["word"], said["who"], said["why"], said["node"])
 
 
-def test_one_word_on_either_node_counts_for_both_and_outlives_a_power_cut(lab):
+def test_target_set_on_either_node_applies_to_both_and_survives_power_cut(lab):
     """on starts a new service; off on the standby ends it, its node dies and boots; on gives it back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -52,7 +52,7 @@ def test_one_word_on_either_node_counts_for_both_and_outlives_a_power_cut(lab):
     assert len(lab.living("web")) == 1
 
 
-def test_off_waits_for_no_look_and_whoever_asked_for_that_is_told(lab):
+def test_off_does_not_wait_for_hung_probe_and_requester_gets_reply(lab):
     """A force-stop on n1 looks at web, whose check hangs there."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -69,7 +69,7 @@ def test_off_waits_for_no_look_and_whoever_asked_for_that_is_told(lab):
     assert not lab.living("web")
 
 
-def test_a_node_of_the_release_leaves_alone_what_is_to_be_off(lab, released_source):
+def test_node_of_old_release_does_not_start_service_with_target_off(lab, released_source):
     """It reads our beats as ever, starts nothing that is off here, and takes over what is on."""
     n1, n2 = lab.nodes
     n2.runs_from(released.install(released_source, lab.workdir / "installed"))
@@ -109,7 +109,7 @@ def test_a_service_comes_back_from_a_node_where_it_cannot_start(lab):
     assert n1.state("web") == "STARTED"
 
 
-def test_a_node_that_comes_back_starts_what_the_other_one_cannot(lab):
+def test_returning_node_starts_service_that_peer_cannot_start(lab):
     """n1 loses power, and n2 lacks what web needs: web is down until n1 has booted, and no longer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -126,7 +126,7 @@ def test_a_node_that_comes_back_starts_what_the_other_one_cannot(lab):
     assert n2.status()["alarms"], "n2 would fail again"
 
 
-def test_on_starts_what_has_died_and_nobody_had_seen(lab):
+def test_on_restarts_service_that_died_unnoticed(lab):
     """By its state it runs, on the other node: it is looked at there before the answer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()

@@ -16,7 +16,6 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
-from typing import Tuple
 
 import lab_lvm
 import node_devices
@@ -87,7 +86,7 @@ class TutorialLab(Lab):
         path.write_text(f'#!/bin/sh\nexec {sys.executable} {" ".join(words)} "$@"\n')
         path.chmod(0o755)
 
-    def _disk(self) -> Tuple[str, str]:
+    def _disk(self) -> tuple[str, str]:
         return DISK, "dio"
 
     def boot(self, name: str) -> None:

@@ -15,7 +15,7 @@ import shlex
 import sys
 import time
 from dataclasses import dataclass
-from typing import List, Sequence, Tuple
+from typing import Sequence
 
 from lab import POLL_S, TREE, BaseLab, Node
 
@@ -44,9 +44,9 @@ class Said:
     status: int
 
 
-def groups(entries: Sequence[Entry]) -> List[List[Entry]]:
+def groups(entries: Sequence[Entry]) -> list[list[Entry]]:
     """Return the entries in groups: snapshots by one command on one node are told in one go."""
-    found: List[List[Entry]] = []
+    found: list[list[Entry]] = []
     for entry in entries:
         before = found[-1][-1] if found else None
         if before and (before.host, before.command) == (entry.host, entry.command):
@@ -83,7 +83,7 @@ class Replay:
     def __init__(self, lab: BaseLab, path: str) -> None:
         self.lab = lab
         self.path = path
-        self.typed: List[Tuple[str, str]] = []
+        self.typed: list[tuple[str, str]] = []
         """(node's short name, command line) of all that was run, in its order."""
 
     def place(self, node: Node) -> str:
@@ -108,7 +108,7 @@ class Replay:
         output = re.sub(r"updated at \w+ +\d+ [\d:]+", "updated at WHEN", output)
         return "".join(f"{line.rstrip()}\n" for line in output.splitlines())
 
-    def shell(self, node: Node, command: str) -> List[str]:
+    def shell(self, node: Node, command: str) -> list[str]:
         """Return the program that runs a command line in the tutorial's setting."""
         root = self.place(node)
         setting = (
@@ -136,11 +136,11 @@ class Replay:
         """Return the node on which an entry was typed."""
         return next(node for node in self.lab.nodes if node.name.partition(".")[0] == entry.host)
 
-    def play(self, group: Sequence[Entry], limit_s: float = LOOK_LIMIT_S) -> List[str]:
+    def play(self, group: Sequence[Entry], limit_s: float = LOOK_LIMIT_S) -> list[str]:
         """Run a command until it prints the last output of a group; return what it printed in turn."""
         node, command = self.node_of(group[0]), group[0].command
         expected = self.neutral(command, group[-1].output)
-        seen: List[str] = []
+        seen: list[str] = []
         deadline = time.monotonic() + limit_s
         while True:
             said = self.run(node, command)

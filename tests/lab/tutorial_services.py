@@ -8,7 +8,6 @@ the services' files, de9a91835513 and b073e328878e, stand for ours.
 from __future__ import annotations
 
 import re
-from typing import Dict, List
 
 from docker_node import FOREVER
 from lab import TREE, BaseLab
@@ -68,7 +67,7 @@ class Services(Replay):
         self.archive = archive
         self.timeout_s = timeout_s
         self.programs = {"registry": "exec docker-registry", "busybox": dates}
-        self.ours: Dict[str, str] = {}
+        self.ours: dict[str, str] = {}
         """{id in the tutorial: id here}, of images and containers."""
 
     def here(self, node, text):
@@ -136,7 +135,7 @@ def containers_shown(output: str) -> str:
     head, *lines = output.splitlines()
     assert head.split() == [*TABLE, "NAMES"], output
     columns = {name: head.index(name) for name in TABLE}
-    rows: List[str] = []
+    rows: list[str] = []
     for line in lines:
         command = line[columns["COMMAND"] : columns["CREATED"]].strip('" \n')[:COMMAND_WIDTH]
         is_up = line[columns["STATUS"] :].startswith("Up ")

@@ -28,7 +28,7 @@ def promtool(*words, text=""):
     return judged.stdout
 
 
-def test_the_metrics_are_as_prometheus_wants_them():
+def test_metrics_pass_promtool_check():
     """Names, units, types and help of all that a node tells."""
     told = (TOP / "tests/golden/hbmgr/metrics.txt").read_text(encoding="utf-8")
     assert promtool("check", "metrics", text=told) == ""

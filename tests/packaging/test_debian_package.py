@@ -96,7 +96,7 @@ def on_debian(installed, tmp_path):
     return run
 
 
-def test_it_installs_commands_drivers_units_and_documents(installed):
+def test_package_installs_commands_drivers_units_and_documents(installed):
     """Each thing stands where the distribution wants it."""
     expected = {
         *(f"usr/bin/{command}" for command in (*COMMANDS, *MASS_COMMANDS)),
@@ -183,7 +183,7 @@ def test_every_driver_of_the_tree_is_installed(installed):
     assert (target / "resource/container/packet-filter").stat().st_mode & 0o777 == 0o755
 
 
-def test_they_depend_on_the_distribution_alone(packages):
+def test_packages_depend_only_on_debian(packages):
     """What they need is in Debian, by name, in versions that bookworm has."""
     depends = ", ".join(_run("dpkg-deb", "--field", path, "Depends").stdout for path in packages.values())
     libraries = ("cryptography", "psutil")
@@ -209,7 +209,7 @@ def test_removal_hands_the_services_over_and_an_upgrade_does_not(control):
     assert "restart" in (control / "opensvc-hb/postinst").read_text()
 
 
-def test_no_script_touches_what_runs(control):
+def test_no_maintainer_script_touches_running_services(control):
     """The scripts are sound, and none knows the slice: it holds what services left running."""
     scripts = [path for path in control.glob("*/*") if path.name.startswith(("pre", "post"))]
     assert len(scripts) > 8
@@ -220,7 +220,7 @@ def test_no_script_touches_what_runs(control):
 
 
 @pytest.mark.nightly
-def test_lintian_has_nothing_to_say(packages):
+def test_lintian_reports_nothing(packages):
     """Debian's own judge of packages."""
     judged = _run("lintian", "--allow-root", *packages.values())
     assert (judged.returncode, judged.stdout) == (0, ""), judged.stderr
@@ -240,7 +240,7 @@ def test_the_unit_is_valid_and_starts_an_installed_command(installed):
         assert re.findall(r"opensvc-hb\.service:\d+:.*", verified.stderr) == []
 
 
-def test_its_libraries_are_those_of_debian():
+def test_installed_commands_use_only_debian_libraries():
     """The checks around this one mean something: no library comes from elsewhere on this machine."""
     for library in ("cryptography", "psutil"):
         program = f"import {library}; print({library}.__file__)"
@@ -310,7 +310,7 @@ def test_the_manual_pages_are_clean():
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_what_help_tells_is_in_the_manual_and_in_the_completion(on_debian, installed, command):
+def test_every_help_entry_is_in_manual_and_completion(on_debian, installed, command):
     """Each command and each long option of `--help`, also below a command, has its place in both."""
     page = (TOP / f"docs/man/{command}.1").read_text().replace("\\-", "-")
     completion = (installed / "usr/share/bash-completion/completions/hbmgr").read_text()

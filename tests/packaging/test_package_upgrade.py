@@ -54,7 +54,7 @@ look
 USAGE = "Usage: /usr/local/cluster/ezha {start|stop|kill|restart}"
 
 
-def test_apt_upgrades_the_release_and_dpkg_goes_back(released_source, tmp_path):
+def test_apt_upgrades_last_release_and_dpkg_downgrades_again(released_source, tmp_path):
     """Every file is as its package has it, no module of the other stays, and the old launcher answers.
 
     The drivers are never missing: their package comes first, and one of the two alone is refused.

@@ -72,7 +72,7 @@ def test_any_file_is_built_or_refused_with_its_lines(text):
         max_size=8,
     )
 )
-def test_what_is_written_is_read_back(values):
+def test_written_section_is_read_back_unchanged(values):
     """Keys and values of a section survive being written down."""
     text = "[fs#1]\n" + "".join(f"{key} = {value}\n" for key, value in values.items())
     file = parse(text, "f")

@@ -12,15 +12,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.installed.commands import NoStatus, read_status
+from opensvc_hb.agent.installed.commands import NoStatus, parse_status
 from opensvc_hb.agent.sync.remote import NodeFacts, read_facts
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused, understood
+from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused, parse_reply
 from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.daemon.control.connection import read_request
 from opensvc_hb.daemon.journal import decode_record
 from opensvc_hb.daemon.silence_history import read_silences
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.fencing.agent_metadata import AgentError, parsed
+from opensvc_hb.fencing.agent_metadata import AgentError, parse_metadata
 from opensvc_hb.links import keyring
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.etcd_access import NO_ACCESS
@@ -128,7 +128,7 @@ def etcd(content, _folder):
     """Judge what an etcd answers."""
     client = EtcdClient(["http://127.0.0.1:1"], NO_ACCESS, 0.001)
     client._connection = Answering(content)
-    return client._ask_here("kv/range", {}, float("inf"))
+    return client._request_current("kv/range", {}, float("inf"))
 
 
 class Answering:
@@ -158,9 +158,9 @@ class Answering:
 
 def docker(content, _folder):
     """Judge what a docker daemon tells of a container and an image."""
-    with docker_engine.answers_of_docker():
+    with docker_engine.parsing_docker_reply():
         told = json.loads(content)
-        return docker_engine.container_of(told), docker_engine._image(told)
+        return docker_engine.parse_entry(told), docker_engine._parse_image(told)
 
 
 WRONG = (ConfigurationError, ConfigurationErrors)
@@ -168,9 +168,9 @@ READERS = {
     "the journal of another node": (lambda line, _: decode_record(line), (JournalRecord, type(None)), ()),
     "a request to the daemon": (lambda line, _: read_request(line), (dict, str), ()),
     "a node that says who it is": (of_text(read_facts), (NodeFacts, str), ()),
-    "a node that is set up": (of_text(lambda text: understood("n2", "look", text)), dict, SetupRefused),
-    "an installed agent": (of_text(lambda text: read_status("svc", text)), dict, NoStatus),
-    "a fence agent": (of_text(lambda text: parsed("fence_x", text)), object, AgentError),
+    "a node that is set up": (of_text(lambda text: parse_reply("n2", "look", text)), dict, SetupRefused),
+    "an installed agent": (of_text(lambda text: parse_status("svc", text)), dict, NoStatus),
+    "a fence agent": (of_text(lambda text: parse_metadata("fence_x", text)), object, AgentError),
     "an etcd": (etcd, dict, (OSError, ValueError, TypeError, RecursionError)),
     "a docker daemon": (docker, tuple, EngineRefusedError),
     "the hours of a month": (of_file(read_silences), list, ()),
@@ -186,7 +186,7 @@ READERS = {
 @pytest.mark.parametrize("what", READERS)
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(content=contents)
-def test_any_bytes_are_a_value_or_a_refusal(tmp_path, what, content):
+def test_any_bytes_are_parsed_or_rejected(tmp_path, what, content):
     """Nothing else is raised, and a refusal says something."""
     reads, kinds, refusals = READERS[what]
     with contextlib.suppress(*(refusals if isinstance(refusals, tuple) else (refusals,))):

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from opensvc_hb.core.config import Protocol
 from opensvc_hb.core.states import State
-from opensvc_hb.sim.deeds import Hands
+from opensvc_hb.sim.deeds import ScriptRunner
 from opensvc_hb.sim.world import World
 
 TIMEOUT_S = 5.0
@@ -53,7 +53,7 @@ class Pair:
         configs = tuple(replace(make_config(node), protocol=Protocol.BOTH) for node in NODES)
         self.world = World(configs)
         self.world.on_occupied = self.watch
-        self.hands = Hands(self.world)
+        self.hands = ScriptRunner(self.world)
         self.openha = set(openha)
         self.doubles = []
         self.denied = False
@@ -65,7 +65,7 @@ class Pair:
 
     def watch(self, _node, service):
         """Note every moment at which two nodes have something of it up, until the C program denied it."""
-        places = self.world.where(service)
+        places = self.world.nodes_running(service)
         if len(places) > 1 and not self.denied:
             self.denied = any(self.denies(node, service) for node in places)
             if not self.denied:
@@ -116,7 +116,7 @@ def played(openha, deeds):
 @pytest.mark.slow
 @settings(max_examples=100, deadline=None, print_blob=True)
 @given(st.sampled_from(NODES), DEEDS)
-def test_the_c_program_and_ours_never_run_it_both(openha, deeds):
+def test_c_program_and_our_daemon_never_both_run_service(openha, deeds):
     """Whoever is killed, booted, frozen, moved to the other program, at whatever moment."""
     pair = played([openha], deeds)
     assert not pair.doubles, pair.world.log
@@ -125,7 +125,7 @@ def test_the_c_program_and_ours_never_run_it_both(openha, deeds):
 @pytest.mark.slow
 @settings(max_examples=20, deadline=None, print_blob=True)
 @given(st.sampled_from(NODES), DEEDS)
-def test_when_all_is_calm_again_it_runs_somewhere(openha, deeds):
+def test_service_runs_somewhere_once_faults_stop(openha, deeds):
     """Both nodes on, nothing frozen or failed: within a minute it is up on one of them."""
     pair = played([openha], [(d, n, s) for d, n, s in deeds if "moves" not in d])
     for node in NODES:
@@ -134,10 +134,10 @@ def test_when_all_is_calm_again_it_runs_somewhere(openha, deeds):
     for node in NODES:
         pair.do("unfreeze svc1 on {a}", node)
         pair.world.run(CALM_S)
-    assert len(pair.world.where("svc1")) == 1, pair.world.log
+    assert len(pair.world.nodes_running("svc1")) == 1, pair.world.log
 
 
-def test_what_the_c_program_denies_is_known_to_nobody():
+def test_double_start_that_c_program_hides_is_undetectable():
     """Commands during its offer make it start what it says it has stopped: a double that is not ours."""
     deeds = [
         ("action svc1 start on {a} takes 7s", "deb1", 0.0),
@@ -146,5 +146,5 @@ def test_what_the_c_program_denies_is_known_to_nobody():
     ]
     pair = played(["deb1"], deeds)
     assert pair.world.hosts["deb1"].openha.states == {"svc1": State.FROZEN_STOP}
-    assert pair.world.where("svc1") == ["deb1", "deb2"]
+    assert pair.world.nodes_running("svc1") == ["deb1", "deb2"]
     assert (pair.denied, pair.doubles) == (True, [])

@@ -22,7 +22,7 @@ from opensvc_hb.core.config import HealPolicy, Policies, TakeoverPolicy
 from opensvc_hb.core.events import StopKind
 from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.sim.carriage import LINK_DELAY_S
-from opensvc_hb.sim.invariants import InvariantWatch
+from opensvc_hb.sim.invariants import Checker
 from opensvc_hb.sim.world import World
 
 SERVICES = ("svc1", "svc2")
@@ -96,7 +96,7 @@ class Cluster(RuleBasedStateMachine):
         self.seed = seed
         self.done = []
         self.world = self.build()
-        self.watch = InvariantWatch(self.world, one_instance=self.bounded)
+        self.watch = Checker(self.world, one_instance=self.bounded)
         self.network = LossyNetwork(self.world, seed, self.bounded)
         self.world.on_deliver = self.network
         for node in NODES:
@@ -146,7 +146,7 @@ class Cluster(RuleBasedStateMachine):
     @rule(node=nodes, service=services, verb=st.sampled_from([ActionVerb.START, ActionVerb.STOP]))
     def failing_action(self, node, service, verb):
         key = (node, service, verb)
-        self.do("mend" if key in self.world.manners.failing else "fail", key)
+        self.do("mend" if key in self.world.faults.failing else "fail", key)
 
     @rule(node=nodes, service=services)
     def service_dies(self, node, service):
@@ -199,17 +199,17 @@ def perform(world, network, what, how):
     if what == "loss":
         network.loss = how[0]
     elif what == "action_s":
-        world.manners.action_s[how[0]] = how[1]
+        world.faults.action_s[how[0]] = how[1]
     elif what == "fail":
-        world.manners.failing.add(how[0])
+        world.faults.failing.add(how[0])
     elif what == "mend":
-        world.manners.failing.discard(how[0])
+        world.faults.failing.discard(how[0])
     elif what == "daemon":
         world.boot(how[0], booted=False)
     elif what == "calm":
         world.cuts.clear()
-        world.manners.failing.clear()
-        world.manners.action_s.clear()
+        world.faults.failing.clear()
+        world.faults.action_s.clear()
         network.loss = 0.0
     else:
         getattr(world, what)(*how)
@@ -302,7 +302,7 @@ class Wild(Cluster):
         self.do("run", 3 * TIMEOUT_S + self.wait_s + 2.0)
         for service in SERVICES:
             states = {node: self.state(node, service) for node in NODES}
-            where = [n for n in self.world.where(service) if states[n] is not State.STOP_FAILED]
+            where = [n for n in self.world.nodes_running(service) if states[n] is not State.STOP_FAILED]
             self.watch.must(len(where) <= 1, f"{service} is up on {where} after the faults: {states}")
             if all(state in (State.STOPPED, State.STARTED) for state in states.values()):
                 started = [node for node, state in states.items() if state is State.STARTED]
@@ -311,7 +311,7 @@ class Wild(Cluster):
     def operators_clear_up(self):
         """To be on, unfrozen, and failures cleared, every service is up on one node."""
         for service in SERVICES:
-            if any(self.world.hosts[node].core.instances[service].wish for node in NODES):
+            if any(self.world.hosts[node].core.instances[service].target for node in NODES):
                 self.do("command", NODES[0], service, Verb.ON)
                 self.do("run", TIMEOUT_S)
             for node in NODES:

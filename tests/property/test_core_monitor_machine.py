@@ -68,7 +68,7 @@ class Watched:
                 self.restart()
             elif effect.verb is ActionVerb.STOP:
                 purpose = self.state.instances["svc1"].action.purpose
-                assert purpose in (Purpose.MONITOR, Purpose.HAND_OVER)
+                assert purpose in (Purpose.MONITOR, Purpose.SWITCHOVER)
                 self.move()
         for _ in only(effects, fx.ResetNode):
             self.move()
@@ -103,8 +103,8 @@ class Watched:
         avail = Avail.DOWN if action.verb is ActionVerb.STOP else Avail.UNKNOWN
         self.give(ActionFinished("svc1", action.action_id, action.verb, outcome, avail))
         if action.verb is ActionVerb.STOP:
-            watching = self.state.instances["svc1"].watching
-            again = replace(make_instance(State.STARTED, epoch=4, highest_epoch=4), watching=watching)
+            watching = self.state.instances["svc1"].monitored
+            again = replace(make_instance(State.STARTED, epoch=4, highest_epoch=4), monitored=watching)
             self.state = replace(self.state, instances={"svc1": again})
             self.told.clear()
 
@@ -124,9 +124,7 @@ class Watched:
     moves_max=st.integers(0, 2),
     action=st.sampled_from(list(MonitorAction)),
 )
-def test_the_monitor_acts_on_what_it_was_told_twice_and_no_more_often_than_it_may(
-    events, restarts, moves_max, action
-):
+def test_monitor_acts_only_on_confirmed_failures_and_within_limits(events, restarts, moves_max, action):
     """No restart or move but of what is down, no move to nobody, none beyond max_moves in the window."""
     watched = Watched(restarts, moves_max, action)
     for word, number in events:

@@ -31,7 +31,7 @@ instances = st.builds(
         resources=resources,
         epoch=epoch,
         verified=verified,
-        excused=excused,
+        lease_exempt=excused,
         action=action,
         next_start=NextStart(offer=offer, paused_until=until),
         switchover=Switchover(until=until),
@@ -50,19 +50,19 @@ changes = st.dictionaries(st.sampled_from(SERVICES), instances, max_size=len(SER
 
 
 @given(st.lists(st.tuples(changes, st.booleans(), st.booleans()), max_size=6))
-def test_a_summary_kept_up_is_the_summary_made_anew(steps):
+def test_incremental_summary_equals_recomputed_summary(steps):
     """Whatever changes: instances, this node's lease, and whether its first table was acknowledged."""
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))
     for changed, is_confirmed, is_broken in steps:
         new = {name: replace(instance, service=name) for name, instance in changed.items()}
         state = replace(state, instances={**state.instances, **new})
         state = replace(state, unconfirmed_from=None if is_confirmed else 1)
-        state = replace(state, lease=replace(state.lease, is_broken=is_broken))
+        state = replace(state, lease=replace(state.lease, is_expired=is_broken))
         state = replace(state, summary=summary_of(state))
         assert state.summary == summary_of(replace(state, summary=None))
 
 
-def test_a_summary_in_the_middle_of_a_turn_stays_what_it_was():
+def test_summary_taken_during_turn_is_not_changed_later():
     """What the turn changes afterwards belongs to the next one."""
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))
     turn = Turn(state, NOW)
@@ -77,7 +77,7 @@ def test_a_summary_in_the_middle_of_a_turn_stays_what_it_was():
     assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_what_does_not_change_is_not_made_again():
+def test_unchanged_table_is_reused():
     """A table that says the same is the same table: its bytes need not be made again either."""
     peer = make_peer(CONFIG, [make_entry(State.STOPPED, service=name) for name in SERVICES])
     state = make_node(CONFIG, [make_instance(State.STARTED, name) for name in SERVICES], peer)
@@ -88,6 +88,6 @@ def test_what_does_not_change_is_not_made_again():
     ended = ActionFinished("svc2", 1, ActionVerb.ANNOUNCE, ActionResult.DONE, Avail.UNKNOWN, 0, "")
     after, _ = step(state, ended, NOW)
     assert after.instances["svc2"].action is None
-    assert after.summary.asked == ()
+    assert after.summary.being_probed == ()
     assert after.summary.table is state.summary.table
     assert after.summary.parts["svc1"] is state.summary.parts["svc1"]

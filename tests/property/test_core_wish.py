@@ -8,7 +8,7 @@ from itertools import permutations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.core.target import TEXT_BYTES_MAX, TargetOrder, TargetState, newest, next_wish
+from opensvc_hb.core.target import TEXT_BYTES_MAX, TargetOrder, TargetState, newest, next_target
 
 texts = st.sampled_from(["", "root", "a reason"])
 wishes = st.builds(
@@ -23,7 +23,7 @@ wishes = st.builds(
 
 
 @given(st.lists(st.none() | wishes, min_size=1, max_size=4))
-def test_the_newest_is_the_same_in_every_order_and_however_often_it_is_heard(given_wishes):
+def test_newest_target_wins_regardless_of_order_and_repetition(given_wishes):
     """Both nodes come to the same word."""
     found = {reduce(newest, order) for order in permutations(given_wishes)}
     assert len(found) == 1
@@ -32,24 +32,24 @@ def test_the_newest_is_the_same_in_every_order_and_however_often_it_is_heard(giv
 
 
 @given(st.none() | wishes, wishes, st.sampled_from(TargetState))
-def test_a_word_counts_above_all_that_its_giver_knew(before, other, word):
+def test_new_target_overrides_all_targets_known_to_its_node(before, other, word):
     """Also above one that is more careful: an operator who knows of it has the last word."""
     known = newest(before, other)
-    assert newest(known, next_wish(known, word, "n1")).word is word
+    assert newest(known, next_target(known, word, "n1")).state is word
 
 
-def test_of_two_words_at_once_the_more_careful_one_counts():
+def test_safer_of_two_concurrent_targets_wins():
     """Neither giver knew of the other's: a service that stays off is better than one that runs unwanted."""
-    on, off, held = (next_wish(None, word, node) for word, node in zip(TargetState, ("n3", "n2", "n1")))
+    on, off, held = (next_target(None, word, node) for word, node in zip(TargetState, ("n3", "n2", "n1")))
     assert newest(on, held) is held
     assert newest(held, off) is off
     assert newest(on, off) is off
 
 
 @given(st.text())
-def test_any_text_becomes_one_line_that_every_node_can_keep(text):
+def test_any_reason_text_becomes_one_storable_line(text):
     """Surrogates, line ends and long stories included."""
-    reason = next_wish(None, TargetState.OFF, "n1", reason=text).reason
+    reason = next_target(None, TargetState.OFF, "n1", reason=text).reason
     assert len(reason.encode()) <= TEXT_BYTES_MAX
     assert "\n" not in reason
-    assert next_wish(None, TargetState.OFF, "n1", reason=reason).reason == reason.strip()
+    assert next_target(None, TargetState.OFF, "n1", reason=reason).reason == reason.strip()

@@ -12,19 +12,19 @@ from hypothesis import strategies as st
 from links_builders import KEYRING, NODES, make_beat, make_lease, make_link, make_seal, make_table
 
 from opensvc_hb.core.messages import (
-    FILE_MARK_CHARS,
+    FILE_DIGEST_CHARS,
+    Ack,
     Beat,
     Entry,
-    Hearing,
     LeaseBlock,
-    LinkHeard,
+    LinkAck,
     table_digest,
 )
 from opensvc_hb.core.states import State
 from opensvc_hb.core.target import TargetOrder, TargetState
 from opensvc_hb.links import beat_bytes, table_bytes
-from opensvc_hb.links.codec_native import Opener, PieceKept, Rejected, RejectReason, Sealer, open_captured
-from opensvc_hb.links.lease_block import NoLease, read_clear_lease
+from opensvc_hb.links.codec_native import Opener, PartialTable, Rejected, RejectReason, Sealer, open_captured
+from opensvc_hb.links.lease_block import NoLease, parse_unverified
 from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BYTES, SlotBeat, SlotProblem, decode_slot, encode_slot
 
 LINK = make_link()
@@ -57,7 +57,7 @@ entries = st.builds(
     st.booleans(),
     st.booleans(),
     st.none() | wishes,
-    st.just("") | st.text("azAZ09-_!", min_size=FILE_MARK_CHARS, max_size=FILE_MARK_CHARS),
+    st.just("") | st.text("azAZ09-_!", min_size=FILE_DIGEST_CHARS, max_size=FILE_DIGEST_CHARS),
     st.sampled_from(["", "", "app#1: script /srv/web does not exist", "7 ü", "\u2028" * 30]),
     start_failed=st.booleans(),
     monitor_moves=st.integers(0, 100),
@@ -65,9 +65,9 @@ entries = st.builds(
 tables = st.lists(entries, max_size=30, unique_by=lambda entry: entry.service).map(
     lambda table: tuple(sorted(table, key=lambda entry: entry.service))
 )
-heard = st.builds(LinkHeard, st.integers(0, 2**32 - 1), numbers)
+heard = st.builds(LinkAck, st.integers(0, 2**32 - 1), numbers)
 hearings = st.builds(
-    Hearing,
+    Ack,
     names.filter(str.strip),  # a node's: with a blank none is one
     numbers,
     numbers,
@@ -88,19 +88,19 @@ def beats(draw):
         sequence=draw(numbers),
         table_digest=draw(digests) if table is None else table_digest(table),
         table=table,
-        hearings=tuple(draw(st.lists(hearings, max_size=3))),
+        acks=tuple(draw(st.lists(hearings, max_size=3))),
         config_digest=draw(digests),
         longest_timeout_s=draw(seconds),
         restarting_for_s=draw(seconds),
         left=draw(st.booleans()),
-        knows_wishes=draw(st.booleans()),
-        ails=draw(st.booleans()),
-        cards=draw(st.binary(max_size=96)),
+        knows_targets=draw(st.booleans()),
+        node_degraded=draw(st.booleans()),
+        macs=draw(st.binary(max_size=96)),
     )
 
 
 @given(beats(), st.integers(800, 4096))
-def test_links_what_is_sealed_opens_as_it_was(beat, limit_bytes):
+def test_sealed_beat_opens_unchanged(beat, limit_bytes):
     """Any beat, at any size of datagram: the last datagram gives the beat with its table."""
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, limit_bytes)
     opener = Opener(KEYRING, LINK, {}, NODES[1])
@@ -111,19 +111,19 @@ def test_links_what_is_sealed_opens_as_it_was(beat, limit_bytes):
 
 
 @given(beats(), st.randoms(use_true_random=False))
-def test_links_datagrams_in_any_order_and_twice_give_the_table_once(beat, random):
+def test_reordered_and_repeated_datagrams_give_table_once(beat, random):
     """Reordered and repeated datagrams: one steady beat at most, the table exactly once, the rest refused."""
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, 800) * 2
     random.shuffle(datagrams)
     opener = Opener(KEYRING, LINK, {}, NODES[1])
     opened = [opener.open(datagram) for datagram in datagrams]
     assert opened.count(beat) == 1
-    assert all(isinstance(one, (Beat, PieceKept, Rejected)) for one in opened)
+    assert all(isinstance(one, (Beat, PartialTable, Rejected)) for one in opened)
     assert sum(isinstance(one, Beat) for one in opened) <= 2
 
 
 @given(st.binary(max_size=2000))
-def test_links_any_bytes_are_opened_or_refused(data):
+def test_any_bytes_are_opened_or_refused(data):
     """Bytes of no meaning, also behind a true clear header, are refused with one line."""
     opener = Opener(KEYRING, LINK, {}, NODES[1])
     [good] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
@@ -142,7 +142,7 @@ class _OpenerOfAnything(Opener):
 
 
 @given(st.binary(max_size=400), st.integers(0, 200), st.lists(st.tuples(numbers, numbers), max_size=3))
-def test_links_even_authentic_nonsense_is_refused(data, cut, pieces):
+def test_authentic_but_malformed_datagram_is_refused(data, cut, pieces):
     """A peer with the key and a defect cannot raise an exception either."""
     opener = _OpenerOfAnything(KEYRING, LINK, {}, NODES[1])
     [good] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
@@ -155,11 +155,11 @@ def test_links_even_authentic_nonsense_is_refused(data, cut, pieces):
         for total, start in pieces
     ]
     for candidate in candidates:
-        assert isinstance(opener.open(clear + candidate.ljust(60, b"\0")), (Beat, PieceKept, Rejected))
+        assert isinstance(opener.open(clear + candidate.ljust(60, b"\0")), (Beat, PartialTable, Rejected))
 
 
 @given(st.binary(max_size=300), st.integers(0, SLOT_BYTES))
-def test_links_any_slot_content_is_a_beat_or_a_problem(data, position):
+def test_any_slot_content_gives_beat_or_error(data, position):
     """Any content of a slot, and any damage to a good one, is told apart without an exception."""
     assert isinstance(decode_slot(data, TAG), SlotProblem)
     good = encode_slot(b"datagram", TAG, bytes(BLOCK_BYTES))
@@ -181,32 +181,32 @@ lease_nodes = nodes.filter(lambda name: name.encode("utf-8", "ignore").decode() 
     st.binary(max_size=300),
     st.binary(max_size=300),
 )
-def test_links_a_lease_block_comes_back_beside_its_own_datagram_only(block, datagram, other):
+def test_lease_block_is_valid_only_with_its_own_datagram(block, datagram, other):
     """Any lease is read as it was written, beside the datagram of its write and no other."""
     seal = make_seal(LINK, node=block.node)
     data = seal.encode(block, datagram)
     assert len(data) == BLOCK_BYTES
     assert seal.decode(data, datagram) == block
-    assert read_clear_lease(data).block == block
+    assert parse_unverified(data).block == block
     assert other == datagram or isinstance(seal.decode(data, other), NoLease)
 
 
 @given(st.binary(max_size=BLOCK_BYTES), st.integers(0, BLOCK_BYTES))
-def test_links_any_lease_block_is_a_lease_or_a_reason(data, position):
+def test_any_lease_block_gives_lease_or_error(data, position):
     """Any bytes, whole or put into a good block, give a lease or one line, and never an exception."""
     seal = make_seal(LINK)
-    good = seal.encode(make_lease(claims=NODES[1]), b"datagram")
+    good = seal.encode(make_lease(claimed_node=NODES[1]), b"datagram")
     damaged = (good[:position] + data + good[position + len(data) :])[:BLOCK_BYTES]
     for candidate in (data, data.ljust(BLOCK_BYTES, b"\0"), damaged):
         decoded = seal.decode(candidate, b"datagram")
         assert isinstance(decoded, NoLease) or candidate == good
         assert candidate == good or "\n" not in decoded.reason
-        clear = read_clear_lease(candidate)
+        clear = parse_unverified(candidate)
         assert not isinstance(clear, NoLease) or "\n" not in clear.reason
 
 
 @given(st.binary(max_size=300))
-def test_links_a_table_of_any_bytes_is_a_table_or_malformed(data):
+def test_any_table_bytes_decode_or_raise_malformed(data):
     """The table's decoder raises its own exception only, also behind a good compression."""
     for candidate in (data, zlib.compress(data)):
         with contextlib.suppress(beat_bytes.MalformedError):
@@ -214,7 +214,7 @@ def test_links_a_table_of_any_bytes_is_a_table_or_malformed(data):
 
 
 @given(st.lists(tables, max_size=6), st.randoms(use_true_random=False))
-def test_links_what_is_remembered_of_the_last_table_changes_no_byte_and_no_entry(given_tables, random):
+def test_table_cache_changes_no_byte_and_no_entry(given_tables, random):
     """One encoder and one decoder, through tables of which parts stay: as if each were the first."""
     encoder, decoder = table_bytes.TableEncoder(), table_bytes.TableDecoder()
     last = ()
@@ -228,7 +228,7 @@ def test_links_what_is_remembered_of_the_last_table_changes_no_byte_and_no_entry
         last = table
 
 
-def test_links_an_entry_that_stays_is_not_made_again():
+def test_unchanged_entry_is_reused():
     """Of a thousand entries the one that changed is new; bytes that say nothing forget none of them."""
     encoder, decoder = table_bytes.TableEncoder(), table_bytes.TableDecoder()
     table = make_table(1000)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from opensvc_hb.core.states import State
 from opensvc_hb.core.stored_state import Stored, StoredInstance, StoredPeer
-from opensvc_hb.daemon.store.format import Copy, RecordTexts, Unreadable, decode_copy, encode_copy
+from opensvc_hb.daemon.store.format import Copy, RecordCache, Unreadable, decode_copy, encode_copy
 from opensvc_hb.daemon.store.store_file import Store
 
 NUMBERS = st.integers(min_value=0, max_value=2**64 - 1)
@@ -44,16 +44,16 @@ RECORDS = st.builds(
 
 
 @given(RECORDS, NUMBERS)
-def test_a_copy_says_what_was_stored(stored, generation):
+def test_store_copy_survives_round_trip(stored, generation):
     """A decoded copy says what was stored, whatever stands behind it in the file."""
     encoded = encode_copy(stored, generation, 65536)
     assert decode_copy(encoded + b"left over") == Copy(generation, 65536, stored)
 
 
 @given(st.lists(RECORDS, max_size=4), st.randoms(use_true_random=False))
-def test_what_is_kept_between_writes_changes_no_byte(records, random):
+def test_encoder_cache_changes_no_byte(records, random):
     """Records of which parts stay, written one after the other: as if each were the first."""
-    texts = RecordTexts()
+    texts = RecordCache()
     last = {}
     for stored in records:
         kept = {name: instance for name, instance in last.items() if random.random() < 0.5}
@@ -67,7 +67,7 @@ def test_what_is_kept_between_writes_changes_no_byte(records, random):
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_a_reason(data):
+def test_foreign_bytes_give_one_line_error(data):
     """Any bytes that we did not write give a reason of one line."""
     answer = decode_copy(data)
     assert isinstance(answer, Unreadable)
@@ -76,7 +76,7 @@ def test_any_bytes_are_a_reason(data):
 
 
 @given(RECORDS, st.data())
-def test_a_cut_copy_is_a_reason(stored, data):
+def test_truncated_copy_gives_error(stored, data):
     """A copy cut anywhere gives a reason."""
     encoded = encode_copy(stored, 1, 65536)
     cut = data.draw(st.integers(min_value=0, max_value=len(encoded) - 1))

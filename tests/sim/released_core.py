@@ -171,7 +171,7 @@ def decides_on(nodes):
     steps = inboxes.steps
 
     def given(event):
-        if isinstance(event, events.BeatReceived) and event.beat.calls:
+        if isinstance(event, events.BeatReceived) and event.beat.is_name_query:
             return ()
         try:
             return (translate(event),)
@@ -189,7 +189,7 @@ def decides_on(nodes):
         wanted = [translate(effect) for effect in asked]
         for place, effect in enumerate(wanted):
             if isinstance(effect, effects.SendNow):
-                beat = dataclasses.replace(effect.beat, knows_wishes=False)
+                beat = dataclasses.replace(effect.beat, knows_targets=False)
                 wanted[place] = dataclasses.replace(effect, beat=beat)
         return ReleasedState(whole), tuple(wanted)
 

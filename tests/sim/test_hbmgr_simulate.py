@@ -12,9 +12,9 @@ from conversation import Play
 
 from opensvc_hb.cli.hbmgr.simulate import CannotSave, simulate, simulated_text
 from opensvc_hb.sim.campaign import Run
-from opensvc_hb.sim.deeds import Deed
+from opensvc_hb.sim.deeds import ScriptLine
 from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.scenes import Scene
+from opensvc_hb.sim.scenes import Spec
 from opensvc_hb.sim.trial import perform
 
 pytestmark = pytest.mark.patient
@@ -29,7 +29,7 @@ def hbmgr(tmp_path, *words):
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
 
 
-def test_it_needs_no_configuration_and_says_the_same_for_the_same_seed(tmp_path):
+def test_simulate_needs_no_configuration_and_is_deterministic(tmp_path):
     """Exit status 0, one object of JSON, nothing on stderr, nothing written; text tells the same trace."""
     done = hbmgr(tmp_path, *WORDS, "--format", "json")
     assert (done.returncode, done.stderr) == (0, "")
@@ -50,15 +50,15 @@ def test_a_profile_that_does_not_exist_is_refused(tmp_path):
 
 def failing_run(profile, seed, steps, nodes):
     """A run whose first trial fails: neither a kill nor a reset ends the instance."""
-    scene = Scene(links="net:1,dio:1", resets=False)
+    scene = Spec(links="net:1,dio:1", resets=False)
     lines = ["boot deb1", "boot deb2", "unfreeze svc1 on deb1", "unfreeze svc1 on deb2", "heal"]
     lines += ["action svc1 stop on deb1 hangs", "processes svc1 on deb1 stuck"]
     lines += ["cut net deb1<>deb2", "disk deb1 fails"]
-    outcome = perform(scene, [Deed(0.8 * place, line) for place, line in enumerate(lines)])
+    outcome = perform(scene, [ScriptLine(0.8 * place, line) for place, line in enumerate(lines)])
     return Run(profile, seed, 2, outcome.trace, outcome.tally, 0, outcome)
 
 
-def test_a_violation_is_shown_short_and_saved(tmp_path):
+def test_violation_is_shrunk_printed_and_saved(tmp_path):
     """The log, the schedule without what it does not need, and a conversation that does it again."""
     path = tmp_path / "failure.txt"
     told = []
@@ -75,7 +75,7 @@ def test_a_violation_is_shown_short_and_saved(tmp_path):
     assert play.world.where("svc1") == ["deb1", "deb2"]
 
 
-def test_a_file_that_cannot_be_written_is_said_in_a_line(tmp_path):
+def test_unwritable_file_is_reported_in_one_line(tmp_path):
     """Not a traceback."""
     with pytest.raises(CannotSave, match="No such file or directory"):
         simulate(Profile.CHAOS, 1, 1000, tmp_path / "nowhere" / "failure.txt", None, failing_run)

@@ -12,30 +12,30 @@ from mutants import Edit, Mutant, applied
 from opensvc_hb.core import pending_stop
 from opensvc_hb.core.rules import RULES
 from opensvc_hb.sim.conversation import conversation
-from opensvc_hb.sim.deeds import Deed
+from opensvc_hb.sim.deeds import ScriptLine
 from opensvc_hb.sim.faults import Profile
 from opensvc_hb.sim.healing import NOT_UP
-from opensvc_hb.sim.holds import HOLDS, HOLDS_ALONE
+from opensvc_hb.sim.holds import HOLDS, HOLDS_WITHOUT_PEER
 from opensvc_hb.sim.invariants import Violation
-from opensvc_hb.sim.scenes import parsed
+from opensvc_hb.sim.scenes import parse_spec
 from opensvc_hb.sim.trial import perform
 
 pytestmark = pytest.mark.patient
 
 OPENING = (
-    Deed(0.0, "boot deb1"),
-    Deed(0.0, "boot deb2"),
-    Deed(1.0, "unfreeze svc1 on deb1"),
-    Deed(1.5, "unfreeze svc1 on deb2"),
+    ScriptLine(0.0, "boot deb1"),
+    ScriptLine(0.0, "boot deb2"),
+    ScriptLine(1.0, "unfreeze svc1 on deb1"),
+    ScriptLine(1.5, "unfreeze svc1 on deb2"),
 )
 """After it svc1 runs on deb1."""
 
 
 def ended(*lines, scene="links=net:1,dio:1"):
     """What is not as it must be at the end of a trial; None for nothing."""
-    deeds = [Deed(3.0 + place, line) for place, line in enumerate(lines)]
-    done = perform(parsed(scene.split()), [*OPENING, *deeds])
-    assert done.is_live
+    deeds = [ScriptLine(3.0 + place, line) for place, line in enumerate(lines)]
+    done = perform(parse_spec(scene.split()), [*OPENING, *deeds])
+    assert done.reached_liveness
     return done.violation
 
 
@@ -43,7 +43,7 @@ def ended(*lines, scene="links=net:1,dio:1"):
 @pytest.mark.parametrize(
     "gone", ["kill@deb1", "leave@deb1", "daemon-stop@deb1", "daemon-kill@deb1", "kill@deb2"]
 )
-def test_a_node_on_its_own_runs_what_the_rules_let_it(links, gone):
+def test_lone_node_runs_every_service_that_rules_allow(links, gone):
     """However the other one went."""
     assert ended(scene=f"links={links} gone={gone} restart_within_s=4.0") is None
 
@@ -72,12 +72,12 @@ def test_a_node_on_its_own_runs_what_the_rules_let_it(links, gone):
     ],
     ids=lambda lines: lines[-1],
 )
-def test_what_waits_for_an_operator_runs_when_he_has_done_what_its_row_asks_for(lines):
+def test_waiting_service_runs_after_operator_follows_advice_of_its_rule(lines):
     """Frozen, off, failed to start or stop, dead; failed there, then to stop here; held after a failure."""
     assert ended(*lines) is None
 
 
-def test_a_service_that_nobody_starts_and_nobody_is_asked_for_is_a_fault(monkeypatch):
+def test_service_down_without_listed_rule_is_violation(monkeypatch):
     """No row may keep it down that is not on the list."""
     monkeypatch.setattr(
         "opensvc_hb.sim.healing.HOLDS", {row: hold for row, hold in HOLDS.items() if row != "O4"}
@@ -99,29 +99,29 @@ LATE = (
 
 LATE_BESIDES = {
     "alone": [],
-    "frozen started, unheard": [Deed(6.0, "freeze-start svc1 on deb1")],
-    "and its daemon dies": [Deed(7.2, "daemon-kill deb1"), Deed(7.3, "daemon-start deb1")],
+    "frozen started, unheard": [ScriptLine(6.0, "freeze-start svc1 on deb1")],
+    "and its daemon dies": [ScriptLine(7.2, "daemon-kill deb1"), ScriptLine(7.3, "daemon-start deb1")],
 }
 
 
 @pytest.mark.parametrize("besides", LATE_BESIDES)
 @pytest.mark.parametrize("is_broken", [False, True])
-def test_what_has_ended_too_late_runs_again_and_without_that_rule_it_is_a_fault(besides, is_broken):
+def test_late_stopped_service_must_run_again(besides, is_broken):
     """It is held by nobody any more, so that no row may have it wait for a person."""
     final = "stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None"
     rule = Mutant("forgotten", "", Profile.DISK, edits=(Edit(pending_stop.in_state, final, "None"),))
-    faults = [Deed(5.0 + place / 2, line) for place, line in enumerate(LATE)] + LATE_BESIDES[besides]
-    over = [Deed(7.3, line) for line in ("heal", "disk deb1 works", "action svc1 stop on deb1 works")]
-    scene = parsed(["links=net:1,dio:1", "limit_s=5.0", "start_s=0.02", "evaluate_every_s=1.0"])
+    faults = [ScriptLine(5.0 + place / 2, line) for place, line in enumerate(LATE)] + LATE_BESIDES[besides]
+    over = [ScriptLine(7.3, line) for line in ("heal", "disk deb1 works", "action svc1 stop on deb1 works")]
+    scene = parse_spec(["links=net:1,dio:1", "limit_s=5.0", "start_s=0.02", "evaluate_every_s=1.0"])
     with applied(rule) if is_broken else contextlib.nullcontext():
         violation = perform(scene, [*OPENING, *faults, *over]).violation
     assert (violation is not None and "O7" in violation.sentence) is is_broken
 
 
-def test_a_failure_is_kept_with_what_was_done_when_the_faults_were_over():
+def test_saved_failure_includes_healing_steps():
     """Without that the text would not lead there."""
-    scene = parsed(["links=net:1", "gone=kill@deb2"])
-    done = perform(scene, [*OPENING, Deed(4.0, "heal")])
+    scene = parse_spec(["links=net:1", "gone=kill@deb2"])
+    done = perform(scene, [*OPENING, ScriptLine(4.0, "heal")])
     failed = replace(done, violation=Violation(NOT_UP, "as if", done.tally.simulated_s))
     lines = conversation(failed, "a test").splitlines()
     assert lines.index("heal") < lines.index("calm") < lines.index("kill deb2")
@@ -131,6 +131,6 @@ def test_the_documentation_names_every_row_that_may_keep_a_service_down():
     """They exist, and a newcomer finds them."""
     text = (Path(__file__).parents[2] / "docs/simulator.md").read_text(encoding="utf-8")
     named = text.partition("### What must run in the end")[2].partition("## What every profile")[0]
-    rows = {*HOLDS, *HOLDS_ALONE}
+    rows = {*HOLDS, *HOLDS_WITHOUT_PEER}
     assert rows <= {rule.id for rule in RULES}
     assert [row for row in sorted(rows) if row not in named] == []

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.sim.deeds import Deed
-from opensvc_hb.sim.scenes import parsed
+from opensvc_hb.sim.deeds import ScriptLine
+from opensvc_hb.sim.scenes import parse_spec
 from opensvc_hb.sim.trial import perform
 
 KEPT = {
@@ -139,9 +139,9 @@ KEPT = {
 
 
 @pytest.mark.parametrize("what", KEPT)
-def test_a_schedule_that_broke_a_rule_holds(what):
+def test_schedule_that_once_broke_invariant_now_passes(what):
     """Faults, and then what follows when they stop."""
     scene, *deeds = (line.split(maxsplit=1) for line in KEPT[what].strip().splitlines())
-    schedule = [Deed(float(at), line) for at, line in deeds]
-    outcome = perform(parsed(scene[1].split()), schedule)
+    schedule = [ScriptLine(float(at), line) for at, line in deeds]
+    outcome = perform(parse_spec(scene[1].split()), schedule)
     assert outcome.violation is None, str(outcome.violation)

@@ -20,7 +20,7 @@ def first_failure(mutant):
     return next(done for done in runs if done.failure is not None or done.seed == seeds[-1])
 
 
-def test_every_clause_is_where_it_is_broken():
+def test_every_mutant_matches_current_source():
     """A change of the core that moves one is told at once, and not by the long runs."""
     for mutant in MUTANTS:
         with applied(mutant):

@@ -10,7 +10,7 @@ import released_core
 import released_names
 
 from opensvc_hb.sim import trial
-from opensvc_hb.sim.deeds import Hands
+from opensvc_hb.sim.deeds import ScriptRunner
 from opensvc_hb.sim.faults import Profile
 from opensvc_hb.sim.scenes import NODES
 
@@ -61,11 +61,11 @@ def perform(scene, deeds, released):
     twice = []
 
     def occupied(_node, service):
-        if scene.judged and len(world.where(service)) > 1:
+        if scene.judged and len(world.nodes_running(service)) > 1:
             twice.append(f"{service} at {world.now:.3f}: {scene.line()}")
 
     world.on_occupied = occupied
-    hands = Hands(world, network, scene.all_services(), is_truthful=True)
+    hands = ScriptRunner(world, network, scene.all_services(), is_honest=True)
     with released_core.decides_on(released):
         for deed in deeds:
             world.timeline.run_until(deed.at)
@@ -78,11 +78,11 @@ def perform(scene, deeds, released):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_released_node_and_one_of_today_never_run_a_service_both(laid_out, profile):
+def test_released_and_current_core_never_both_run_service(laid_out, profile):
     """What two released ones do as well is theirs: it was mended since."""
     number = done = 0
     while done < STEPS:
-        scene, deeds = trial.drawn(Profile(profile), 5, number)
+        scene, deeds = trial.draw_trial(Profile(profile), 5, number)
         for node in NODES:
             steps, twice = perform(scene, deeds, (node,))
             done += steps

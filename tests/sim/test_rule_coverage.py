@@ -11,17 +11,17 @@ from opensvc_hb.core import monitoring, negotiation
 from opensvc_hb.core.monitor_rules import MONITOR_RULES, decide_monitored
 from opensvc_hb.core.rules import RULES, decide
 from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.trial import try_one
+from opensvc_hb.sim.trial import run_trial
 
 CONVERSATIONS = sorted((Path(__file__).parent.parent / "golden" / "core").glob("*.txt"))
 SUBJECTS = (
-    (Profile.WISHES, ("wish", "wish_while_untold")),
-    (Profile.WISHES, ("wish_against_a_freeze", "given_back_without_a_lease")),
+    (Profile.TARGETS, ("set_target", "target_while_unannounced")),
+    (Profile.TARGETS, ("target_against_freeze", "given_back_without_a_lease")),
     (Profile.RELOAD, ("file_wrong", "file_wrong_while_asking")),
     (Profile.DISK, ("stuck", "leaves_with_a_failed_stop")),
     (Profile.PARTITION, ("both_boot_apart", "cut")),
     (Profile.PARTITION, ("restart", "asleep_while_asking")),
-    (Profile.RESOURCES, ("resource_dies", "resource_cannot_be_asked")),
+    (Profile.RESOURCES, ("resource_dies", "probe_hangs")),
     (Profile.RESOURCES, ("resource_dies_on_both", "cut")),
     (Profile.RESOURCES, ("resource_dies_after_a_switch_in_vain", "not_ready")),
     *((profile, ()) for profile in Profile),
@@ -65,7 +65,7 @@ def test_every_row_decides_in_some_scenario(decided):
     rows = {rule.id for rule in (*RULES, *MONITOR_RULES)}
     for number in range(ROUNDS_MAX):
         for seed, (profile, plots) in enumerate(SUBJECTS, SEED):  # another seed, other clusters
-            outcome = try_one(profile, seed, number, plots)
+            outcome = run_trial(profile, seed, number, plots)
             said = f"{profile.value}, seed {seed}, trial {number}, {plots}: {outcome.violation}"
             assert outcome.violation is None, said
         if rows - decided <= NOT_BY_TRIALS:

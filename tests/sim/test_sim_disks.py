@@ -7,8 +7,8 @@ from dataclasses import replace
 from core_builders import make_beat, make_config
 
 from opensvc_hb.core.events import BeatReceived, LinkDrained, LinkFailed, SlotFound, SlotWritten
-from opensvc_hb.sim.chance import Chance
-from opensvc_hb.sim.disks import Disk, Path, Port, Reader, Writer
+from opensvc_hb.sim.chance import SeededRandom
+from opensvc_hb.sim.disks import DaemonPort, Disk, DiskPath, Reader, Writer
 from opensvc_hb.sim.timeline import Timeline
 
 CONFIG = make_config("deb1", ("dio",), timeout_s=2.0)
@@ -22,16 +22,16 @@ class Bench:
         self.timeline = Timeline()
         self.disk = Disk()
         self.written, self.read = [], []
-        self.paths = Path(), Path()
+        self.paths = DiskPath(), DiskPath()
         self.cut = False
         self.writer = Writer(LINK, self.disk, self.port(0, self.written))
         self.reader = Reader(LINK, self.disk, self.port(1, self.read), lambda: self.cut, floor)
 
     def port(self, end, events):
         """What a thread at one end needs of its daemon."""
-        return Port(
+        return DaemonPort(
             self.timeline,
-            Chance(None),
+            SeededRandom(None),
             self.paths[end],
             events.append,
             lambda: self.timeline.now,
@@ -41,7 +41,7 @@ class Bench:
 
     def offer(self, sequence, incarnation=3):
         """Have a beat of deb2 written."""
-        self.writer.offer(make_beat(CONFIG, sequence=sequence, incarnation=incarnation), True)
+        self.writer.enqueue(make_beat(CONFIG, sequence=sequence, incarnation=incarnation), True)
 
     def run(self, seconds):
         """Let the time pass."""
@@ -49,7 +49,7 @@ class Bench:
 
     def view(self):
         """What the reader says of the slot, by a new read."""
-        self.reader.ask(99)
+        self.reader.drain(99)
         self.run(0.1)
         answers = [event for event in self.read if isinstance(event, LinkDrained)]
         return answers[-1].slot
@@ -60,7 +60,7 @@ def kinds(events, kind):
     return [event for event in events if isinstance(event, kind)]
 
 
-def test_a_write_that_was_read_back_counts_from_before_it():
+def test_verified_write_counts_from_when_it_started():
     """`began_at` is when the write was begun, not when it was known to be there."""
     bench = Bench()
     bench.paths[0].slow_s = 0.5
@@ -82,7 +82,7 @@ def test_the_newest_beat_replaces_one_that_waits():
     assert [event.sequence for event in kinds(bench.written, SlotWritten)] == [60, 63]
 
 
-def test_lost_and_torn_writes_are_told_by_reading_back():
+def test_read_back_detects_lost_and_torn_writes():
     """Neither is a renewal; the next one is."""
     bench = Bench()
     bench.paths[0].loses, bench.paths[0].tears = 1, 1
@@ -93,7 +93,7 @@ def test_lost_and_torn_writes_are_told_by_reading_back():
     assert [event.reason for event in kinds(bench.written, LinkFailed)] == ["read back differs"]
 
 
-def test_what_is_there_at_first_is_no_beat_but_has_a_view():
+def test_initial_slot_content_gives_view_but_no_beat():
     """Unchanged since the first read has ended; then every change is a beat."""
     bench = Bench()
     bench.offer(60)
@@ -111,7 +111,7 @@ def test_what_is_there_at_first_is_no_beat_but_has_a_view():
     assert bench.view().unchanged_since > 2.0
 
 
-def test_unreadable_and_older_content_is_seen_for_the_first_time_by_every_read():
+def test_unreadable_or_older_content_restarts_unchanged_time_at_every_read():
     """Never written, torn, of an older life: none of these is a lease's."""
     bench = Bench(floor=4)
     bench.reader.begin()
@@ -129,7 +129,7 @@ def test_unreadable_and_older_content_is_seen_for_the_first_time_by_every_read()
     assert bench.view().problem == "cannot be read"
 
 
-def test_content_below_a_first_sight_is_a_first_sight_until_something_was_above_it():
+def test_lower_content_counts_as_first_read_until_slot_advances():
     """As `links.slot_watch`: a node that begins low after its slot was torn is heard."""
     bench = Bench()
     bench.offer(60)
@@ -145,7 +145,7 @@ def test_content_below_a_first_sight_is_a_first_sight_until_something_was_above_
     assert bench.view().problem == "older than what was read before"
 
 
-def test_what_stands_in_its_own_slot_is_told_and_not_written_below():
+def test_own_slot_content_is_reported_and_not_overwritten_with_lower_numbers():
     """A node whose store is lost finds its earlier lives there; a failure has it look again."""
     bench = Bench()
     bench.offer(60)
@@ -167,7 +167,7 @@ def test_what_stands_in_its_own_slot_is_told_and_not_written_below():
     assert bench.written[-1] == SlotFound(LINK.id, 4, 1)
 
 
-def test_a_read_that_fails_makes_the_next_one_a_first_sight():
+def test_read_after_failed_read_counts_as_first_read():
     """Nobody knows what stood there meanwhile; the answer has no view at all."""
     bench = Bench()
     bench.offer(60)
@@ -184,7 +184,7 @@ def test_a_read_that_fails_makes_the_next_one_a_first_sight():
     assert bench.view().unchanged_since > since + 2.0
 
 
-def test_a_question_is_answered_by_a_read_begun_after_it():
+def test_query_is_answered_by_read_that_started_after_it():
     """One that hangs answers when it wakes."""
     bench = Bench()
     bench.offer(60)
@@ -192,7 +192,7 @@ def test_a_question_is_answered_by_a_read_begun_after_it():
     bench.reader.begin()
     bench.run(0.5)
     bench.paths[1].hangs = True
-    bench.reader.ask(7)
+    bench.reader.drain(7)
     asked_at = bench.timeline.now
     bench.run(5.0)
     assert kinds(bench.read, LinkDrained) == []

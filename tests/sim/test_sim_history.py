@@ -14,14 +14,14 @@ from typing import NamedTuple
 import pytest
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core.history import ALIVE, SIGN_S, histories
+from opensvc_hb.core.history import ALIVE, ALIVE_EVERY_S, histories
 from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import UP
 from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.invariants import InvariantWatch, Violation
-from opensvc_hb.sim.trial import Trial, drawn
-from opensvc_hb.sim.twins import MARK
+from opensvc_hb.sim.invariants import Checker, Violation
+from opensvc_hb.sim.trial import Trial, draw_trial
+from opensvc_hb.sim.twins import CLONE_SUFFIX
 
 EXACT_S = 1.0
 """So well the moments of a history are right."""
@@ -63,7 +63,7 @@ class HistoryWatch:
         if node in self._journals:
             self._look(node, effects)
         elif host.core is not None:  # a copy of a machine is no node: only what nodes heard of it counts
-            self._clocks.setdefault((node.rstrip(MARK), host.core.incarnation), host.clock)
+            self._clocks.setdefault((node.rstrip(CLONE_SUFFIX), host.core.incarnation), host.clock)
 
     def _look(self, node, effects):
         """Take in a step that is done: what was written, and what is up there now."""
@@ -71,7 +71,7 @@ class HistoryWatch:
         if host.core is None:
             return
         journal, life = self._journals[node], (node, host.core.incarnation)
-        if life in self._clocks and now - self._time_s(journal[-1]) > SIGN_S:
+        if life in self._clocks and now - self._time_s(journal[-1]) > ALIVE_EVERY_S:
             self._write(node, fx.Journal("", ALIVE, "", "", ""))
         self._clocks[life] = host.clock
         for effect in effects:
@@ -106,7 +106,7 @@ class HistoryWatch:
         if place is not None and (off_s is not None or not is_up):
             # its daemon may have been dead as it ended
             after_s, before_s = (self._stepped_s[node], now) if off_s is None else (off_s, off_s)
-            runs[place] = runs[place]._replace(after_s=after_s, before_s=before_s)
+            runs[place] = runs[place]._replace(earliest_s=after_s, latest_s=before_s)
             del self._up[node, service]
             place = None
         if is_up and place is None:
@@ -154,7 +154,7 @@ class HistoryWatch:
         if ran.after_s == float("inf"):
             off_s = self._off_s(run.node, ran.begin_s)
             return off_s is not None and run.end.after_s <= off_s + EXACT_S
-        early_s = LATE_S if run.cause.is_lost else EXACT_S
+        early_s = LATE_S if run.cause.is_node_loss else EXACT_S
         return run.end.after_s - early_s <= ran.before_s and ran.after_s <= run.end.before_s + EXACT_S
 
 
@@ -168,12 +168,12 @@ def _words(runs):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", Profile)
-def test_the_journals_of_all_nodes_tell_what_has_happened(profile):
+def test_history_from_journals_matches_simulated_world(profile):
     """Where each service ran, and from when to when; also where that was more than one node."""
     for number in range(int(os.environ.get("HISTORY_TRIALS", "1"))):
-        scene, deeds = drawn(profile, 1, number)
+        scene, deeds = draw_trial(profile, 1, number)
         world, network = scene.world()
-        trial = Trial(scene, world, network, InvariantWatch(world, one_instance=scene.judged))
+        trial = Trial(scene, world, network, Checker(world, one_instance=scene.judged))
         watch = HistoryWatch(world)
         with contextlib.suppress(Violation):  # other tests judge that
             trial.safety(deeds)

@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 from conversation import Play
 
-from opensvc_hb.sim.campaign import campaign, nodes_of, run
+from opensvc_hb.sim.campaign import campaign, node_count_for, run
 from opensvc_hb.sim.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.conversation import conversation
-from opensvc_hb.sim.deeds import Deed
+from opensvc_hb.sim.deeds import ScriptLine
 from opensvc_hb.sim.disks import Disk
 from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.invariants import ALONE, InvariantWatch, Violation
+from opensvc_hb.sim.invariants import ONE_INSTANCE, Checker, Violation
 from opensvc_hb.sim.plots import MACHINE_PAUSE_SHARE
-from opensvc_hb.sim.scenes import NODES, Scene, parsed
+from opensvc_hb.sim.scenes import NODES, Spec, parse_spec
 from opensvc_hb.sim.shrink import Shrinker
-from opensvc_hb.sim.trial import Trial, drawn, perform, try_one
+from opensvc_hb.sim.trial import Trial, draw_trial, perform, run_trial
 
 pytestmark = pytest.mark.patient
 MADE_SHORT_ONCE = pytest.mark.xdist_group("made short")
@@ -26,17 +26,17 @@ STEPS = 2_500
 LONG_STEPS = 60_000
 
 OPENING = (
-    Deed(0.0, "boot deb1"),
-    Deed(0.0, "boot deb2"),
-    Deed(1.0, "unfreeze svc1 on deb1"),
-    Deed(1.5, "unfreeze svc1 on deb2"),
+    ScriptLine(0.0, "boot deb1"),
+    ScriptLine(0.0, "boot deb2"),
+    ScriptLine(1.0, "unfreeze svc1 on deb1"),
+    ScriptLine(1.5, "unfreeze svc1 on deb2"),
 )
 """After it svc1 runs on deb1."""
 
-ISOLATED = (Deed(6.0, "cut net deb1<>deb2"), Deed(6.0, "disk deb1 fails"))
+ISOLATED = (ScriptLine(6.0, "cut net deb1<>deb2"), ScriptLine(6.0, "disk deb1 fails"))
 """The owner reaches neither its peer nor the disk."""
 
-LEASED = Scene(links="net:2,dio:2", seed=7)
+LEASED = Spec(links="net:2,dio:2", seed=7)
 
 
 @pytest.mark.slow
@@ -47,7 +47,7 @@ LEASED = Scene(links="net:2,dio:2", seed=7)
 )
 def test_the_same_trial_twice_has_the_same_trace(profile):
     """One seed, one trace; another seed, another one. In chaos all may go wrong that another profile has."""
-    first, again, other = try_one(profile, 5, 0), try_one(profile, 5, 0), try_one(profile, 6, 0)
+    first, again, other = run_trial(profile, 5, 0), run_trial(profile, 5, 0), run_trial(profile, 6, 0)
     assert first.trace == again.trace
     assert first.tally == again.tally
     assert first.trace != other.trace
@@ -70,26 +70,26 @@ def test_every_invariant_holds_in_every_profile(profile):
 def test_every_invariant_holds_in_a_longer_run(profile, seed):
     """Always these seeds, that a failure is a change's; `make sim` goes through new ones."""
     done = run(profile, seed, LONG_STEPS)
-    assert done.failure is None, f"seed {seed}, trial {done.number}: {done.failure.violation}"
+    assert done.failure is None, f"seed {seed}, trial {done.failed_trial}: {done.failure.violation}"
 
 
-def test_runs_in_other_processes_are_the_same():
+def test_trials_in_worker_processes_give_same_traces():
     """A campaign's parts have the traces of the same runs here."""
     parts = {part.seed: part for part in campaign([Profile.QUIET], [3, 4], 1, 2)}
     assert {seed: part.trace for seed, part in parts.items()} == {
-        seed: run(Profile.QUIET, seed, 1, nodes=nodes_of(seed)).trace for seed in (3, 4)
+        seed: run(Profile.QUIET, seed, 1, nodes=node_count_for(seed)).trace for seed in (3, 4)
     }
 
 
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
-def test_profiles_stay_within_what_the_lease_assumes(profile):
+def test_profiles_stay_within_lease_assumptions(profile):
     """Clock rates, and pauses of whole machines whose clocks go on: what the schedules say of them."""
     for number in range(150):
-        scene, deeds = drawn(profile, 11, number)
+        scene, deeds = draw_trial(profile, 11, number)
         rates = [float(rate) for rate in scene.rates.split(",")]
         assert max(rates) / min(rates) < RATE_RATIO_MAX
         assert scene.resets
-        assert parsed(scene.line().split()[1:]) == scene
+        assert parse_spec(scene.line().split()[1:]) == scene
         slept = {}
         for deed in deeds:
             word, _, node = deed.line.partition(" ")
@@ -104,9 +104,9 @@ def test_profiles_stay_within_what_the_lease_assumes(profile):
         assert not (scene.judged and stuck and slept), "a reset may come late once, not twice"
 
 
-def test_scenes_differ_in_all_that_matters():
+def test_cluster_specs_vary_in_all_parameters():
     """Links, timeouts, services, leases, roles: none is always the same."""
-    scenes = [drawn(profile, 1, number)[0] for profile in Profile for number in range(60)]
+    scenes = [draw_trial(profile, 1, number)[0] for profile in Profile for number in range(60)]
     for name in ("links", "uneven", "services", "wait_for_peer_s", "takeover", "heal", "lease", "holds_more"):
         assert len({getattr(scene, name) for scene in scenes}) > 1, name
     assert {scene.is_leased for scene in scenes} == {True, False}
@@ -121,7 +121,7 @@ def violation_of(scene, deeds, prepare=lambda world: None):
     """What a schedule violates in a scene, None for nothing; `prepare` alters its world first."""
     world, network = scene.world()
     prepare(world)
-    trial = Trial(scene, world, network, InvariantWatch(world, one_instance=True))
+    trial = Trial(scene, world, network, Checker(world, one_instance=True))
     try:
         trial.safety(deeds)
         world.run(3 * scene.timeout_s)
@@ -130,40 +130,43 @@ def violation_of(scene, deeds, prepare=lambda world: None):
     return None
 
 
-def test_an_isolated_owner_ends_before_its_peer_starts():
+def test_isolated_owner_stops_before_peer_starts():
     """The lease holds: slow stops are killed, what a kill does not end is reset."""
     assert violation_of(LEASED, (*OPENING, *ISOLATED)) is None
-    hangs = Deed(5.0, "action svc1 stop on deb1 hangs")
+    hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
     assert violation_of(LEASED, (*OPENING, hangs, *ISOLATED)) is None
-    stuck = Deed(5.0, "processes svc1 on deb1 stuck")
+    stuck = ScriptLine(5.0, "processes svc1 on deb1 stuck")
     assert violation_of(LEASED, (*OPENING, hangs, stuck, *ISOLATED)) is None
 
 
-def test_clocks_past_the_bound_break_it():
+def test_excessive_clock_drift_breaks_lease_safety():
     """The owner's clock counts too slowly: its deadline comes after its peer's."""
-    slow = parsed([*LEASED.line().split()[1:], "rates=0.6,1.0"])
-    hangs = Deed(5.0, "action svc1 stop on deb1 hangs")
-    assert violation_of(slow, (*OPENING, hangs, *ISOLATED)) == ALONE
+    slow = parse_spec([*LEASED.line().split()[1:], "rates=0.6,1.0"])
+    hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
+    assert violation_of(slow, (*OPENING, hangs, *ISOLATED)) == ONE_INSTANCE
 
 
-def test_a_kill_that_does_not_end_breaks_it():
+def test_ineffective_kill_breaks_lease_safety():
     """Neither a kill nor a reset ends the instance."""
-    endless = parsed([*LEASED.line().split()[1:], "resets=False"])
-    deeds = [Deed(5.0, "action svc1 stop on deb1 hangs"), Deed(5.0, "processes svc1 on deb1 stuck")]
-    assert violation_of(endless, (*OPENING, *deeds, *ISOLATED)) == ALONE
+    endless = parse_spec([*LEASED.line().split()[1:], "resets=False"])
+    deeds = [
+        ScriptLine(5.0, "action svc1 stop on deb1 hangs"),
+        ScriptLine(5.0, "processes svc1 on deb1 stuck"),
+    ]
+    assert violation_of(endless, (*OPENING, *deeds, *ISOLATED)) == ONE_INSTANCE
 
 
-def test_two_different_disks_break_it():
+def test_two_different_disks_break_lease_safety():
     """Each node writes a disk of its own, and reads it: the other's slot never changes there."""
 
     def two_disks(world):
         for node in NODES:
             world.disks[node, "/dev/shared"] = Disk()
 
-    cut = Deed(6.0, "cut net deb1<>deb2")
+    cut = ScriptLine(6.0, "cut net deb1<>deb2")
     assert violation_of(LEASED, (*OPENING, cut)) is None
     # What a node cannot read of the other is no leave; a copy that stands still is.
-    copied = Deed(5.0, "cut net deb1>deb2")
+    copied = ScriptLine(5.0, "cut net deb1>deb2")
 
     def stale_copy(world):
         shared, copy = Disk(), Disk()
@@ -172,13 +175,13 @@ def test_two_different_disks_break_it():
         world.timeline.after(4.0, lambda: copy.slots.update(shared.slots))
 
     assert violation_of(LEASED, (*OPENING, cut), two_disks) is None
-    assert violation_of(LEASED, (*OPENING, copied, cut), stale_copy) == ALONE
+    assert violation_of(LEASED, (*OPENING, copied, cut), stale_copy) == ONE_INSTANCE
 
 
-def test_a_long_pause_of_the_whole_machine_breaks_it():
+def test_long_machine_pause_breaks_lease_safety():
     """Its guardian sleeps, too: that needs a watchdog device."""
-    deeds = (*OPENING, Deed(6.0, "pause deb1"), Deed(11.0, "resume deb1"))
-    assert violation_of(LEASED, deeds) == ALONE
+    deeds = (*OPENING, ScriptLine(6.0, "pause deb1"), ScriptLine(11.0, "resume deb1"))
+    assert violation_of(LEASED, deeds) == ONE_INSTANCE
 
 
 PAUSES_AT = (0.5, 0.58, 0.62, 0.66, 0.7, 0.74, 0.77)
@@ -187,20 +190,20 @@ PAUSES_AT = (0.5, 0.58, 0.62, 0.66, 0.7, 0.74, 0.77)
 
 def paused_while_ending(share):
     """What such pauses of a node that is cut off violate, with a stop that hangs; None: nothing."""
-    scene = parsed([*LEASED.line().split()[1:], "rates=0.977,1.024", "kill_s=0.06"])
+    scene = parse_spec([*LEASED.line().split()[1:], "rates=0.977,1.024", "kill_s=0.06"])
     t = scene.timeout_s
     found = set()
     for at in PAUSES_AT:
-        pause = (Deed(6.0 + at * t, "pause deb1"), Deed(6.0 + (at + share) * t, "resume deb1"))
-        hangs = Deed(5.0, "action svc1 stop on deb1 hangs")
+        pause = (ScriptLine(6.0 + at * t, "pause deb1"), ScriptLine(6.0 + (at + share) * t, "resume deb1"))
+        hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
         found.add(violation_of(scene, (*OPENING, hangs, *ISOLATED, *pause)))
     return found
 
 
-def test_a_pause_of_the_length_that_is_promised_harms_nothing():
+def test_pause_within_documented_limit_is_safe():
     """At the worst moments, and with clocks as far apart as they may be. Twice as long is too long."""
     assert paused_while_ending(MACHINE_PAUSE_SHARE) == {None}
-    assert ALONE in paused_while_ending(2 * MACHINE_PAUSE_SHARE)
+    assert ONE_INSTANCE in paused_while_ending(2 * MACHINE_PAUSE_SHARE)
     promise = (Path(__file__).parents[2] / "docs/lease.md").read_text()
     assert f"for more than {MACHINE_PAUSE_SHARE:g} of the timeout" in promise
 
@@ -211,12 +214,15 @@ def test_a_pause_of_the_length_that_is_promised_harms_nothing():
 @pytest.fixture(scope="module")
 def failure():
     """A trial that fails, among deeds that have nothing to do with it."""
-    endless = parsed([*LEASED.line().split()[1:], "resets=False", "services=svc1,svc2"])
+    endless = parse_spec([*LEASED.line().split()[1:], "resets=False", "services=svc1,svc2"])
     noise = [
-        Deed(3.0 + 0.1 * n, f"action svc1 start on deb2 takes 0.{n + 1}s" if n % 2 else "heal")
+        ScriptLine(3.0 + 0.1 * n, f"action svc1 start on deb2 takes 0.{n + 1}s" if n % 2 else "heal")
         for n in range(20)
     ]
-    cause = [Deed(5.5, "action svc1 stop on deb1 hangs"), Deed(5.5, "processes svc1 on deb1 stuck")]
+    cause = [
+        ScriptLine(5.5, "action svc1 stop on deb1 hangs"),
+        ScriptLine(5.5, "processes svc1 on deb1 stuck"),
+    ]
     outcome = perform(endless, [*OPENING, *noise, *cause, *ISOLATED])
     assert outcome.violation is not None
     return outcome
@@ -225,18 +231,18 @@ def failure():
 @pytest.fixture(scope="module")
 def shortest(failure):
     """It, made short."""
-    return Shrinker(failure).shrunk()
+    return Shrinker(failure).shrink()
 
 
 @MADE_SHORT_ONCE
-def test_a_failing_schedule_is_made_short(failure, shortest):
+def test_failing_schedule_is_shrunk(failure, shortest):
     """Only what the failure needs is left, and the same invariant fails."""
-    assert shortest.violation.invariant == failure.violation.invariant == ALONE
-    lines = [deed.line for deed in shortest.deeds]
+    assert shortest.violation.invariant == failure.violation.invariant == ONE_INSTANCE
+    lines = [deed.line for deed in shortest.schedule]
     assert "heal" not in lines
     assert not any("start on deb2" in line for line in lines)
-    assert len(lines) < len(failure.deeds) / 2
-    assert shortest.scene.services == "svc1"
+    assert len(lines) < len(failure.schedule) / 2
+    assert shortest.spec.services == "svc1"
 
 
 @MADE_SHORT_ONCE
@@ -245,7 +251,7 @@ def test_a_failing_schedule_can_be_kept_as_a_conversation(shortest):
     text = conversation(shortest, "a test")
     play = Play()
     assert play.perform(text).startswith("# Found by the simulator (a test): two instances")
-    assert play.world.where("svc1") == ["deb1", "deb2"]
+    assert play.world.nodes_running("svc1") == ["deb1", "deb2"]
     said = [f"{line.node} {line.text}" for line in play.world.log if line.node != "-"]
     seen = [line.split(maxsplit=1)[1] for line in shortest.violation.lines if line.split()[1] != "-"]
     assert seen

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any, Dict, List, Mapping, Optional
+from typing import Any, Mapping, Optional
 
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import ActionError, CommandResult
@@ -88,10 +88,10 @@ class Site:
         self.top = top
         self.node = node
         self.root = Root(top)
-        self.said: List[str] = []
-        self.commands: List[List[str]] = []
-        self.answers: Dict[str, Mapping[str, Any]] = {}
-        self.results: Dict[str, CommandResult] = {}
+        self.said: list[str] = []
+        self.commands: list[list[str]] = []
+        self.answers: dict[str, Mapping[str, Any]] = {}
+        self.results: dict[str, CommandResult] = {}
         for family, type_name in FAMILIES.items():
             folder = self.root.etc / "drivers/resource" / family
             folder.mkdir(parents=True)
@@ -108,7 +108,7 @@ class Site:
     @property
     def loader(self) -> Loader:
         """A loader that keeps log lines, commands, and asks the test instead of a daemon."""
-        return Loader(self.root, self.node, run=self.run, ask=self.ask, write_log=self.said.append)
+        return Loader(self.root, self.node, run=self.run, send_request=self.ask, write_log=self.said.append)
 
     def run(
         self, argv: Any, timeout_s: float = 0.0, environment: Optional[Mapping[str, str]] = None
@@ -130,7 +130,7 @@ class Site:
         return name
 
     @property
-    def journal(self) -> List[str]:
+    def journal(self) -> list[str]:
         """What drivers did, in order; read once."""
         path = self.root.etc / "journal"
         lines = path.read_text().splitlines() if path.exists() else []
@@ -138,7 +138,7 @@ class Site:
         return lines
 
     @property
-    def log(self) -> List[str]:
+    def log(self) -> list[str]:
         """Log lines without their time; read once."""
         lines = [" ".join(line.split()) for line in re.split(r"(?m)^\d\d:\d\d:\d\d ", "".join(self.said))[1:]]
         self.said.clear()

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import re
 from pathlib import Path
-from typing import Callable, Dict, List, Optional, Sequence, Set, Tuple
+from typing import Callable, Optional, Sequence
 
 from driver_loader import context, converted, driver
 from persistent_reservations import TYPES, Answer, Registrations
@@ -19,12 +19,12 @@ from persistent_reservations import TYPES, Answer, Registrations
 from opensvc_hb.agent.resource import CommandResult
 
 DATA = Path(__file__).resolve().parents[1] / "data"
-Output = Tuple[int, str, str]
-Nexus = Tuple[str, str, int]
+Output = tuple[int, str, str]
+Nexus = tuple[str, str, int]
 """A node, the path that it uses, and the number of its initiator port there."""
 
 
-def recording(name: str) -> Dict[str, Output]:
+def recording(name: str) -> dict[str, Output]:
     """Read tests/data/lvm/NAME.txt: (exit status, stdout, stderr) by command line."""
     found = {}
     for block in re.split(r"^\$ ", (DATA / "lvm" / f"{name}.txt").read_text(), flags=re.MULTILINE)[1:]:
@@ -55,10 +55,10 @@ class SharedDisk:
         self.registrations = Registrations()
         self.paths = tuple(paths)
         self.knows_our_type = True
-        self.tags: List[str] = []
-        self.attention: Set[Nexus] = set()
+        self.tags: list[str] = []
+        self.attention: set[Nexus] = set()
         """Whom the disk has something to tell first."""
-        self.nodes: Dict[str, Node] = {}
+        self.nodes: dict[str, Node] = {}
         self.sys = folder / "sys"
         self.folder = folder
         (self.sys / "bus/scsi").mkdir(parents=True)
@@ -92,7 +92,7 @@ class SharedDisk:
         return folder
 
     @property
-    def keys(self) -> List[int]:
+    def keys(self) -> list[int]:
         """A key for each registration."""
         return self.registrations.keys
 
@@ -125,11 +125,11 @@ class Node:
         self.in_use = False
         self.ports = dict.fromkeys(disk.paths, 1)
         """The initiator port of each path: its number is another one after a login that came by chance."""
-        self.lent: Dict[str, object] = {}
+        self.lent: dict[str, object] = {}
         """What the context has beside the usual."""
         self.multipath_settings = '\treservation_key "file"\n'
-        self.said: List[Tuple[str, str]] = []
-        self.ran: List[str] = []
+        self.said: list[tuple[str, str]] = []
+        self.ran: list[str] = []
         disk.nodes[name] = self
 
     def resources(self, cluster: bool = False, force: bool = False) -> list:
@@ -179,7 +179,7 @@ class Node:
         return any(nexus in self.disk.registrations.by_nexus for nexus in self.nexuses)
 
     @property
-    def nexuses(self) -> List[Nexus]:
+    def nexuses(self) -> list[Nexus]:
         """Its ways to the disk, as the disk knows them."""
         return [(self.name, path, port) for path, port in self.ports.items()]
 
@@ -192,7 +192,7 @@ class Node:
         """Keep the log lines."""
         return lambda text: self.said.append((level, text))
 
-    def texts(self, level: str) -> List[str]:
+    def texts(self, level: str) -> list[str]:
         """The log lines of a level."""
         return [text for of, text in self.said if of == level]
 
@@ -209,7 +209,7 @@ class Node:
         status, stdout, stderr = getattr(self, f"_{words[0]}")(words)
         return CommandResult(tuple(words), status, stdout, stderr)
 
-    def _vgs(self, _words: List[str]) -> Output:
+    def _vgs(self, _words: list[str]) -> Output:
         row = {
             "vg_name": "vg1",
             "vg_exported": "",
@@ -219,7 +219,7 @@ class Node:
         }
         return 0, json.dumps({"report": [{"vg": [row]}]}), ""
 
-    def _lvs(self, _words: List[str]) -> Output:
+    def _lvs(self, _words: list[str]) -> Output:
         row = {
             "lv_name": "lv1",
             "lv_path": "/dev/vg1/lv1",
@@ -228,13 +228,13 @@ class Node:
         }
         return 0, json.dumps({"report": [{"lv": [row]}]}), ""
 
-    def _pvs(self, _words: List[str]) -> Output:
+    def _pvs(self, _words: list[str]) -> Output:
         return 0, json.dumps({"report": [{"pv": [{"pv_name": self.disk.device}]}]}), ""
 
-    def _lvmconfig(self, _words: List[str]) -> Output:
+    def _lvmconfig(self, _words: list[str]) -> Output:
         return 0, "global {\n\tevent_activation=1\n}\n", ""
 
-    def _vgchange(self, words: List[str]) -> Output:
+    def _vgchange(self, words: list[str]) -> Output:
         if words[1] == "-a":
             if words[2] == "n" and self.in_use:
                 return 5, "", "  Logical volume vg1/lv1 contains a filesystem in use.\n"
@@ -250,7 +250,7 @@ class Node:
                 self.disk.tags.remove(name)
         return 0, '  Volume group "vg1" successfully changed\n', ""
 
-    def _sg_persist(self, words: List[str]) -> Output:
+    def _sg_persist(self, words: list[str]) -> Output:
         """Ask or change by one path."""
         path = Path(words[-1]).name
         nexus = (self.name, path, self.ports[path])
@@ -259,16 +259,16 @@ class Node:
             return self._output(Answer.UNIT_ATTENTION)
         return self._told(words) if "--in" in words else self._output(self._changed(words, nexus))
 
-    def _mpathpersist(self, words: List[str]) -> Output:
+    def _mpathpersist(self, words: list[str]) -> Output:
         """Change on all paths what is each path's own, and on the first one what is the disk's."""
         each = {"--register-ignore", "--register", "--release"}.intersection(words)
         answers = [self._changed(words, nexus) for nexus in (self.nexuses if each else self.nexuses[:1])]
         return self._output(max(answers))
 
-    def _multipath(self, _words: List[str]) -> Output:
+    def _multipath(self, _words: list[str]) -> Output:
         return 0, "defaults {\n" + self.multipath_settings + "}\n", ""
 
-    def _told(self, words: List[str]) -> Output:
+    def _told(self, words: list[str]) -> Output:
         kept = self.disk.registrations
         generation = f"  PR generation=0x{kept.generation:x}"
         if "--read-keys" in words:
@@ -281,7 +281,7 @@ class Node:
         text = f"    Key=0x{kept.holder:x}\n    scope: LU_SCOPE,  type: {TYPES[kept.type]}\n"
         return 0, f"{generation}, Reservation follows:\n{text}", ""
 
-    def _changed(self, words: List[str], nexus: Nexus) -> Answer:
+    def _changed(self, words: list[str], nexus: Nexus) -> Answer:
         kept = self.disk.registrations
         given = dict(re.findall(r"--(?:param|prout)-(rk|sark|type)=(\S+)", " ".join(words)))
         mine, other = int(given.get("rk", "0"), 16), int(given.get("sark", "0"), 16)

@@ -60,8 +60,8 @@ class Service:
             resource = kind(f"container#{number}", options, lent)
             resource.system_socket = str(self.socket)
             resource.node_file = str(top / "daemon.json")
-            resource.look_limit_s = 5.0
-            resource.settled_s = 0.1
+            resource.query_limit_s = 5.0
+            resource.settle_s = 0.1
             self.containers.append(resource)
         self.resources += self.containers
 

@@ -15,11 +15,11 @@ from pathlib import Path
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.guardian.client import Guardian, Reached
-from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianKeeper
-from opensvc_hb.guardian.wire import SERVICE_PLACE, Know
-from opensvc_hb.linux.processes import boottime, look_at
-from opensvc_hb.ownership import marks_of
+from opensvc_hb.guardian.client import Guardian, GuardianUp
+from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
+from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
+from opensvc_hb.linux.processes import boottime, read_pid
+from opensvc_hb.ownership import action_tags
 from opensvc_hb.paths import Root
 
 T = 600.0
@@ -35,8 +35,8 @@ while True:
 
 
 def lives(pid):
-    process = look_at(pid)
-    return process is not None and process.lives
+    process = read_pid(pid)
+    return process is not None and process.alive
 
 
 def is_open(descriptor):
@@ -71,14 +71,14 @@ class Daemon:
 
     def __init__(self, site):
         self.inbox = queue.Queue()
-        self.keeper = GuardianKeeper(site.root, site.environment, self.inbox)
-        self.found = self.keeper.reach()
+        self.keeper = GuardianSupervisor(site.root, site.environment, self.inbox)
+        self.found = self.keeper.connect_or_start()
         assert isinstance(self.found, FoundGuardian), self.found
         self.ahead_s = 0.0
         self.guardian = Guardian(
-            site.know(), self.keeper.confirmations, self.keeper.replace_it, lambda: boottime() + self.ahead_s
+            site.know(), self.keeper.confirmations, self.keeper.respawn, lambda: boottime() + self.ahead_s
         )
-        self.guardian.reached(self.found.connection)
+        self.guardian.on_connected(self.found.connection)
         self.keeper.start(self.found)
 
     @property
@@ -91,17 +91,17 @@ class Daemon:
 
     def confirmed(self, service):
         """Return when the guardian has confirmed that it guards a service."""
-        wait_for(lambda: not self.guardian.objection(service), f"the guardian's word for {service}")
+        wait_for(lambda: not self.guardian.start_refusal(service), f"the guardian's word for {service}")
 
     def event(self, words):
         """Return the next event whose text has these words; another guardian is taken up meanwhile."""
         give_up_at = time.monotonic() + LIMIT_S
         while True:
             item = self.inbox.get(timeout=max(0.0, give_up_at - time.monotonic()))
-            if isinstance(item, Reached):
-                self.guardian.reached(item.connection)
+            if isinstance(item, GuardianUp):
+                self.guardian.on_connected(item.connection)
                 item = item.event
-            if words in item.what:
+            if words in item.text:
                 return item
 
     def close(self):
@@ -140,7 +140,9 @@ class Site:
         return [(float(line.split()[0]), line.split()[1]) for line in lines]
 
     def know(self) -> Know:
-        return Know(0, (str(self.script), SERVICE_PLACE), "/", self.environment, self.reset, held=self.held)
+        return Know(
+            0, (str(self.script), SERVICE_PLACEHOLDER), "/", self.environment, self.reset, held=self.held
+        )
 
     def daemon(self) -> Daemon:
         daemon = Daemon(self)
@@ -149,7 +151,7 @@ class Site:
 
     def run(self, svcname, argv, verb="start", top=None, **options) -> subprocess.Popen:
         """Start a process as an action of a service would."""
-        environment = {**self.environment, **marks_of(top or self.top, svcname, verb)}
+        environment = {**self.environment, **action_tags(top or self.top, svcname, verb)}
         process = subprocess.Popen(argv, env=environment, start_new_session=True, **options)
         self._processes.append(process)
         return process

@@ -8,7 +8,7 @@ Outlives every login, as on a real disk. Source: SPC-4, 5.13.
 from __future__ import annotations
 
 import enum
-from typing import Dict, Hashable, List, Optional
+from typing import Hashable, Optional
 
 WRITE_EXCLUSIVE_REGISTRANTS = 5
 
@@ -33,13 +33,13 @@ class Registrations:
     """The registrations and the reservation of one disk."""
 
     def __init__(self) -> None:
-        self.by_nexus: Dict[Hashable, int] = {}
+        self.by_nexus: dict[Hashable, int] = {}
         self.owner: Optional[Hashable] = None
         self.type = WRITE_EXCLUSIVE_REGISTRANTS
         self.generation = 1
 
     @property
-    def keys(self) -> List[int]:
+    def keys(self) -> list[int]:
         """One key for each registration."""
         return list(self.by_nexus.values())
 

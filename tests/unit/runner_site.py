@@ -21,10 +21,10 @@ from waiting import LIMIT_S, wait_for
 from opensvc_hb.core.effects import RunAction
 from opensvc_hb.core.events import ActionFinished
 from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.linux.processes import list_processes, look_at
-from opensvc_hb.runner.begun_log import Book
+from opensvc_hb.linux.processes import list_processes, read_pid
+from opensvc_hb.runner.begun_log import InflightLog
 from opensvc_hb.runner.client import Runner
-from opensvc_hb.runner.start_permit import LeavePage
+from opensvc_hb.runner.start_permit import PermitPage
 from opensvc_hb.runner.wire import Channel, Request
 
 DATA = Path(__file__).parent.parent / "data"
@@ -38,8 +38,8 @@ def request_of(request_id, verb, svcname, limit_s=60.0, **more):
 
 
 def is_gone(pid):
-    process = look_at(pid)
-    return process is None or not process.lives
+    process = read_pid(pid)
+    return process is None or not process.alive
 
 
 def is_waited_for(path):
@@ -146,7 +146,7 @@ class BareRunner:
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         self.socket = ours
         self.channel = Channel(ours)
-        self.book, self.leave = Book(), LeavePage()
+        self.book, self.leave = InflightLog(), PermitPage()
         with theirs:
             ends = [theirs.fileno(), self.book.descriptor, self.leave.descriptor]
             self.popen = subprocess.Popen(

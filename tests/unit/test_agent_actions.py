@@ -71,7 +71,7 @@ def test_restart_is_stop_then_start(site):
     assert site.journal == ["stop fs#1", "start fs#1"]
 
 
-def test_a_failed_start_stops_what_it_activated_and_only_that(site):
+def test_failed_start_rolls_back_only_resources_it_activated(site):
     """What was up before stays up; what this start brought up is stopped in reverse."""
     site.service("svc", FAMILIES.replace("fs2", "fs2\nfails = start"))
     (site.top / "disk1").touch()
@@ -86,7 +86,7 @@ def test_a_failed_start_stops_what_it_activated_and_only_that(site):
     assert (site.top / "disk1").exists()
 
 
-def test_a_driver_that_tells_what_it_activated_is_asked_no_status(site):
+def test_driver_that_reports_activation_is_not_probed_for_rollback(site):
     """Its own word decides on the rollback; a status that would break is never called."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     text = driver.read_text().replace('sections = ("fs",)', 'sections = ("fs",)\n    tells_activation = True')
@@ -104,7 +104,7 @@ def test_a_driver_that_tells_what_it_activated_is_asked_no_status(site):
     assert site.journal == ["start fs#2", "stop fs#2"]
 
 
-def test_what_a_start_brought_up_before_it_failed_is_stopped(site):
+def test_partly_started_resource_is_stopped_when_its_start_fails(site):
     """Else it would be held here, and no other node might start the service."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     text = driver.read_text().replace('sections = ("fs",)', 'sections = ("fs",)\n    tells_activation = True')
@@ -116,7 +116,7 @@ def test_what_a_start_brought_up_before_it_failed_is_stopped(site):
     assert (site.journal, (site.top / "new").exists()) == (["stop fs#1"], False)
 
 
-def test_file_systems_that_do_not_stand_on_each_other_are_mounted_side_by_side(site):
+def test_independent_file_systems_are_mounted_concurrently(site):
     """All of a row are begun before one is waited for; one that fails is told behind the others' end."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     begins = (
@@ -144,7 +144,7 @@ def test_a_failed_start_that_did_nothing_has_nothing_to_roll_back(site):
     assert site.log[-1] == "INFO SVC skip rollback start: no resource activated"
 
 
-def test_disable_rollback_leaves_what_was_started(site):
+def test_disable_rollback_leaves_started_resources_up(site):
     """--disable-rollback is obeyed, and said."""
     site.service("svc", FAMILIES.replace("fs2", "fs2\nfails = start"))
     assert do(site, "svc", "start", disable_rollback=True) == 1
@@ -152,7 +152,7 @@ def test_disable_rollback_leaves_what_was_started(site):
     assert (site.top / "fs1").exists()
 
 
-def test_an_optional_resource_fails_alone(site):
+def test_failed_optional_resource_does_not_fail_action(site):
     """The error of an optional resource is logged, the action goes on and succeeds."""
     site.service("svc", FAMILIES.replace("ip1", "ip1\nfails = start\noptional = true"))
     assert do(site, "svc", "start") == 0
@@ -168,7 +168,7 @@ def test_a_stop_that_fails_stops_the_action(site):
     assert site.log[-1] == "ERROR SVC 'stop' action stopped on execution error"
 
 
-def test_a_driver_that_breaks_down_is_an_error_with_its_trace_in_the_log(site):
+def test_driver_exception_is_error_with_traceback_in_log(site):
     """The user sees one line, the traceback is in the service's log file."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\nfails = crash\n")
     assert do(site, "svc", "start") == 1
@@ -176,7 +176,7 @@ def test_a_driver_that_breaks_down_is_an_error_with_its_trace_in_the_log(site):
     assert "Traceback" in (site.root.log / "svc.log").read_text()
 
 
-def test_a_resource_may_object_before_anything_is_touched(site):
+def test_resource_can_veto_start_before_any_change(site):
     """A veto ends a start with exit 1 and nothing started; startfs does not ask."""
     site.service("svc", FAMILIES.replace("container1", "container1\nfails = veto"))
     assert do(site, "svc", "start") == 1
@@ -214,13 +214,13 @@ def test_a_rid_that_names_nothing_is_refused(site):
     assert (site.journal, site.log) == ([], ["ERROR SVC no resource and no family fs#9 in this service"])
 
 
-def test_a_dry_run_says_and_does_nothing(site):
+def test_dry_run_prints_steps_and_changes_nothing(site):
     """One line per resource, triggers too."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\npre_start = /x a b\n")
     assert do(site, "svc", "start", dry_run=True) == 0
     assert site.log == ["INFO SVC.FS#1 exec trigger ['/x', 'a', 'b']", "INFO SVC.FS#1 start fake a"]
     assert (site.journal, site.commands) == ([], [])
-    assert not started_mark.is_marked(site.root, "svc")
+    assert not started_mark.is_started(site.root, "svc")
 
 
 def test_the_exit_code_of_a_trigger_is_ignored_and_its_failure_logged(site):
@@ -269,13 +269,13 @@ def test_a_parallel_set_runs_in_children_and_fails_when_all_have_ended(site):
     assert [line.split()[1] for line in started] == ["SVC.FS:A#1", "SVC.FS:A#2", "SVC.FS:A#3"]
 
 
-def test_a_process_that_cannot_be_had_fails_a_parallel_set_when_the_others_have_ended(site, monkeypatch):
+def test_fork_failure_fails_parallel_set_after_other_members_finish(site, monkeypatch):
     """Those that run are not killed in the middle, and what they started is rolled back, like all before."""
     text = BASE + "[subset#fs:a]\nparallel = true\n[ip#1]\ntype = fake\nfile = FILE:ip\n"
     for number in (1, 2, 3):
         text += f"[fs#{number}]\ntype = fake\nfile = FILE:{number}\nsubset = a\n"
     site.service("svc", text)
-    monkeypatch.setattr("opensvc_hb.agent.drivers._rehearse", lambda *_: None)  # that forks, too
+    monkeypatch.setattr("opensvc_hb.agent.drivers._try_in_child", lambda *_: None)  # that forks, too
     fork, forked = os.fork, []
 
     def fork_twice():
@@ -296,10 +296,10 @@ def test_a_process_that_cannot_be_had_fails_a_parallel_set_when_the_others_have_
         "ERROR SVC 'start' action stopped on execution error",
         "INFO SVC trying to rollback start on ip#1, fs#1, fs#2",
     ]
-    assert not started_mark.is_marked(site.root, "svc")
+    assert not started_mark.is_started(site.root, "svc")
 
 
-def test_what_fails_behind_the_resources_does_not_say_that_nothing_was_begun(site):
+def test_failure_after_resources_stopped_is_not_reported_as_not_begun(site):
     """The resources were stopped; it is the mark of the start that could not be taken away."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\n")
     (site.root.run / "svc.started").mkdir(parents=True)
@@ -320,7 +320,7 @@ def test_sets_follow_each_other_by_name(site):
     assert site.journal == ["stop fs#1", "stop fs#2", "stop fs#3"]
 
 
-def test_boot_starts_here_only_what_has_no_heartbeat(site):
+def test_boot_autostarts_only_services_without_heartbeat(site):
     """An autostart node starts the service; another, or one with an hb, only what is standby."""
     site.service("svc", FAMILIES.replace("nodes", "autostart_node = n1\nnodes"))
     assert do(site, "svc", "boot") == 0
@@ -347,19 +347,19 @@ def test_a_frozen_service_refuses_actions_whatever_the_options(site):
 
 
 @pytest.mark.parametrize("action", [action for action in SEQUENCES if action != "startstandby"])
-def test_a_heartbeat_s_service_is_not_moved_by_hand(site, action):
+def test_heartbeat_service_refuses_manual_actions_without_cluster_option(site, action):
     """Without --cluster each moving action is refused, exit 1; with it, allowed."""
     site.service("svc", FAMILIES + HEARTBEAT)
     assert do(site, "svc", action) == 1
-    assert site.log == [f"ERROR SVC {safety_net.refusal('svc', action)}"]
+    assert site.log == [f"ERROR SVC {safety_net.refusal_text('svc', action)}"]
     assert do(site, "svc", action, cluster=True) == 0
 
 
-def test_who_is_refused_reads_what_to_type_instead():
+def test_refusal_names_command_to_use_instead():
     """The agents' sentence names --cluster alone, which goes past the heartbeat."""
-    assert safety_net.refusal("web", "start").endswith("the heartbeat does it by: hbmgr on web")
-    assert safety_net.refusal("web", "stop").endswith("the heartbeat does it by: hbmgr off web")
-    assert safety_net.refusal("web", "startfs") == safety_net.REFUSAL
+    assert safety_net.refusal_text("web", "start").endswith("the heartbeat does it by: hbmgr on web")
+    assert safety_net.refusal_text("web", "stop").endswith("the heartbeat does it by: hbmgr off web")
+    assert safety_net.refusal_text("web", "startfs") == safety_net.REFUSAL
 
 
 def test_a_disabled_heartbeat_means_maintenance(site):
@@ -368,10 +368,10 @@ def test_a_disabled_heartbeat_means_maintenance(site):
     assert do(site, "svc", "start") == 0
     site.said.clear()
     assert do(site, "svc", "stop", cluster=True) == 1
-    assert site.log == [f"ERROR SVC {safety_net.MAINTENANCE}"]
+    assert site.log == [f"ERROR SVC {safety_net.MAINTENANCE_REFUSAL}"]
 
 
-def test_a_second_action_waits_and_then_says_who_holds_the_lock(site):
+def test_second_action_waits_then_names_lock_holder(site):
     """A time out is an error line with the holder's pid, exit 1."""
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
@@ -395,32 +395,32 @@ def test_the_log_file_has_date_name_and_level(site):
     assert site.said[0][8:] == " ERROR   SVC.IP#1    cannot start ip#1\n"
 
 
-def test_the_mark_of_a_whole_start_lasts_until_a_whole_stop(site):
+def test_started_flag_lasts_from_full_start_to_full_stop(site):
     """Only whole actions set and remove it; a failed start that was rolled back leaves none."""
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
-    assert not started_mark.is_marked(site.root, "svc")
+    assert not started_mark.is_started(site.root, "svc")
     do(site, "svc", "start")
-    assert started_mark.is_marked(site.root, "svc")
+    assert started_mark.is_started(site.root, "svc")
     do(site, "svc", "stopip")
-    assert started_mark.is_marked(site.root, "svc")
+    assert started_mark.is_started(site.root, "svc")
     do(site, "svc", "stop")
-    assert not started_mark.is_marked(site.root, "svc")
+    assert not started_mark.is_started(site.root, "svc")
     site.service("bad", FAMILIES.replace("fs2", "fs2\nfails = start"))
     do(site, "bad", "start")
-    assert not started_mark.is_marked(site.root, "bad")
+    assert not started_mark.is_started(site.root, "bad")
 
 
-def test_a_mark_of_another_life_of_the_node_is_none(site):
+def test_started_flag_of_earlier_boot_is_ignored(site):
     """A mark that names another boot does not hold."""
-    started_mark.set_mark(site.root, "svc")
-    assert started_mark.is_marked(site.root, "svc")
-    started_mark.mark_file(site.root, "svc").write_text("0 0\n")
-    assert not started_mark.is_marked(site.root, "svc")
+    started_mark.set_started(site.root, "svc")
+    assert started_mark.is_started(site.root, "svc")
+    started_mark.flag_path(site.root, "svc").write_text("0 0\n")
+    assert not started_mark.is_started(site.root, "svc")
 
 
 @pytest.mark.parametrize("now", [None, "", BASE, "garbage\n"])
-def test_a_stop_ends_all_that_was_started_whatever_the_file_says_by_then(site, now):
+def test_stop_covers_all_started_resources_even_if_file_is_now_broken(site, now):
     """It is gone, empty, cut, or a page of the web; the heartbeat is told the truth all the same."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
@@ -434,7 +434,7 @@ def test_a_stop_ends_all_that_was_started_whatever_the_file_says_by_then(site, n
     assert adapter.start("svc") == (0 if now == BASE else 1)
 
 
-def test_a_drivers_word_that_it_changes_no_process_counts_for_ours_alone(site):
+def test_only_builtin_drivers_are_trusted_not_to_alter_worker_process(site):
     """A site's may be a copy of ours, with code that changes the directory."""
     launcher = "[app#1]\nscript = /bin/true\nstart = 1\n"
     site.service("ours", BASE + HEARTBEAT + launcher)

@@ -10,10 +10,10 @@ from test_daemon_alarms import pair, told
 
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.status.looking import look_at
+from opensvc_hb.agent.status.looking import background_status
 from opensvc_hb.cli import mass_command
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.services import resource_alarms
 
 UNIT = Path(__file__).parents[2] / "conf.d/systemd/opensvc-hb-boot.service"
@@ -36,7 +36,7 @@ def test_neither_the_daemon_nor_the_boot_waits_for_the_unit():
     ("line", "done"),
     [("svc /bin/true n1 n2 /bin/true", []), ("svc n1", []), ("db /bin/true n1 n2 /bin/true", ["start fs#1"])],
 )
-def test_a_boot_leaves_a_service_of_the_services_file_to_the_heartbeat(tmp_path, line, done):
+def test_boot_leaves_service_listed_in_services_file_to_heartbeat(tmp_path, line, done):
     """Its own file has no hb section; an invalid line may be meant for it."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
@@ -52,9 +52,9 @@ def test_a_standby_script_is_an_alarm_until_the_boot_has_started_it(tmp_path):
     script.chmod(0o755)
     app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
     site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
-    (alarm,) = resource_alarms("svc1", "svc", look_at(site.loader, "svc"))
+    (alarm,) = resource_alarms("svc1", "svc", background_status(site.loader, "svc"))
     assert (alarm.text[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
-    notices = Notices(resources=[alarm])
+    notices = DaemonProblems(resources=[alarm])
     for state, age_s, is_told in [
         (State.STOPPED, 60, True),
         (State.STOPPED, 1, False),
@@ -62,7 +62,7 @@ def test_a_standby_script_is_an_alarm_until_the_boot_has_started_it(tmp_path):
     ]:
         assert (alarm.line in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
     assert (boot(site), site.journal) == (0, [])
-    assert not list(resource_alarms("svc1", "svc", look_at(site.loader, "svc")))
+    assert not list(resource_alarms("svc1", "svc", background_status(site.loader, "svc")))
 
 
 def test_a_halt_stops_the_services_without_a_heartbeat(tmp_path, monkeypatch):

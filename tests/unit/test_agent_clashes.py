@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.declare import clash_of
+from opensvc_hb.agent.declare import conflict_text
 from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.service_file.names import list_services, strange_files
+from opensvc_hb.agent.service_file.names import list_services, misnamed_files
 from opensvc_hb.core.config import Config, Service
 from opensvc_hb.core.states import Avail
 from opensvc_hb.daemon.configuration import reloading
@@ -35,14 +35,14 @@ def keep_ran(site, *svcnames):
     services = [Service(o.name, o.svcname, o.nodes, obstacle=o.obstacle, file=o.file) for o in found.services]
     config = Config("n1", ("n1", "n2"), (), {service.name: service for service in services})
     names = {service.name for service in services if service.svcname in svcnames}
-    reloading.keep_ran(site.root, config, lambda name: name in names)
+    reloading.save_run_history(site.root, config, lambda name: name in names)
 
 
 @pytest.mark.parametrize("copy", ["web.old", "backup-web"])
 @pytest.mark.parametrize(
     "text", [BASE + HEARTBEAT + FS.format("a"), BASE + HEARTBEAT + APP, BASE + HEARTBEAT + "name = web\n"]
 )
-def test_neither_a_service_nor_its_copy_is_started_anew(site, copy, text):
+def test_neither_new_service_nor_its_copy_is_started(site, copy, text):
     """One line names both files, with the line of each."""
     site.service("web", text)
     site.service(copy, text)
@@ -57,7 +57,7 @@ def test_neither_a_service_nor_its_copy_is_started_anew(site, copy, text):
 @pytest.mark.parametrize(
     "text", [BASE + HEARTBEAT + FS.format("a"), BASE + HEARTBEAT + APP, BASE + HEARTBEAT + "name = shop\n"]
 )
-def test_who_has_run_goes_on_beside_a_copy(site, copy, text):
+def test_service_that_has_run_continues_despite_copy_of_its_file(site, copy, text):
     """The copy alone is refused, and told of: also one that has the same name in the heartbeat."""
     site.service("web", text)
     keep_ran(site, "web")
@@ -66,10 +66,10 @@ def test_who_has_run_goes_on_beside_a_copy(site, copy, text):
     assert services == ({"web": True} if "shop" in text else {"web": True, copy: False})
     assert line.startswith(f"{site.root.etc}/{copy}.env:")
     assert f"web goes on as ever; {copy} is not started again" in line
-    assert clash_of(site.loader, site.loader.service("web")) == ""
+    assert conflict_text(site.loader, site.loader.service("web")) == ""
 
 
-def test_what_is_up_is_not_the_copy_s(site):
+def test_running_original_is_not_attributed_to_copy(site):
     """Its file says the same, so its launcher tells that it is up: the daemon would take it for running."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\n")
@@ -83,7 +83,7 @@ def test_what_is_up_is_not_the_copy_s(site):
     assert agent.verify("web-old").avail is Avail.DOWN
 
 
-def test_of_two_that_have_run_the_one_that_was_changed_waits(site):
+def test_changed_service_yields_when_two_that_have_run_conflict(site):
     """Whichever begins with an earlier letter; a change that takes nothing from anybody costs nothing."""
     for changed, other in (("a", "b"), ("b", "a")):
         for name in ("a", "b"):
@@ -97,7 +97,7 @@ def test_of_two_that_have_run_the_one_that_was_changed_waits(site):
         assert declared(site)[0] == {changed: False, other: True}
 
 
-def test_a_copy_finds_the_one_that_has_run_behind_any_other(site):
+def test_each_copy_is_compared_with_service_that_has_run(site):
     """Each is compared with the one that goes on, not with the first of them."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     keep_ran(site, "web")
@@ -108,25 +108,25 @@ def test_a_copy_finds_the_one_that_has_run_behind_any_other(site):
     assert len(lines) == 2
 
 
-def test_services_that_share_their_launcher_alone_are_told_apart_by_the_rest(site):
+def test_services_sharing_only_launcher_do_not_conflict(site):
     """It knows by its variables which of them it starts."""
     for name in ("a", "b"):
         site.service(name, BASE + HEARTBEAT + FS.format(name) + APP)
     assert declared(site) == ({"a": True, "b": True}, ())
 
 
-def test_a_service_that_only_a_person_starts_stands_in_its_own_way_alone(site):
+def test_conflict_with_manual_service_blocks_only_manual_service(site):
     """The heartbeat's goes on; the other one is refused, by hand, too."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     site.service("repair", BASE + FS.format("a"))
     services, (line,) = declared(site)
     assert services == {"web": True}
     assert "repair is not started again" in line
-    assert "repair is not started again" in clash_of(site.loader, site.loader.service("repair"))
-    assert clash_of(site.loader, site.loader.service("web")) == ""
+    assert "repair is not started again" in conflict_text(site.loader, site.loader.service("repair"))
+    assert conflict_text(site.loader, site.loader.service("web")) == ""
 
 
-def test_what_is_disabled_or_other_nodes_is_nobody_s(site):
+def test_disabled_or_other_node_resources_cause_no_conflict(site):
     """So a file may hold two variants, and a copy can be kept."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     site.service("web.old", BASE + "disable = true\n" + HEARTBEAT + FS.format("a"))
@@ -134,7 +134,7 @@ def test_what_is_disabled_or_other_nodes_is_nobody_s(site):
     assert declared(site) == ({"web": True}, ())
 
 
-def test_what_is_named_like_a_service_and_is_none_is_told(site):
+def test_file_that_only_resembles_service_file_is_reported(site):
     """A name that ends otherwise, one that no service can have, a link that leads nowhere."""
     for name in ("web.env", "web.env.txt", "web.ENV", "we b.env", "node.conf", ".web.env.swp", "notes.txt"):
         (site.root.etc / name).write_text(BASE)
@@ -142,13 +142,13 @@ def test_what_is_named_like_a_service_and_is_none_is_told(site):
     (site.root.etc / "db.conf").symlink_to("/nowhere")
     (site.root.etc / "a\nb\x1b[31m.env").write_text("")
     assert list_services(site.root) == ["db", "web"]
-    told = {error.path.rpartition("/")[2]: error.what for error in strange_files(site.root)}
+    told = {error.path.rpartition("/")[2]: error.what for error in misnamed_files(site.root)}
     assert set(told) == {"web.env.txt", "web.ENV", "we b.env", "db.conf", "sec.env", r"a b\x1b[31m.env"}
     assert told["sec.env"] == "is no service: 'sec' is the name of a file of the agents: rename it"
     assert told["db.conf"].startswith("is a link that leads nowhere (/nowhere)")
 
 
-def test_a_second_file_of_a_service_that_has_run_costs_it_nothing(site):
+def test_second_file_does_not_disturb_service_that_has_run(site):
     """`cp web.env web.conf`, or the other way round; where it has run from neither nobody is chosen."""
     for own, other in ((".env", ".conf"), (".conf", ".env")):
         name = f"web{own[1:]}"
@@ -165,7 +165,7 @@ def test_a_second_file_of_a_service_that_has_run_costs_it_nothing(site):
     assert "new" not in declared(site)[0]
 
 
-def test_a_time_limit_that_is_none_leaves_the_service_in_our_care(site):
+def test_invalid_time_limit_keeps_service_managed(site):
     """It is not started again, and what runs of it goes on."""
     site.service("web", BASE + "start_timeout = 10s\n" + HEARTBEAT + FS.format("a"))
     services, (line,) = declared(site)
@@ -196,7 +196,7 @@ def test_a_project_a_container_or_a_machine_has_one_owner(site, one, other, role
     services, (line,) = declared(site)
     assert services == {"shop": True, "wiki": True, "webshop": False}
     assert f"'shop' is the {role} of shop, too" in line
-    assert clash_of(site.loader, site.loader.service("webshop")) == line
+    assert conflict_text(site.loader, site.loader.service("webshop")) == line
 
 
 def test_a_mount_point_in_the_file_system_of_another_service_is_a_conflict(site):

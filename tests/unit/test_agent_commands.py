@@ -54,7 +54,7 @@ def svcmon(site, *arguments):
     return call(site, [sys.executable, "-m", "opensvc_hb.cli.svcmon", *arguments])
 
 
-def test_a_copy_keeps_no_service_from_starting_at_the_boot(site):
+def test_copy_does_not_block_start_of_original_at_boot(site):
     """Also where no heartbeat drives it: the one that has run is started, the copy is not."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\nexit 0\n")
@@ -72,7 +72,7 @@ def test_a_copy_keeps_no_service_from_starting_at_the_boot(site):
 
 
 @pytest.mark.parametrize(("action", "verb"), [("start", "start"), ("stop", "stop"), ("stopapp", "stop")])
-def test_an_action_by_hand_ends_what_outlives_the_services_time(site, action, verb):
+def test_manual_action_kills_processes_that_exceed_time_limit(site, action, verb):
     """The daemon ends what it began itself; behind a person's command there is nobody."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\nexec sleep 300\n")
@@ -106,7 +106,7 @@ def test_status_is_an_exit_code_and_codes_add_up(site):
         ["print", "status"],
     ],
 )
-def test_options_stand_anywhere_and_words_apart_or_joined(site, arguments):
+def test_option_position_and_joined_action_names_are_equivalent(site, arguments):
     """All shapes of the command print the same tree."""
     site.service("svc", BASE.replace("n1 n2", "n1") + FS)
     done = svcmgr(site, *arguments)
@@ -164,7 +164,7 @@ def test_a_service_of_other_nodes_is_an_error_line_under_its_name(site):
     assert done.stderr[8:] == " ERROR   SVC         service svc not managed here\n"
 
 
-def test_a_link_is_the_service_s_own_command(site, tmp_path):
+def test_link_named_after_service_acts_on_that_service(site, tmp_path):
     """SVC ACTION acts on SVC, SVC.cluster ACTION passes the safety net."""
     site.service("web.example.com", BASE + HEARTBEAT + FS)
     program = tmp_path / "svcmgr"
@@ -231,7 +231,7 @@ def test_a_command_whose_output_is_closed_still_does_its_work(site):
     assert done.stderr == ""
 
 
-def test_print_config_is_the_file_and_get_one_keyword(site):
+def test_print_config_shows_file_and_get_shows_one_keyword(site):
     """The texts of `get` are those of the agents."""
     site.service("svc", BASE + FS)
     assert svcmgr(site, "-s", "svc", "print", "config").stdout == (site.root.etc / "svc.env").read_text()
@@ -264,7 +264,7 @@ def test_every_keyword_has_a_text(site):
     assert "    nodes                Nodes that may run the service, the primary first; " in done.stdout
 
 
-def test_the_later_look_is_chosen_in_node_conf(site):
+def test_status_style_1_8_is_chosen_in_node_conf(site):
     """status_look = 1.8 gives the later tree and table."""
     site.service("svc", BASE + FS)
     (site.root.etc / "node.conf").write_text("[node]\nstatus_look = 1.8\n")
@@ -346,7 +346,7 @@ def kept(site, name, age_s, **changes):
     return {"age_s": age_s, "status": document}
 
 
-def test_svcmon_shows_what_the_daemon_keeps_with_the_hb_of_this_moment(site, daemon):
+def test_svcmon_shows_cached_status_with_current_hb_state(site, daemon):
     """A fresh result is not evaluated again; hb and overall are the daemon's word of now."""
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -366,7 +366,7 @@ def test_svcmon_shows_what_the_daemon_keeps_with_the_hb_of_this_moment(site, dae
     assert log == "warn: unable to determine cluster service state\n"
 
 
-def test_a_service_with_another_name_in_the_heartbeat_is_found_by_both(site, daemon):
+def test_service_is_found_by_own_name_and_by_heartbeat_name(site, daemon):
     """Its own driver asks by the one, svcmon by the other; all is evaluated here."""
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + "name = web\n" + FS)
@@ -375,7 +375,7 @@ def test_a_service_with_another_name_in_the_heartbeat_is_found_by_both(site, dae
     assert (document["hb"], set(requests)) == ("up", {"instances"})
 
 
-def test_a_heartbeat_of_a_site_s_own_driver_is_shown_as_it_was_kept(site, daemon):
+def test_hb_resource_of_site_driver_is_shown_from_cache(site, daemon):
     """Ours is asked now; what another one says of this moment is not known here, and counts as kept."""
     answers, _ = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -398,7 +398,7 @@ def test_a_heartbeat_of_a_site_s_own_driver_is_shown_as_it_was_kept(site, daemon
     "why",
     ["old", "old by conf.d", "unknown", "changed file", "refresh", "other service", "action", "half done"],
 )
-def test_svcmon_evaluates_what_is_not_fresh(site, daemon, why):
+def test_svcmon_reevaluates_stale_status(site, daemon, why):
     """Too old, not known, older than the file or the last action, or asked to: evaluated here."""
     answers, _ = daemon
     site.service("svc", BASE + FS)
@@ -428,7 +428,7 @@ def test_svcmon_evaluates_what_is_not_fresh(site, daemon, why):
     assert shown.stdout == HEAD + table_row("svc", "down", "n/a", "warn", "down", "warn")
 
 
-def test_svcmon_shows_what_is_kept_while_an_action_or_behind_a_copy(site, daemon):
+def test_svcmon_shows_cached_status_during_action_or_after_sync(site, daemon):
     """What is half done is looked at when it is done; a copy to other nodes touches nothing."""
     answers, _ = daemon
     site.service("svc", BASE + FS)
@@ -440,7 +440,7 @@ def test_svcmon_shows_what_is_kept_while_an_action_or_behind_a_copy(site, daemon
     assert " up " in svcmon(site).stdout
 
 
-def test_svcmon_imports_no_heavy_module_to_show_what_is_kept(site, daemon):
+def test_svcmon_imports_no_heavy_module_for_cached_status(site, daemon):
     """Neither third-party modules nor the slow ones of the library."""
     answers, _ = daemon
     site.service("svc", BASE + HEARTBEAT + FS)

@@ -11,7 +11,7 @@ import pytest
 
 from opensvc_hb.agent import comparison
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.drivers.resource.fs import _device
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
@@ -151,7 +151,7 @@ def test_check_reports_what_a_unit_lacks_although_it_has_never_run(nodes, monkey
     nodes.write("units/shop.service", f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
     nodes.configure("[app#1]\nunit = shop")
     run = lambda argv, *_: CommandResult(argv, 0, "ActiveState=inactive\n", "")  # noqa: E731 - a fake systemctl
-    errors = [each.text for each in concerns_here(Loader(nodes.root, "n1", run)) if each.prevents]
+    errors = [each.text for each in node_findings(Loader(nodes.root, "n1", run)) if each.prevents]
     assert any(f"program {nodes.top}/shop is missing" in text for text in errors)
     assert any(text.endswith("useradd --system no-such-user") for text in errors)
 
@@ -192,7 +192,7 @@ def test_the_version_and_the_settings_of_a_unit_s_package_are_compared(nodes, mo
 def test_the_images_of_a_project_are_known_without_its_file(nodes, monkeypatch, status, image, kind, text):
     """The containers on the running node name them. An engine that does not answer is no equal node."""
     running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
-    monkeypatch.setattr(comparison.Containers, "found", lambda _self: [running])
+    monkeypatch.setattr(comparison.Containers, "existing", lambda _self: [running])
     monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
     nodes.describe()
     monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, status, image, ""))
@@ -242,7 +242,7 @@ def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value,
         resource=FsExt("fs#1", {"dev": "/dev/x"}, context), disable=False, optional=False
     )
     monkeypatch.setattr(FsExt, "sys_path", nodes.top / "sys")
-    monkeypatch.setattr(_device, "number_of", lambda _path: "8:0")
+    monkeypatch.setattr(_device, "device_number", lambda _path: "8:0")
     monkeypatch.setattr(Loader, "service", lambda *_: SimpleNamespace(members=[member]))
     nodes.describe()
     files[name].write_text(value)

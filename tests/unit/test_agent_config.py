@@ -29,7 +29,7 @@ def test_every_section_inherits_default():
     assert (file.value("a#1", "disable"), file.value("b#1", "disable")) == ("true", "false")
 
 
-def test_a_section_twice_is_merged_and_of_a_key_twice_the_last_holds():
+def test_repeated_section_is_merged_and_last_repeated_key_wins():
     """A repeated section, and a repeated key, keep a notice that names both lines."""
     file = parse("[a#1]\nx = 1\n[b#1]\n[a#1]\ny = 2\nx = 3\n", "f")
     assert (file.value("a#1", "x"), file.value("a#1", "y")) == ("3", "2")
@@ -42,7 +42,7 @@ def test_a_section_twice_is_merged_and_of_a_key_twice_the_last_holds():
 @pytest.mark.parametrize(
     ("node", "expected"), [("n1", "node"), ("n2", "nodes"), ("n3", "drp"), ("n4", "plain")]
 )
-def test_the_best_scope_holds(node, expected):
+def test_most_specific_scope_wins(node, expected):
     """A node's own value before that of nodes, of drpnodes, and the plain one."""
     file = parse("[a#1]\nx = plain\nx@drpnodes = drp\nx@nodes = nodes\nx@N1 = node\n", "f")
     scopes = scopes_of(node, ("n1", "n2"), ("n3",))

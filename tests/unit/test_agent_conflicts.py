@@ -31,7 +31,7 @@ def fs(number, mnt, dev="none", kind="tmpfs", more=""):
     return f"[fs#{number}]\ntype = {kind}\ndev = {dev}\nmnt = {mnt}\n{more}"
 
 
-def test_a_service_of_the_heartbeat_is_started_by_nobody_else(site):
+def test_autostart_node_with_enabled_hb_is_error(site):
     """autostart_node beside an enabled hb is an error; without one, or with hb disabled, it is fine."""
     text = BASE + "autostart_node = n1\n"
     assert complaints(site, text) == ([], [])
@@ -46,10 +46,10 @@ def test_a_service_of_the_heartbeat_is_started_by_nobody_else(site):
     )
 
 
-def test_it_is_judged_so_and_built_all_the_same(site):
+def test_conflicting_service_fails_validation_but_is_still_built(site):
     """A service that runs is not refused its own stop by a rule that came later."""
     site.service("svc", BASE + "autostart_node = n1\n" + HEARTBEAT)
-    judged = site.loader.judge("svc")
+    judged = site.loader.check_file("svc")
     assert judged.errors
     assert judged.service is not None
     assert site.loader.service("svc").name == "svc"
@@ -80,12 +80,12 @@ def test_it_is_judged_so_and_built_all_the_same(site):
         ),
     ],
 )
-def test_what_only_one_resource_can_have_is_not_given_twice(site, text, error):
+def test_exclusive_value_in_two_resources_is_error(site, text, error):
     """The later line is complained of, and names the earlier."""
     assert complaints(site, BASE + text) == ([error], [])
 
 
-def test_what_several_can_have_may_be_given_twice(site):
+def test_shareable_value_may_appear_in_two_resources(site):
     """Pseudo file systems, subvolumes, exports of another machine; variants of which one is disabled."""
     bind = fs(3, "/c", "/data", "bind") + fs(4, "/d", "/data", "bind")
     variants = fs(5, "/e", more="disable@n1 = true\n") + fs(6, "/e", more="disable@n2 = true\n")
@@ -109,7 +109,7 @@ def test_an_outer_file_system_is_not_mounted_over_an_inner_one(site):
     ]
 
 
-def test_an_image_file_lies_on_nothing_that_is_mounted_after_it(site):
+def test_image_file_must_not_be_on_file_system_mounted_later(site):
     """A loop device comes before every file system, an image before those that sort behind it."""
     text = BASE + "[loop#1]\nfile = /srv/web/image\n" + fs(1, "/srv/web")
     assert complaints(site, text)[0] == [
@@ -122,7 +122,7 @@ def test_an_image_file_lies_on_nothing_that_is_mounted_after_it(site):
     assert complaints(site, image.replace("/aaa", "/srv/web/inner")) == ([], [])
 
 
-def test_a_subset_without_members_is_mentioned(site):
+def test_subset_without_members_gives_notice(site):
     """Also when its name is nearly right; the later agents' names mean the same sets."""
     member = fs(1, "/a", more="subset = x\n")
     disk = "[disk#1]\ntype = loop\nfile = /f\nsubset = x\n"
@@ -138,7 +138,7 @@ def test_a_subset_without_members_is_mentioned(site):
     assert site.loader.service("later").parallel_sets == {"disk.loop:x"}
 
 
-def test_a_section_that_stands_twice_is_mentioned(site):
+def test_repeated_section_gives_notice(site):
     """Both count, as one section; the agents say nothing."""
     text = BASE + fs(1, "/a") + "[fs#1]\nmnt_opt = size=1m\n"
     assert complaints(site, text) == (
@@ -147,7 +147,7 @@ def test_a_section_that_stands_twice_is_mentioned(site):
     )
 
 
-def test_each_node_s_own_values_are_compared(site):
+def test_each_nodes_own_values_are_compared(site):
     """Two values that differ on one node may be the same on the other."""
     text = BASE + fs(1, "/a", more="mnt@n2 = /b\n") + fs(2, "/b")
     assert complaints(site, text)[0] == [
@@ -156,7 +156,7 @@ def test_each_node_s_own_values_are_compared(site):
 
 
 @pytest.mark.parametrize("name", ["registry.opensvc.com", "busybox.opensvc.com"])
-def test_the_tutorial_s_files_are_right_byte_for_byte(tmp_path, name):
+def test_the_tutorials_files_are_right_byte_for_byte(tmp_path, name):
     """As they are at first, with autostart_node; then as they are handed to the heartbeat."""
     site = Site(tmp_path, "deb1.opensvc.com")
     text = (TUTORIAL / f"{name}.env").read_text()
@@ -170,7 +170,7 @@ def test_the_tutorial_s_files_are_right_byte_for_byte(tmp_path, name):
     assert [error.where for error in site.loader.validate(name)[0]] == ["DEFAULT.autostart_node"]
 
 
-def test_every_error_of_a_file_stands_in_one_answer(site):
+def test_all_errors_of_file_are_reported_together(site):
     """Those of single lines, and those of what the sections that are right make of the whole."""
     text = BASE + "foo = 1\nautostart_node = n1\n" + HEARTBEAT + fs(1, "/a", more="bar = 1\n")
     errors, _ = complaints(site, text + fs(2, "/b") + fs(3, "/b"))
@@ -182,7 +182,7 @@ def test_every_error_of_a_file_stands_in_one_answer(site):
     ]
 
 
-def test_a_heartbeat_that_is_disabled_stays_so_whatever_else_is_wrong(site):
+def test_disabled_hb_stays_disabled_despite_other_errors(site):
     """The daemon keeps a service whose file cannot be read; this one can, and its hb is off."""
     text = BASE + HEARTBEAT + "disable = true\n" + fs(1, "/a") + fs(2, "/a")
     site.service("svc", text)
@@ -192,7 +192,7 @@ def test_a_heartbeat_that_is_disabled_stays_so_whatever_else_is_wrong(site):
     assert ["is not a boolean" in error for error in adapter.declare().errors] == [True]
 
 
-def test_a_service_of_the_heartbeat_is_declared_with_what_is_wrong_with_it(site):
+def test_faulty_heartbeat_service_is_declared_with_its_errors(site):
     """It is driven, it holds what it holds, and `hbmgr check` says what to fix."""
     site.service("svc", BASE + "autostart_node = n1\n" + HEARTBEAT + fs(1, "/a"))
     declared = EmbeddedAgent(site.root, site.node, site.loader).declare()

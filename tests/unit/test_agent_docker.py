@@ -123,7 +123,7 @@ class DockerSite(Site):
         """Run the action in this process; what would become of it is kept in `became`."""
         self.became = []
         line = read_command_line(arguments)
-        act = handlers(self.loader, line, become=lambda *words: self.became.append(words))
+        act = handlers(self.loader, line, exec_program=lambda *words: self.became.append(words))
         return act["docker"](SVC)
 
 
@@ -143,12 +143,12 @@ def container(number, digits, state="running"):
 # -- the tree ----------------------------------------------------------------------------
 
 
-def test_the_tree_of_a_service_whose_daemon_does_not_run(site):
+def test_tree_shows_reason_when_docker_daemon_is_down(site):
     """Bare image ids, and under each container the reason."""
     assert site.svcmgr("-s", SVC, "print", "status").stdout == DOWN
 
 
-def test_the_tree_of_a_service_whose_daemon_runs(site):
+def test_tree_shows_container_ids_when_docker_daemon_runs(site):
     """Ids of containers, the image's tag; a container that is down says nothing."""
     engine = FakeEngine(
         site.socket,
@@ -169,7 +169,7 @@ def test_the_tree_of_a_service_whose_daemon_runs(site):
 
 
 @pytest.mark.slow
-def test_the_tree_of_a_service_whose_daemon_hangs(site):
+def test_tree_warns_when_docker_daemon_hangs(site):
     """A warning after one time out for all, and no "down"."""
     silent = SilentEngine(site.socket)
     try:
@@ -180,7 +180,7 @@ def test_the_tree_of_a_service_whose_daemon_hangs(site):
     assert done.stdout.count("docker daemon does not answer") == 3
 
 
-def test_a_service_without_a_running_daemon_costs_no_docker_library(site):
+def test_docker_library_is_not_imported_without_running_daemon(site):
     """Commands on a node where nothing runs, and on services without containers, do not import it."""
     code = (
         "import sys; from opensvc_hb.cli.svcmgr import main; "
@@ -225,7 +225,7 @@ def test_a_service_without_a_running_daemon_costs_no_docker_library(site):
         ("--ip 37.59.71.24", "--label 'x", "cannot be split into words: no closing quotation"),
     ],
 )
-def test_a_mistake_in_the_file_is_one_line_with_its_place(site, old, new, expected):
+def test_file_error_is_one_line_with_its_location(site, old, new, expected):
     """File, line, section and keyword, and what is wrong."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text().replace(old, new, 1))
@@ -239,7 +239,7 @@ def test_a_mistake_in_the_file_is_one_line_with_its_place(site, old, new, expect
 # -- SVC docker ----------------------------------------------------------------------------
 
 
-def test_docker_is_the_client_itself(site):
+def test_docker_action_passes_through_to_client(site):
     """Input, output and exit code are the client's, every word is passed on; it belongs to no service."""
     engine = site.listening()
     try:
@@ -295,7 +295,7 @@ def test_docker_needs_no_cluster_option(site):
     assert site.became == [(argv[0], argv)]
 
 
-def test_docker_says_why_its_daemon_cannot_be_started(site):
+def test_docker_action_reports_why_daemon_cannot_start(site):
     """The data are not mounted: a warning, and the client finds nobody."""
     path = site.root.etc / f"{SVC}.env"
     section = "\n[fs#2]\ntype = fake\nfile = /nowhere/up\n"
@@ -311,9 +311,9 @@ def test_docker_says_why_its_daemon_cannot_be_started(site):
     assert len(site.became) == 1
 
 
-def test_everything_behind_docker_is_for_the_client():
+def test_arguments_after_docker_go_to_client():
     """Options before the word are ours, those behind it are not read."""
     line = read_command_line(["-s", "web", "docker", "ps", "--format", "x", "-s", "--nosuch"])
     assert (line.action, line.items("service")) == ("docker", ("web",))
-    assert line.passed == ("ps", "--format", "x", "-s", "--nosuch")
+    assert line.passthrough == ("ps", "--format", "x", "-s", "--nosuch")
     assert not line.has("format")

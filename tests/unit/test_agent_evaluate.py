@@ -12,9 +12,9 @@ from waiting import LIMIT_S, growing_limits
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult, Status
 from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.agent.status.probe_threads import answer_in_threads
+from opensvc_hb.agent.status.probe_threads import run_in_threads
 from opensvc_hb.agent.status.render import render_tree
-from opensvc_hb.linux.started_mark import set_mark
+from opensvc_hb.linux.started_mark import set_started
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -47,7 +47,7 @@ def asked(site):
     return (site.top / "asked").exists()
 
 
-def test_launchers_are_not_asked_where_the_rest_is_not_up(site):
+def test_launchers_are_not_probed_unless_other_resources_are_up(site):
     """On the passive node the app is n/a without a message and its script is not run."""
     site.service("svc", BASE + FS + launcher(site))
     status = look(site)
@@ -58,7 +58,7 @@ def test_launchers_are_not_asked_where_the_rest_is_not_up(site):
     assert asked(site)
 
 
-def test_the_launchers_of_a_service_of_one_node_are_always_asked(site):
+def test_launchers_of_single_node_service_are_always_probed(site):
     """One node: there is no passive node."""
     site.service("svc", BASE.replace("n1 n2", "n1") + FS + launcher(site))
     assert look(site).resources[0].status is Status.DOWN
@@ -76,7 +76,7 @@ def test_the_launchers_of_a_service_of_one_node_are_always_asked(site):
         ({"ok": True, "state": "UNKNOWN"}, False),
     ],
 )
-def test_in_a_service_of_launchers_only_the_heartbeat_decides(site, answer, is_asked, beside):
+def test_hb_state_decides_whether_launcher_only_service_is_probed(site, answer, is_asked, beside):
     """Asked unless STOPPED, FROZEN_STOP or UNKNOWN here; after a start by hand always.
 
     A directory beside them may be on both nodes, and says nothing.
@@ -86,7 +86,7 @@ def test_in_a_service_of_launchers_only_the_heartbeat_decides(site, answer, is_a
     site.answers["instance"] = answer
     look(site)
     assert asked(site) is is_asked
-    set_mark(site.root, "svc")
+    set_started(site.root, "svc")
     look(site)
     assert asked(site), "somebody has started it by hand: what is up is an alarm"
 
@@ -110,7 +110,7 @@ def test_in_a_service_of_launchers_only_the_heartbeat_decides(site, answer, is_a
                       "FORCE_STOP")
     ],
 )  # fmt: skip
-def test_the_hb_resource_says_what_the_daemon_says(site, answer, status, message):
+def test_hb_resource_shows_state_from_daemon(site, answer, status, message):
     """Started is up, stopped down, every other state a warning that names it."""
     site.service("svc", BASE + HEARTBEAT + "name = other\n")
     requests = []
@@ -121,10 +121,10 @@ def test_the_hb_resource_says_what_the_daemon_says(site, answer, status, message
     assert resource.label == "hb.openha"
 
 
-def test_a_probe_that_hangs_is_cut_off_and_called_unknown(site, monkeypatch):
+def test_hung_probe_is_killed_and_reported_unknown(site, monkeypatch):
     """The limit holds, the other resources are told, nothing of the probe is left."""
     # on a busy machine a killed child may need more than a second to end
-    monkeypatch.setattr("opensvc_hb.agent.status.parallel._DEATH_S", LIMIT_S)
+    monkeypatch.setattr("opensvc_hb.agent.status.parallel._KILL_WAIT_S", LIMIT_S)
     site.service("svc", BASE + FS + FS.replace("fs#1", "fs#2").replace("type", "fails = hang\ntype"))
     (site.top / "up").touch()
     before = {child.pid for child in psutil.Process().children(recursive=True)}  # of other tests
@@ -139,7 +139,7 @@ def test_a_probe_that_hangs_is_cut_off_and_called_unknown(site, monkeypatch):
     assert {child.pid for child in psutil.Process().children(recursive=True)} <= before
 
 
-def test_a_probe_that_breaks_down_is_a_warning_and_leaves_a_trace(site):
+def test_probe_exception_gives_warning_and_logs_traceback(site):
     """One line in the tree, the traceback in the log."""
     site.service("svc", BASE + FS + "fails = crash\n")
     status = look(site)
@@ -157,7 +157,7 @@ def sync(site):
     return [(r.status, r.messages) for r in look(site).resources if r.group == "sync"]
 
 
-def test_resources_that_share_what_they_learn_are_asked_in_one_process(site):
+def test_resources_that_share_cache_are_probed_in_one_process(site):
     """One after the other, in their order; those of another type in processes of their own."""
     driver = site.root.etc / "drivers/resource/container/fake.py"
     together = '    type_name = "container.fake"\n    asked_together = True\n'
@@ -169,7 +169,7 @@ def test_resources_that_share_what_they_learn_are_asked_in_one_process(site):
 
     def ask(tasks, limit_s):
         asked.append(len(tasks))
-        return answer_in_threads(tasks, limit_s)
+        return run_in_threads(tasks, limit_s)
 
     shown = {resource.rid: resource.status for resource in look(site, ask=ask).resources}
     assert asked[0] == 2
@@ -181,7 +181,7 @@ def test_resources_that_share_what_they_learn_are_asked_in_one_process(site):
     ("more", "apart"),
     [("", []), ("timeout = 30\n", []), ("timeout = 31\n", [1]), ("[app#2]\nscript = /none\n", [2])],
 )
-def test_a_launcher_alone_that_keeps_the_limit_is_asked_where_we_are(site, more, apart):
+def test_single_launcher_with_own_timeout_is_probed_in_process(site, more, apart):
     """Nobody has to watch it, and it keeps no other waiting; its limit is that of its check."""
     site.service("svc", BASE.replace("n1 n2", "n1") + launcher(site) + more)
     (site.top / "app").touch()
@@ -189,13 +189,13 @@ def test_a_launcher_alone_that_keeps_the_limit_is_asked_where_we_are(site, more,
 
     def ask(tasks, limit_s):
         asked_apart.append(len(tasks))
-        return answer_in_threads(tasks, limit_s)
+        return run_in_threads(tasks, limit_s)
 
     assert look(site, ask=ask).resources[0].status is Status.UP
     assert asked_apart == apart
 
 
-def test_a_shared_question_that_breaks_down_leaves_all_of_them_unknown(site):
+def test_failed_shared_probe_leaves_all_its_resources_unknown(site):
     """Each of them says why."""
     driver = site.root.etc / "drivers/resource/container/fake.py"
     together = '    type_name = "container.fake"\n    asked_together = True\n'
@@ -208,7 +208,7 @@ def test_a_shared_question_that_breaks_down_leaves_all_of_them_unknown(site):
     assert first.messages == second.messages == ("unable to determine status: RuntimeError: broken driver",)
 
 
-def test_a_sync_on_the_passive_node_tells_of_its_own_copy(site):
+def test_sync_on_passive_node_reports_age_of_local_copy(site):
     """Late or never: a warning; else up."""
     site.service("svc", BASE + FS)
     assert sync(site) == [(Status.WARN, ("passive node needs update",))]
@@ -238,7 +238,7 @@ def test_a_sync_on_the_active_node_names_the_nodes_that_are_late(site):
         ("same", "svc.d", (Status.DOWN, ("n2 need update",))),
     ],
 )
-def test_a_file_that_says_the_same_there_is_not_late_whoever_brought_it(site, word, more, expected):
+def test_identical_file_on_peer_is_not_late_regardless_of_sync_time(site, word, more, expected):
     """The heartbeat knows; launchers beside the file it does not."""
     site.service("svc", BASE + FS + HEARTBEAT)
     (site.top / "up").touch()
@@ -248,7 +248,7 @@ def test_a_file_that_says_the_same_there_is_not_late_whoever_brought_it(site, wo
     assert sync(site)[0] == expected
 
 
-def test_a_timer_writes_over_no_newer_file(site):
+def test_scheduled_sync_does_not_overwrite_newer_file(site):
     """The service has moved to the node with the older one, and comes back to what was changed."""
     site.service("svc", BASE + FS + HEARTBEAT)
     site.ask = lambda _request: {"ok": True, "copies": {"n2": "other"}, "newer_copies": ["n2"]}
@@ -264,7 +264,7 @@ def test_a_timer_writes_over_no_newer_file(site):
         ("n3", True, (Status.NA, ("no destination nodes",))),
     ],
 )
-def test_the_sync_to_the_drp_nodes_is_none_of_the_others_business(tmp_path, node, up, expected):
+def test_drp_sync_targets_only_drp_nodes(tmp_path, node, up, expected):
     """sync#i1 has the disaster recovery nodes as its only targets."""
     site = Site(tmp_path, node)
     site.service("svc", BASE + "drpnodes = n3\n" + FS)
@@ -305,7 +305,7 @@ overall                   warn
 """  # noqa: W291 - trailing blanks are part of the text
 
 
-def test_a_whole_tree_from_a_file(site):
+def test_status_tree_is_rendered_from_service_file(site):
     """File, drivers, evaluation, aggregation and rendering together."""
     second = FS.replace("fs#1", "fs#2") + "disable = true\n"
     site.service("svc", BASE + HEARTBEAT + FS + "monitor = true\noptional = true\n" + second + launcher(site))
@@ -327,7 +327,7 @@ def adapter(site):
         (FS + "monitor = 5\n", True, "unknown"),
     ],
 )
-def test_the_daemon_is_told_whether_an_instance_runs_here(site, section, up, expected):
+def test_adapter_reports_whether_instance_runs_locally(site, section, up, expected):
     """up, down, mixed or unknown; standby resources are no instance, a bad file is unknown."""
     site.service("svc", BASE + HEARTBEAT + section)
     if up:
@@ -336,7 +336,7 @@ def test_the_daemon_is_told_whether_an_instance_runs_here(site, section, up, exp
 
 
 @pytest.mark.parametrize("always_on", [True, False])
-def test_what_is_up_on_both_nodes_says_nothing_whatever_its_colour(site, always_on):
+def test_always_on_resource_does_not_count_as_running_instance(site, always_on):
     """A launcher that is always on is `up`, not `stdby up`: the passive node has nothing of the service."""
     other = launcher(site, "other").replace("app#1", "app#2")
     site.service(
@@ -346,7 +346,7 @@ def test_what_is_up_on_both_nodes_says_nothing_whatever_its_colour(site, always_
     assert adapter(site).verify("svc").avail.value == ("down" if always_on else "mixed")
 
 
-def test_a_service_that_cannot_tell_is_what_its_last_action_made_of_it(site):
+def test_service_without_status_follows_its_last_action(site):
     """n/a counts as up after a start and as down after a stop, also for a process that comes later."""
     site.service("svc", BASE + HEARTBEAT + launcher(site, check=False))
     (site.top / "app").touch()
@@ -357,7 +357,7 @@ def test_a_service_that_cannot_tell_is_what_its_last_action_made_of_it(site):
     assert adapter(site).verify("svc").avail.value == "up"
     assert one.stop("svc") == 0
     assert one.verify("svc").avail.value == "down"
-    set_mark(site.root, "svc")
+    set_started(site.root, "svc")
     assert adapter(site).verify("svc").avail.value == "up"
 
 
@@ -401,14 +401,14 @@ def test_services_declare_themselves_to_the_daemon(site):
     assert [bool(d.obstacle) for d in declared.services] == [True, False, True]
 
 
-def test_only_a_service_with_slow_checks_is_asked_ahead(site):
+def test_only_service_with_slow_checks_is_checked_ahead(site):
     """An address must be probed; a start script has nothing to check in advance."""
     site.service("a", BASE + HEARTBEAT + "[ip#1]\nipname = 192.0.2.10\nipdev = lo\n")
     site.service("b", BASE + HEARTBEAT + "[app#1]\nscript = /bin/true\nstart = 1\n")
     assert [each.asks_ahead for each in adapter(site).declare().services] == [True, False]
 
 
-def test_a_mistake_in_node_conf_undeclares_no_service_and_is_said_once(site):
+def test_node_conf_error_keeps_services_declared_and_is_reported_once(site):
     """A daemon that starts then still knows what may run here, and what else is wrong is said too."""
     site.service("a", BASE + HEARTBEAT + FS)
     site.service("b", BASE + HEARTBEAT + "name = a\n")
@@ -432,7 +432,7 @@ def test_a_mistake_in_node_conf_undeclares_no_service_and_is_said_once(site):
 
 
 @pytest.mark.parametrize("town", ["Orléans".encode("latin-1"), "Orl\u200bans".encode(), b"\xff"])
-def test_a_town_in_node_conf_costs_no_service_its_start(site, town):
+def test_non_ascii_text_in_node_conf_does_not_block_start(site, town):
     """That file has much in it that is not ours, saved in whatever way."""
     site.service("a", BASE + HEARTBEAT + FS)
     (site.root.etc / "node.conf").write_bytes(b"[node]\nhost_mode = PRD\nloc_city = " + town + b"\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.heartbeats import BELIEVED_S, Heartbeats
+from opensvc_hb.agent.heartbeats import CACHE_S, InstanceCache
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.paths import Root
 
@@ -38,33 +38,35 @@ def daemon():
     return Daemon()
 
 
-def test_both_names_of_a_service_are_known_after_one_question(daemon):
+def test_one_query_resolves_both_names_of_service(daemon):
     """A service is found by its name in the heartbeat and by its own; one that is not there is refused."""
-    told = Heartbeats(daemon.answer, ["web", "db"])
-    assert told.of("web") == told.of("hb-web") == {"ok": True, "service": "web", "state": "STARTED"}
-    assert told.of("db")["state"] == "STOPPED"
-    assert told.of("mail") == {"ok": False, "error": "mail: no such service"}
+    told = InstanceCache(daemon.answer, ["web", "db"])
+    assert (
+        told.instance("web") == told.instance("hb-web") == {"ok": True, "service": "web", "state": "STARTED"}
+    )
+    assert told.instance("db")["state"] == "STOPPED"
+    assert told.instance("mail") == {"ok": False, "error": "mail: no such service"}
     assert daemon.asked == [{"request": "instances", "services": ["web", "db"]}]
 
 
-def test_the_word_of_a_moment_ago_is_asked_for_again(daemon):
+def test_daemon_is_queried_again_after_cache_expires(daemon):
     """After a resource that took its time, the daemon is asked anew; that it does not run is an answer."""
     now = 100.0
-    told = Heartbeats(daemon.answer, clock=lambda: now)
-    assert told.of("web")["ok"]
-    now += BELIEVED_S + 0.1
+    told = InstanceCache(daemon.answer, clock=lambda: now)
+    assert told.instance("web")["ok"]
+    now += CACHE_S + 0.1
     daemon.runs = False
-    assert told.of("web") == {"ok": False, "running": False, "error": "it does not run"}
+    assert told.instance("web") == {"ok": False, "running": False, "error": "it does not run"}
     assert daemon.asked == [{"request": "instances"}] * 2
 
 
-def test_services_evaluated_together_ask_the_daemon_once(daemon, tmp_path):
+def test_services_evaluated_together_query_daemon_once(daemon, tmp_path):
     """What the adapter is asked of several services costs one question; the next group's is another."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)
     for svcname, name in (("web", "hb-web"), ("db", "db")):
         (root.etc / f"{svcname}.env").write_text(TEXT.format(name=name))
-    adapter = EmbeddedAgent(root, "n1", Loader(root, "n1", ask=daemon.answer))
+    adapter = EmbeddedAgent(root, "n1", Loader(root, "n1", send_request=daemon.answer))
     for _ in range(2):
         adapter.gather(("web", "db"))
         assert [adapter.status(svcname)["hb"] for svcname in ("web", "db")] == ["up", "down"]

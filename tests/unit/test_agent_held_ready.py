@@ -7,7 +7,7 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.core.states import Avail
-from opensvc_hb.linux.started_mark import set_mark
+from opensvc_hb.linux.started_mark import set_started
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
@@ -39,7 +39,7 @@ def hold(site, *things):
     (site.top / "up.held").write_text("".join(f"{thing}\n" for thing in things))
 
 
-def test_nothing_held_is_stopped_whatever_else_there_is(site):
+def test_service_with_nothing_held_counts_as_stopped(site):
     """Standby, disabled and untouched resources are none of the instance's, nor is a status asked."""
     others = "".join(
         f"[fs#{number}]\ntype = fake\nfile = FILE:up\nfails = crash\n{word}\n"
@@ -50,7 +50,7 @@ def test_nothing_held_is_stopped_whatever_else_there_is(site):
     assert adapter(site).held("svc").avail is Avail.DOWN
 
 
-def test_what_is_held_is_named(site):
+def test_held_resource_is_named(site):
     """Its status says down, and it is bound elsewhere: the stop is not done. An optional one counts, too."""
     hold(site, "/srv/www", "/backup")
     site.service("svc", BASE + HEARTBEAT + FS + "optional = true\n")
@@ -64,12 +64,12 @@ def test_what_is_still_up_is_named_and_not_what_is_down(site, was_started):
     site.service("svc", BASE + HEARTBEAT + FS + "[fs#2]\ntype = fake\nfile = FILE:other\n")
     (site.top / "up").touch()
     if was_started:
-        set_mark(site.root, "svc")
+        set_started(site.root, "svc")
     look = (adapter(site).held if was_started else adapter(site).verify)("svc")
     assert (look.avail, look.because) == (Avail.MIXED, "still up: fs#1")
 
 
-def test_whoever_cannot_tell_is_named_with_the_reason(site):
+def test_resource_of_unknown_hold_state_is_named_with_reason(site):
     """That is no permission for the other node."""
     hold(site, "?")
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -77,7 +77,7 @@ def test_whoever_cannot_tell_is_named_with_the_reason(site):
     assert (look.avail, look.because) == (Avail.UNKNOWN, "fs#1 cannot tell (exportfs: no answer)")
 
 
-def test_a_driver_without_a_word_of_its_own_goes_by_its_status(tmp_path):
+def test_driver_without_held_check_falls_back_to_status(tmp_path):
     """Drivers of a site go on as they are: up is held, down is not, a broken one cannot tell."""
     site = Site(tmp_path)
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -88,7 +88,7 @@ def test_a_driver_without_a_word_of_its_own_goes_by_its_status(tmp_path):
     assert adapter(site).held("svc").because == "fs#1 cannot tell (RuntimeError: broken driver)"
 
 
-def test_a_new_daemon_finds_what_is_held_although_nothing_is_up(site):
+def test_new_daemon_finds_held_resources_although_none_is_up(site):
     """A file system that was only bound elsewhere lets no other node start the service."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert adapter(site).verify("svc").avail is Avail.DOWN
@@ -96,19 +96,19 @@ def test_a_new_daemon_finds_what_is_held_although_nothing_is_up(site):
     assert adapter(site).verify("svc").avail is Avail.MIXED
 
 
-def test_a_started_service_that_cannot_tell_is_not_called_stopped(site):
+def test_started_service_with_unknown_status_is_not_reported_stopped(site):
     """Nothing is found of it, but it was started and not stopped: only a whole stop says that it is."""
     script = site.top / "app.sh"
     script.write_text("#!/bin/sh\nexit 5\n")
     script.chmod(0o755)
     site.service("svc", BASE + HEARTBEAT + f"[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n")
-    set_mark(site.root, "svc")
+    set_started(site.root, "svc")
     look = adapter(site).held("svc")
     words = "app#1 cannot tell whether it is up (check reports errors (5))"
     assert (look.avail, look.because) == (Avail.UNKNOWN, words)
 
 
-def test_a_start_names_what_is_not_up_yet_and_the_time_that_it_has(site):
+def test_start_names_pending_resources_and_their_ready_timeout(site):
     """The section's own ready_timeout, else that of [DEFAULT]; nobody waits for an optional one."""
     second = "[fs#2]\ntype = fake\nfile = FILE:never\nready_timeout = 5\n"
     third = "[fs#3]\ntype = fake\nfile = FILE:never\n"
@@ -135,7 +135,7 @@ def test_an_optional_resource_fails_no_start(site):
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("", 60.0), ("ready_timeout = 0\n", 0.0)])
-def test_the_time_to_become_ready(site, text, seconds):
+def test_ready_timeout_defaults_to_one_minute(site, text, seconds):
     """A minute, unless the file says otherwise; 0 waits for nothing."""
     site.service("svc", BASE + HEARTBEAT + FS + text)
     assert adapter(site).examine("svc", was_started=True).awaits == (("fs#1", seconds),)

@@ -11,13 +11,13 @@ from waiting import wait_for
 
 from opensvc_hb.agent import as_started
 from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.early_processes import would_hide
+from opensvc_hb.agent.early_processes import hidden_files_error
 from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.status.looking import look_at
-from opensvc_hb.agent.sync.renewal import renew
+from opensvc_hb.agent.status.looking import background_status
+from opensvc_hb.agent.sync.renewal import apply_changes
 from opensvc_hb.core.health import alarms_of
 from opensvc_hb.linux import started_mark
-from opensvc_hb.linux.hidden_data import users_of
+from opensvc_hb.linux.hidden_data import stale_users
 
 DATABASE = "import sys, time; file = open(sys.argv[1], 'a'); print(flush=True); time.sleep(1000)"
 MOUNTED = """
@@ -43,20 +43,20 @@ def data(tmp_path):
     program.stdout.close()
 
 
-def test_whoever_has_a_file_open_below_a_mount_point_is_found(data, tmp_path):
+def test_process_with_open_file_below_mount_point_is_found(data, tmp_path):
     """What is mounted is the service's own; an empty folder hides nothing."""
     folder, program = data
-    assert [user.pid for user in users_of([str(folder)])] == [program.pid]
+    assert [user.pid for user in stale_users([str(folder)])] == [program.pid]
     (tmp_path / "empty").mkdir()
-    assert users_of([str(tmp_path / "empty"), str(tmp_path / "none"), "/", "/proc"]) == ()
+    assert stale_users([str(tmp_path / "empty"), str(tmp_path / "none"), "/", "/proc"]) == ()
 
 
-def test_it_is_an_alarm_and_a_start_ends_it(data, tmp_path):
+def test_process_below_mount_point_raises_alarm_and_start_kills_it(data, tmp_path):
     """Else the unit of the database could not start, whose port is taken."""
     folder, program = data
     site = Site(tmp_path)
     site.service("svc", BASE + MOUNTED.format(mnt=folder))
-    ((_rid, alarm),) = alarms_of(look_at(site.loader, "svc"))
+    ((_rid, alarm),) = alarms_of(background_status(site.loader, "svc"))
     assert f"process {program.pid} " in alarm
     assert f"below {folder}" in alarm
     run_action(site.loader, site.loader.service("svc"), "start", Options())
@@ -70,8 +70,8 @@ def running(tmp_path, started, now):
     """A node whose service was started from one file, and has another one now."""
     site = Site(tmp_path)
     site.service("svc", BASE + APPLICATION + started)
-    started_mark.set_mark(site.root, "svc")
-    as_started.keep(site.root, "svc", site.root.etc / "svc.env")
+    started_mark.set_started(site.root, "svc")
+    as_started.save(site.root, "svc", site.root.etc / "svc.env")
     site.service("svc", BASE + APPLICATION + now)
     return site
 
@@ -80,7 +80,7 @@ def is_refused(site, way):
     """Start the file system in one of the ways; its missing device ends a start that is not refused."""
     service = site.loader.service("svc")
     if way == "syncnodes":
-        renew(site.loader, service, Options(), lambda _what: True)
+        apply_changes(site.loader, service, Options(), lambda _what: True)
     else:
         run_action(site.loader, service, "start", Options(rids=("fs#1",) if way == "monitor" else ()))
     log = " ".join(site.log)
@@ -100,12 +100,12 @@ def test_a_second_disk_hides_no_file_of_a_running_service(tmp_path, way, has_fil
     assert is_refused(site, way) == has_files
 
 
-def test_old_data_prevent_a_mount_only_while_a_process_of_a_running_node_has_them_open(data, tmp_path):
+def test_old_data_prevent_mount_only_while_process_of_running_node_has_them_open(data, tmp_path):
     """The file system was unmounted under the running service."""
     folder, program = data
     mounted = MOUNTED.format(mnt=folder)
     site = running(tmp_path / "a", mounted, f"{mounted}restart = 1\n")
-    assert f"process {program.pid} " in would_hide(site.loader.service("svc").members, None)
+    assert f"process {program.pid} " in hidden_files_error(site.loader.service("svc").members, None)
     assert is_refused(site, "monitor")
     program.kill()
     program.wait()
@@ -115,5 +115,5 @@ def test_old_data_prevent_a_mount_only_while_a_process_of_a_running_node_has_the
 def test_files_below_a_new_mount_point_prevent_no_takeover(data, tmp_path):
     """The start ends the process that has them open, and goes on."""
     site = running(tmp_path, "", MOUNTED.format(mnt=data[0]))
-    started_mark.remove_mark(site.root, "svc")
+    started_mark.clear_started(site.root, "svc")
     assert not is_refused(site, "on")

@@ -56,7 +56,7 @@ def finished(runner, inbox, verb, action_id):
             return event
 
 
-def test_a_resource_is_restarted_and_the_command_before_a_move_is_run(site, runner, inbox):
+def test_runner_restarts_resource_and_runs_pre_monitor_command(site, runner, inbox):
     """Through the whole runner: the words of the order arrive, and its exit status comes back."""
     script = site.top / "before"
     script.write_text(f"#!/bin/sh\ntouch {site.top}/prepared\n")
@@ -73,7 +73,7 @@ def test_a_resource_is_restarted_and_the_command_before_a_move_is_run(site, runn
     assert (site.top / "prepared").exists()
 
 
-def test_what_is_monitored_is_declared(site, runner):
+def test_monitored_resources_are_declared_to_daemon(site, runner):
     """The daemon learns which resources to watch with the rest of a service's declaration."""
     site.service("svc", TEXT + "monitor = true\nrestart = 2\n")
     answers = queue.Queue()

@@ -11,7 +11,7 @@ from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.drivers.resource.fs.bind import FsBind
 from opensvc_hb.linux import written_places
 from opensvc_hb.linux.mounts import parse_mountinfo, read_mounts
-from opensvc_hb.linux.written_places import Place, Places, folder_around
+from opensvc_hb.linux.written_places import DataFinder, DataPlace, data_folder
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
 
@@ -33,18 +33,18 @@ CONTAINER = f"""\
 """
 
 
-def test_a_container_s_writable_mounts_count_unless_they_move_or_are_no_data(monkeypatch):
+def test_a_containers_writable_mounts_count_unless_they_move_or_are_no_data(monkeypatch):
     """The kernel's mount tables tell it, whichever engine runs the container."""
     texts = {"/proc/7/comm": "mysqld", "/proc/7/mountinfo": CONTAINER}
     monkeypatch.setattr(written_places, "text_of", texts.get)
     monkeypatch.setattr(
         written_places, "written_files", lambda _: [("/opt/app/x.db", "10"), ("/tmp/a", "10")]
     )
-    assert list(Places(parse_mountinfo(NODE), ["/srv/shop"]).of_process(7)) == [
-        Place("/opt/app", "inside the container of mysqld", "it is no volume"),
-        Place("/var/lib/docker/volumes/shop_db/_data", "volume shop_db"),
-        Place("/cache-of-redis", "a volume without a name", "give the volume a name", is_empty=True),
-        Place("/home", "a container's /homes", "others use it, too"),
+    assert list(DataFinder(parse_mountinfo(NODE), ["/srv/shop"]).of_process(7)) == [
+        DataPlace("/opt/app", "inside the container of mysqld", "it is no volume"),
+        DataPlace("/var/lib/docker/volumes/shop_db/_data", "volume shop_db"),
+        DataPlace("/cache-of-redis", "a volume without a name", "give the volume a name", is_empty=True),
+        DataPlace("/home", "a container's /homes", "others use it, too"),
     ]
 
 
@@ -57,9 +57,9 @@ def test_a_container_s_writable_mounts_count_unless_they_move_or_are_no_data(mon
         ("/root/x.db", "/root"),
     ],
 )
-def test_a_file_stands_for_the_directory_of_its_application(file, folder):
+def test_local_file_is_reported_as_its_application_directory(file, folder):
     """That is the directory which `hbmgr add` proposes for the disk."""
-    assert folder_around(file) == folder
+    assert data_folder(file) == folder
 
 
 @pytest.fixture
@@ -71,12 +71,12 @@ def warnings(tmp_path, monkeypatch):
     # The test's own directory is temporary, and may be in memory.
     monkeypatch.setattr(written_places, "_NO_DATA", re.compile(rf"(?!{tmp_path})|.*\.log$"))
     monkeypatch.setattr(
-        written_places, "is_of_the_node", lambda folder: not folder.startswith(f"{tmp_path}/")
+        written_places, "is_node_folder", lambda folder: not folder.startswith(f"{tmp_path}/")
     )
     monkeypatch.setattr(
         local_data, "read_mounts", lambda: [it._replace(fs_type="ext4") for it in read_mounts()]
     )
-    monkeypatch.setattr(local_data, "_tagged", lambda *_: {"db": [os.getpid()]})
+    monkeypatch.setattr(local_data, "_tagged_pids", lambda *_: {"db": [os.getpid()]})
     paths = [tmp_path / name for name in ("data/base/1", "out/db.log", "settings/db.conf")]
     for path in paths:
         path.parent.mkdir(parents=True)
@@ -84,7 +84,7 @@ def warnings(tmp_path, monkeypatch):
 
     def look(lines="nodes = n1 n2", holdings=()):
         (root.etc / "db.env").write_text(f"[DEFAULT]\n{lines}\n")
-        return local_data.warnings_of(root, Loader(root, "n1").reading("db"), holdings, "DEFAULT")
+        return local_data.local_data_warnings(root, Loader(root, "n1").resolved("db"), holdings, "DEFAULT")
 
     with paths[0].open("r+"), paths[1].open("a"), paths[2].open():
         yield look
@@ -105,7 +105,7 @@ def test_data_that_move_or_are_declared_are_no_warning(warnings, tmp_path):
 
 
 @pytest.mark.parametrize(("home", "is_wrong"), [("/var/lib/docker", False), ("/data/docker", True)])
-def test_a_moved_volume_must_be_where_this_node_s_engine_looks(home, is_wrong):
+def test_moved_volume_must_be_at_path_that_local_engine_uses(home, is_wrong):
     """Otherwise the container gets a new, empty volume after a takeover."""
     place = "/var/lib/docker/volumes/rows/_data"
 

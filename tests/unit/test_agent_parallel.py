@@ -9,7 +9,7 @@ from left_open import nothing_left_open
 from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.status import parallel
-from opensvc_hb.agent.status.parallel import answer_all
+from opensvc_hb.agent.status.parallel import run_forked
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -17,25 +17,25 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:Deprecati
 
 def test_answers_come_in_the_order_of_the_tasks_from_few_processes():
     """Each child answers many; none of them is left behind."""
-    answers = answer_all([lambda n=n: [n, os.getpid()] for n in range(200)], LIMIT_S, 3)
+    answers = run_forked([lambda n=n: [n, os.getpid()] for n in range(200)], LIMIT_S, 3)
     assert [answer.value[0] for answer in answers] == list(range(200))
     pids = {answer.value[1] for answer in answers}
     assert len(pids) <= 3
     assert not any(os.path.exists(f"/proc/{pid}") for pid in pids)
 
 
-def test_no_task_needs_no_child():
+def test_empty_task_list_forks_no_child():
     """As in a tree without services."""
-    assert answer_all([], LIMIT_S, 3) == []
+    assert run_forked([], LIMIT_S, 3) == []
 
 
-def test_large_answers_come_whole():
+def test_large_results_arrive_complete():
     """More than a pipe holds, one behind the other from one child."""
-    answers = answer_all([lambda n=n: str(n) * 300_000 for n in range(4)], LIMIT_S, 1)
+    answers = run_forked([lambda n=n: str(n) * 300_000 for n in range(4)], LIMIT_S, 1)
     assert [answer.value for answer in answers] == [str(n) * 300_000 for n in range(4)]
 
 
-def test_a_task_that_breaks_down_or_dies_is_a_problem_of_its_own():
+def test_task_that_raises_or_dies_fails_alone():
     """One line each, the traceback beside it; the others answer, also those behind it."""
 
     def broken():
@@ -44,14 +44,14 @@ def test_a_task_that_breaks_down_or_dies_is_a_problem_of_its_own():
     def killed():
         os.kill(os.getpid(), signal.SIGKILL)
 
-    answers = answer_all([broken, killed, *[lambda: 1] * 5], LIMIT_S, 1)
+    answers = run_forked([broken, killed, *[lambda: 1] * 5], LIMIT_S, 1)
     assert answers[0].problem == "ValueError: no"
     assert "in broken" in answers[0].trace
     assert answers[1].problem == "ended without an answer (exit status -9)"
     assert [answer.value for answer in answers[2:]] == [1] * 5
 
 
-def test_a_task_that_hangs_is_cut_off_alone_with_what_it_started(tmp_path):
+def test_hung_task_is_killed_with_its_process_group_only(tmp_path):
     """The limit is each task's own, and its process group is killed."""
     pid_file = tmp_path / "pid"
 
@@ -62,14 +62,14 @@ def test_a_task_that_hangs_is_cut_off_alone_with_what_it_started(tmp_path):
             signal.pause()
 
     for limit_s in growing_limits(0.5):
-        answers = answer_all([hanging, *[lambda: 1] * 5], limit_s, 1)
+        answers = run_forked([hanging, *[lambda: 1] * 5], limit_s, 1)
         assert answers[0].problem == f"no answer within {limit_s:g} s"
         if [answer.value for answer in answers[1:]] == [1] * 5 and pid_file.exists() and pid_file.read_text():
             break
     wait_for(lambda: not _lives(int(pid_file.read_text())), "the end of what the task started")
 
 
-def test_tasks_that_wait_hold_up_nobody():
+def test_waiting_tasks_do_not_block_other_tasks():
     """While no child becomes free another one joins: here each waits for the last one."""
     last_runs, say_so = os.pipe()
 
@@ -80,22 +80,22 @@ def test_tasks_that_wait_hold_up_nobody():
         os.write(say_so, b"x" * 7)
         return "last"
 
-    answers = answer_all([*[waiting] * 7, last], LIMIT_S, 8)
+    answers = run_forked([*[waiting] * 7, last], LIMIT_S, 8)
     assert [answer.value for answer in answers] == ["x"] * 7 + ["last"]
 
 
-def test_a_child_with_a_thread_that_hangs_answers_no_other():
+def test_child_with_hung_thread_is_not_reused():
     """What hangs there would take part in whatever comes next."""
 
     def leaving():
         threading.Thread(target=signal.pause, daemon=True).start()
         return os.getpid()
 
-    answers = answer_all([leaving, os.getpid, os.getpid], LIMIT_S, 1)
+    answers = run_forked([leaving, os.getpid, os.getpid], LIMIT_S, 1)
     assert answers[0].value != answers[1].value == answers[2].value
 
 
-def test_without_processes_every_task_is_told_why(monkeypatch):
+def test_fork_failure_is_reported_for_every_task(monkeypatch):
     """No fork is possible: nothing hangs, nothing is lost, and no descriptor is left open."""
 
     def refused():
@@ -103,11 +103,11 @@ def test_without_processes_every_task_is_told_why(monkeypatch):
 
     monkeypatch.setattr(parallel.os, "fork", refused)
     with nothing_left_open():
-        answers = answer_all([lambda: 1, lambda: 2], LIMIT_S, 3)
+        answers = run_forked([lambda: 1, lambda: 2], LIMIT_S, 3)
     assert {answer.problem for answer in answers} == {"no child process: Resource temporarily unavailable"}
 
 
-def test_the_end_of_the_caller_ends_all_children():
+def test_interrupt_of_caller_terminates_all_children():
     """An interrupt in the middle: those that work are killed, the others end by themselves."""
     begun, say_so = os.pipe()
     pids = []
@@ -129,18 +129,18 @@ def test_the_end_of_the_caller_ends_all_children():
     thread.start()
     try:
         with pytest.raises(KeyboardInterrupt):
-            answer_all([working], LIMIT_S, 1)
+            run_forked([working], LIMIT_S, 1)
     finally:
         thread.join()
         signal.signal(signal.SIGUSR1, handler)
     assert not _lives(pids[0])
 
 
-def test_what_has_no_limit_has_a_child_of_its_own():
+def test_task_without_time_limit_gets_its_own_child():
     """An action: all at once, each told when it begins, and ended by whoever ends us."""
     begun = []
     tasks = [lambda: [os.getpid(), os.getpgrp()]] * 5
-    answers = answer_all(tasks, None, 5, lambda index, pid: begun.append((index, [pid, os.getpgrp()])))
+    answers = run_forked(tasks, None, 5, lambda index, pid: begun.append((index, [pid, os.getpgrp()])))
     assert begun == [(index, answer.value) for index, answer in enumerate(answers)]
     assert len({pid for _, (pid, _) in begun}) == 5
 

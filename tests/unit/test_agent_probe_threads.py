@@ -4,8 +4,8 @@ import threading
 
 from waiting import LIMIT_S
 
-from opensvc_hb.agent.status.parallel import TaskAnswer
-from opensvc_hb.agent.status.probe_threads import answer_in_threads
+from opensvc_hb.agent.status.parallel import TaskResult
+from opensvc_hb.agent.status.probe_threads import run_in_threads
 
 
 def test_answers_come_in_the_order_of_the_tasks():
@@ -20,10 +20,10 @@ def test_answers_come_in_the_order_of_the_tasks():
         first_may_end.set()
         return "quick"
 
-    assert answer_in_threads([slow, quick], LIMIT_S) == [TaskAnswer(value="slow"), TaskAnswer(value="quick")]
+    assert run_in_threads([slow, quick], LIMIT_S) == [TaskResult(value="slow"), TaskResult(value="quick")]
 
 
-def test_no_more_run_at_once_than_allowed():
+def test_concurrent_probes_are_limited():
     """The third of three tasks begins when one of two has ended."""
     running = threading.Semaphore(2)
 
@@ -32,10 +32,10 @@ def test_no_more_run_at_once_than_allowed():
         running.release()
         return 1
 
-    assert [answer.value for answer in answer_in_threads([task] * 20, LIMIT_S, 2)] == [1] * 20
+    assert [answer.value for answer in run_in_threads([task] * 20, LIMIT_S, 2)] == [1] * 20
 
 
-def test_a_task_that_breaks_down_is_told_with_its_reason():
+def test_task_exception_is_reported_with_reason():
     """An exception, also one that would end a process, is the answer of its task alone."""
 
     def breaks():
@@ -44,14 +44,14 @@ def test_a_task_that_breaks_down_is_told_with_its_reason():
     def leaves():
         raise SystemExit(3)
 
-    broken, left, well = answer_in_threads([breaks, leaves, lambda: 1], LIMIT_S)
+    broken, left, well = run_in_threads([breaks, leaves, lambda: 1], LIMIT_S)
     assert broken.problem == "KeyError: 'fs#1'"
     assert "in breaks" in broken.trace
     assert left.problem == "SystemExit: 3"
-    assert well == TaskAnswer(value=1)
+    assert well == TaskResult(value=1)
 
 
-def test_a_task_that_hangs_is_left_alone():
+def test_hung_task_is_abandoned_after_its_limit():
     """Behind its limit it has no answer, and what it says later is ignored."""
     hung = threading.Event()
 
@@ -59,8 +59,8 @@ def test_a_task_that_hangs_is_left_alone():
         hung.wait()
 
     try:
-        late, well = answer_in_threads([hangs, lambda: 1], 0.05)
-        assert late == TaskAnswer(problem="no answer within 0.05 s")
-        assert well == TaskAnswer(value=1)
+        late, well = run_in_threads([hangs, lambda: 1], 0.05)
+        assert late == TaskResult(problem="no answer within 0.05 s")
+        assert well == TaskResult(value=1)
     finally:
         hung.set()

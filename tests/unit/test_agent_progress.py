@@ -19,9 +19,9 @@ from opensvc_hb.agent.progress import (
     LinesProgress,
     Progress,
     TerminalProgress,
-    columns_of,
-    terminal_of,
-    write_at_once,
+    is_terminal,
+    raw_writer,
+    width_getter,
 )
 
 pytestmark = pytest.mark.patient
@@ -48,10 +48,10 @@ class Screen:
         return text
 
 
-def test_the_line_says_what_is_worked_on_and_for_how_long():
+def test_progress_line_shows_current_step_and_elapsed_time():
     """From the first second on; it is erased when the work ends."""
     screen = Screen()
-    with screen.progress.working("fs#1 start"):
+    with screen.progress.step("fs#1 start"):
         screen.progress.draw()
         assert screen.shown == ""
         screen.now += 12.4
@@ -62,20 +62,20 @@ def test_the_line_says_what_is_worked_on_and_for_how_long():
     assert screen.shown == ""
 
 
-def test_a_log_line_takes_its_place():
+def test_log_line_replaces_progress_line():
     """What stays on the screen is the log alone."""
     screen = Screen()
-    with screen.progress.working("fs#1 start"):
+    with screen.progress.step("fs#1 start"):
         screen.progress.log("12:00:00 INFO    SVC.FS#1 mount\n")
     assert screen.shown == f"{ERASE}12:00:00 INFO    SVC.FS#1 mount\n{ERASE}"
 
 
-def test_work_inside_work_is_shown_and_counted_by_itself():
+def test_nested_step_is_shown_and_timed_separately():
     """And the outer one goes on as if nothing had been."""
     screen = Screen()
-    with screen.progress.working("fs stop"):
+    with screen.progress.step("fs stop"):
         screen.now += 5
-        with screen.progress.working("fs#1 stop"):
+        with screen.progress.step("fs#1 stop"):
             screen.now += 2
             screen.progress.draw()
             assert screen.shown.endswith("fs#1 stop 2 s")
@@ -86,17 +86,17 @@ def test_work_inside_work_is_shown_and_counted_by_itself():
 def test_a_narrow_terminal_gets_as_much_as_fits():
     """A line that wraps could not be erased."""
     screen = Screen(columns=8)
-    with screen.progress.working("container.docker:apps start"):
+    with screen.progress.step("container.docker:apps start"):
         screen.now += 3
         screen.progress.draw()
         assert screen.shown == f"{ERASE}contain"
 
 
-def test_the_timer_is_gone_afterwards():
+def test_signal_timer_is_restored_afterwards():
     """Whoever used the signal before has it again."""
     before = signal.getsignal(signal.SIGALRM)
     screen = Screen()
-    with screen.progress.shown():
+    with screen.progress.display():
         assert signal.getitimer(signal.ITIMER_REAL)[1] == 1.0
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0)
     assert signal.getsignal(signal.SIGALRM) is before
@@ -105,29 +105,29 @@ def test_the_timer_is_gone_afterwards():
 def test_without_a_terminal_nothing_is_shown():
     """Nor on one that cannot rewrite a line."""
     before = signal.getsignal(signal.SIGALRM)
-    with Progress().shown(), Progress().working("fs#1 start"):
+    with Progress().display(), Progress().step("fs#1 start"):
         assert signal.getitimer(signal.ITIMER_REAL)[1] == 0.0, "no timer that repeats"
         assert signal.getsignal(signal.SIGALRM) is before
     with open(os.devnull, "w") as stream:
-        assert not terminal_of(stream, {"TERM": "xterm"})
+        assert not is_terminal(stream, {"TERM": "xterm"})
     ours, theirs = pty.openpty()
     with os.fdopen(ours, "w"), os.fdopen(theirs, "w") as terminal:
-        assert terminal_of(terminal, {"TERM": "xterm"})
-        assert not terminal_of(terminal, {"TERM": "dumb"})
-        assert not terminal_of(terminal, {})
-        assert columns_of(theirs)() == 80
+        assert is_terminal(terminal, {"TERM": "xterm"})
+        assert not is_terminal(terminal, {"TERM": "dumb"})
+        assert not is_terminal(terminal, {})
+        assert width_getter(theirs)() == 80
 
 
 def test_a_terminal_that_went_away_stops_nothing():
     """The hand that draws may find the window closed."""
     read, write = os.pipe()
     os.close(read)
-    write_at_once(write)("text")
+    raw_writer(write)("text")
     os.close(write)
 
 
 @pytest.mark.parametrize("term", ["xterm", "dumb"])
-def test_a_start_that_takes_long_is_seen_on_a_terminal(tmp_path, term):
+def test_slow_start_shows_progress_on_terminal(tmp_path, term):
     """The real command: the line appears, goes for the log, and leaves nothing behind."""
     site = Site(tmp_path)
     script = tmp_path / "slow"
@@ -176,13 +176,13 @@ def test_a_start_that_takes_long_is_seen_on_a_terminal(tmp_path, term):
     assert any("SVC.APP#1   start done in" in line for line in last)
 
 
-def test_without_a_terminal_each_line_stands_for_itself():
+def test_without_terminal_waits_are_logged_as_separate_lines():
     """A script's log says what was waited for, and how long."""
     written, now = [], [0.0]
     progress = LinesProgress(written.append, lambda: now[0])
-    with progress.shown():
+    with progress.display():
         progress.draw()
-        with progress.working("app#1 start"):
+        with progress.step("app#1 start"):
             now[0] = 20.0
             progress.draw()
         progress.log("done\n")

@@ -31,11 +31,11 @@ def builds(monkeypatch):
 
 def agent_that_has_read(site):
     agent = EmbeddedAgent(site.root, site.node, site.loader)
-    agent.ask_ahead("svc")
+    agent.prefetch("svc")
     return agent
 
 
-def test_reading_changes_nothing_and_serves_one_start(site, builds):
+def test_read_ahead_changes_nothing_and_serves_one_start(site, builds):
     """The resources of a start remember what they have seen, so the next start builds new ones."""
     files = set(site.top.rglob("*"))
     agent = agent_that_has_read(site)
@@ -47,7 +47,7 @@ def test_reading_changes_nothing_and_serves_one_start(site, builds):
 
 def test_a_start_obeys_a_file_that_has_changed_since(site, monkeypatch):
     """Even if its size and its coarse times are the same."""
-    monkeypatch.setattr(read_ahead, "mark_of", os.path.exists)
+    monkeypatch.setattr(read_ahead, "file_stamp", os.path.exists)
     agent = agent_that_has_read(site)
     site.service("svc", BASE + APP.replace("first", "second"))
     assert agent.start("svc") == 0
@@ -63,7 +63,7 @@ def test_a_start_obeys_a_file_that_has_changed_since(site, monkeypatch):
         ("drivers/resource/app/notes.txt", ""),
     ],
 )
-def test_a_service_is_built_again_after_a_change_of_what_it_depends_on(site, builds, name, text):
+def test_service_is_rebuilt_when_its_inputs_change(site, builds, name, text):
     """A start behaves as in a new process."""
     agent = agent_that_has_read(site)
     path = site.root.etc / name
@@ -73,13 +73,13 @@ def test_a_service_is_built_again_after_a_change_of_what_it_depends_on(site, bui
     assert builds == ["svc", "svc"]
 
 
-def test_a_sites_driver_may_look_at_the_node_when_it_is_built(site, builds):
+def test_service_with_site_driver_is_not_cached(site, builds):
     """So its service is not kept."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\n")
     assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
 
 
-def test_a_freeze_that_came_after_the_reading_holds(site):
+def test_freeze_after_read_ahead_blocks_start(site):
     """Only the file is read in advance; all that may forbid a start is asked by the start."""
     agent = agent_that_has_read(site)
     site.root.var.mkdir(parents=True)

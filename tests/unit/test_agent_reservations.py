@@ -6,7 +6,7 @@ import pytest
 from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.preflight import Finding, concerns_here
+from opensvc_hb.agent.preflight import Finding, node_findings
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.errors import ConfigurationError
@@ -47,12 +47,12 @@ def complaints(site, text):
         ("scsireserv = true\n[fs#1]\ntype = tmpfs\ndev = none\nmnt = /m\n", ["fs#1"]),
     ],
 )
-def test_who_gets_a_reservation(site, text, expected):
+def test_keywords_decide_which_resources_get_reservation(site, text, expected):
     """Both spellings, in the section or for all; the section's own word holds, and scopes do."""
     assert rids(site, text) == expected
 
 
-def test_what_cannot_be_meant_is_refused(site):
+def test_invalid_reservation_keywords_are_refused(site):
     """Both spellings at once, no boolean, a name that is taken, a keyword where there are no disks."""
     assert complaints(site, VG + "scsireserv = false\nscsi_reserve = true\n") == [
         "svc.env:7: vg#1.scsi_reserve: is the same as scsireserv, which stands there too: keep one"
@@ -72,7 +72,7 @@ def test_what_cannot_be_meant_is_refused(site):
     ]
 
 
-def test_it_shares_what_the_agent_makes_of_the_section(site):
+def test_reservation_inherits_flags_of_its_resource(site):
     """Disabled, optional, monitored and standby as the resource it protects; without its triggers."""
     text = (
         "optional = true\nmonitor = true\nalways_on = nodes\npre_start = /bin/true\nrestart = 2\nsubset = a\n"
@@ -101,7 +101,9 @@ def test_it_shares_what_the_agent_makes_of_the_section(site):
         ("start", Options(rids=("vg",)), ["start preserv", "start web"]),
     ],
 )
-def test_order_around_the_group(site, action, options, expected):
+def test_disks_are_reserved_before_activation_and_released_after_deactivation(
+    site, action, options, expected
+):
     """Reserved before it is activated, given back behind its deactivation, whichever action asks."""
     site.service("svc", BASE + VG + "scsireserv = true\n")
     chosen = Options(dry_run=True, rids=options.rids)
@@ -153,7 +155,7 @@ def failing(site, monkeypatch, which):
     monkeypatch.setattr(driver, "stop", lambda resource: resource.context.info("given back"))
 
 
-def test_one_disk_that_is_not_had_starts_nothing(site, monkeypatch):
+def test_one_failed_reservation_aborts_start(site, monkeypatch):
     """What was reserved is given back, one line says which disk it is, and nothing else was touched."""
     site.service("svc", BASE + TWO_GROUPS)
     loader = site.loader
@@ -187,7 +189,7 @@ def test_key_and_force_reach_the_resources(site):
 
 
 @pytest.mark.parametrize("text", ["0", "0x0", "key", "0x12345678901234567", ""])
-def test_refused_keys(site, text):
+def test_invalid_reservation_key_is_refused(site, text):
     """A key is eight bytes at most and not zero; a service without reserved disks does not need it."""
     (site.root.etc / "node.conf").write_text(f"[node]\nprkey = {text}\n")
     site.service("plain", BASE + VG)
@@ -195,14 +197,14 @@ def test_refused_keys(site, text):
     assert site.loader.service("plain")
     with pytest.raises(ConfigurationError, match="is no reservation key"):
         site.loader.service("reserved")
-    assert "is no reservation key" in str(site.loader.judge("reserved").errors[0])
+    assert "is no reservation key" in str(site.loader.check_file("reserved").errors[0])
 
 
-def test_concerns_of_this_machine(site):
+def test_local_reservation_problems_are_reported_with_file_and_line(site):
     """One line for each, with file, line and keyword; a file that is refused is left to others."""
     site.service("bad", "[DEFAULT]\n")
     site.service("svc", BASE + VG + "[vg#2]\nvgname = off\ndisable = true\n")
     place = f"{site.root.etc}/svc.env:5: vg#1.vgname"
-    assert concerns_here(site.loader) == (Finding(f"{place}: vgs: command not found"),)
+    assert node_findings(site.loader) == (Finding(f"{place}: vgs: command not found"),)
     site.results["vgs"] = CommandResult((), 5, '{"report": [{"vg": []}]}', 'Volume group "web" not found')
-    assert concerns_here(site.loader) == (Finding(f"{place}: volume group web not found"),)
+    assert node_findings(site.loader) == (Finding(f"{place}: volume group web not found"),)

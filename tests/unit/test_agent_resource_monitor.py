@@ -7,11 +7,11 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.agent.lock import service_lock
-from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, Concern, Resource
 from opensvc_hb.agent.resource_monitor import (
     ResourceMonitorCommand,
-    is_in_hand,
+    is_busy,
     monitoring_of,
     restart_resource,
 )
@@ -91,7 +91,7 @@ def test_monitor_in_default_watches_every_resource(site):
 @pytest.mark.parametrize(
     "line", ["monitor_action = stop", "max_moves = many", "max_moves = 101", "move_window = 0"]
 )
-def test_a_wrong_word_is_refused_with_its_line(site, line):
+def test_invalid_monitor_value_is_refused_with_its_line(site, line):
     """As any other keyword."""
     site.service("svc", BASE + line + "\n" + HEARTBEAT + RESOURCE)
     with pytest.raises(ConfigurationErrors) as refused:
@@ -102,7 +102,7 @@ def test_a_wrong_word_is_refused_with_its_line(site, line):
 # -- what the daemon has done -----------------------------------------------------------------------
 
 
-def test_a_restart_starts_one_resource_and_looks(site):
+def test_restart_starts_one_resource_and_probes_it(site):
     """The exit status is 0 only when it is up then."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "[fs#2]\ntype = fake\nfile = FILE:other\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
@@ -116,13 +116,13 @@ def test_a_restart_starts_one_resource_and_looks(site):
     assert adapter.restart("svc", "fs#1", "2/2") == 1
 
 
-def test_a_restart_asks_for_leave_behind_its_wait_for_the_lock(site):
+def test_restart_checks_permit_after_waiting_for_lock(site):
     """The lease may have ended meanwhile, and another node have the service."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     asked = []
 
     def may_begin():
-        asked.append(is_in_hand(site.root, "svc"))
+        asked.append(is_busy(site.root, "svc"))
         return False
 
     assert EmbeddedAgent(site.root, "n1", site.loader).restart("svc", "fs#1", "1/2", may_begin) == 1
@@ -146,20 +146,20 @@ def test_the_command_before_the_monitor_action_is_run(site):
     assert site.log[-1] == "ERROR SVC pre_monitor_action failed with status 3"
 
 
-def test_what_an_action_has_in_hand_is_told(site):
+def test_evaluation_during_action_is_flagged(site):
     """An evaluation in the middle of an action is marked; a copy to other nodes touches nothing."""
-    assert not is_in_hand(site.root, "svc")
+    assert not is_busy(site.root, "svc")
     with service_lock(site.root, "svc", 0.0, "stop"):
-        assert is_in_hand(site.root, "svc")
-    assert not is_in_hand(site.root, "svc")
+        assert is_busy(site.root, "svc")
+    assert not is_busy(site.root, "svc")
     with service_lock(site.root, "svc", 0.0, "syncnodes"):
-        assert not is_in_hand(site.root, "svc")
+        assert not is_busy(site.root, "svc")
 
 
 # -- the command --------------------------------------------------------------------------------------
 
 
-def test_the_command_is_silent_while_all_is_up(site):
+def test_monitor_command_is_silent_while_all_is_up(site):
     """Nothing printed, nothing asked of the daemon, exit 0."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     (site.top / "up").touch()
@@ -167,7 +167,7 @@ def test_the_command_is_silent_while_all_is_up(site):
     assert (asked.run(), site.log, asked.told) == (0, [], [])
 
 
-def test_the_command_is_silent_where_the_heartbeat_is_not_up(site):
+def test_monitor_command_is_silent_where_hb_is_not_up(site):
     """A service that is stopped here by rights is not watched."""
     site.answers["instance"] = {**STARTED, "state": "FROZEN_STOP"}
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
@@ -175,7 +175,7 @@ def test_the_command_is_silent_where_the_heartbeat_is_not_up(site):
     assert (asked.run(), site.log, asked.told) == (0, [], [])
 
 
-def test_the_command_restarts_first(site):
+def test_monitor_command_tries_restart_first(site):
     """The agents' words."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 1\n")
     asked = Asked(site)
@@ -187,7 +187,7 @@ def test_the_command_restarts_first(site):
     assert asked.told == []
 
 
-def test_the_command_tells_the_daemon_what_stays_down(site):
+def test_monitor_command_reports_failed_resources_to_daemon(site):
     """After the restarts, a second apart; the daemon decides what becomes of the service."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 2\nfails = start\n")
     asked = Asked(site)
@@ -202,7 +202,7 @@ def test_the_command_tells_the_daemon_what_stays_down(site):
     assert asked.told == [[["fs#1", "down", ""]]]
 
 
-def test_without_a_monitor_action_the_command_says_so(site):
+def test_monitor_command_reports_missing_monitor_action(site):
     """The agents' words; the daemon is not asked."""
     site.service("svc", BASE + "monitor_action = none\n" + HEARTBEAT + RESOURCE)
     asked = Asked(site)
@@ -211,7 +211,7 @@ def test_without_a_monitor_action_the_command_says_so(site):
     assert asked.told == []
 
 
-def test_a_daemon_that_cannot_be_told_is_an_error(site):
+def test_monitor_command_fails_if_daemon_is_unreachable(site):
     """Nobody is left to believe that the service moves."""
     site.answers["monitor"] = {"ok": False, "error": "it starts"}
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
@@ -241,7 +241,7 @@ def test_a_restarted_resource_has_time_to_become_ready(site, ready_after, status
 
 
 @pytest.mark.slow
-def test_a_restart_ends_the_program_that_its_check_has_lost(site):
+def test_restart_kills_program_whose_pid_file_is_lost(site):
     """The pid file is gone and the program runs: a start alone would give two copies of it."""
     script, pids = site.top / "app.sh", site.top / "pids"
     script.write_text(
@@ -287,5 +287,5 @@ def test_advice_to_monitor_a_resource_is_given_only_where_it_helps(site, monkeyp
     monkeypatch.setattr(
         Resource, "concerns", lambda one: (Concern("watch it", "monitor"),) * (one.group == "ip")
     )
-    found = [each for each in concerns_here(site.loader) if each.text.endswith("ip#1.monitor: watch it")]
+    found = [each for each in node_findings(site.loader) if each.text.endswith("ip#1.monitor: watch it")]
     assert [(each.is_hint, each.prevents) for each in found] == [(True, False)] * hints

@@ -8,7 +8,7 @@ from agent_site import BASE, Site
 from opensvc_hb.agent import frozen
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.agent.script_services import ForeignService
+from opensvc_hb.agent.script_services import ScriptService
 from opensvc_hb.agent.sequences import SEQUENCES, Options
 from opensvc_hb.cli.svcmgr import act_on
 from opensvc_hb.cli.svcmgr_options import read_command_line
@@ -47,7 +47,7 @@ TAGGED = (
 )
 
 
-def test_tags_choose_resources_any_of_them_does(site):
+def test_resource_with_any_given_tag_is_selected(site):
     """In the order of the whole action; what is tagged noaction is never touched."""
     assert do(site, "start", TAGGED, tags=("data", "front")) == 0
     assert site.journal == ["start ip#1", "start fs#1"]
@@ -84,7 +84,7 @@ def test_a_blocking_trigger_that_fails_stops_the_action(site):
     assert site.journal == ["start ip#1", "start fs#1", "stop fs#1", "stop ip#1"]
 
 
-def test_of_both_triggers_the_blocking_one_comes_last_and_only_it_counts(site):
+def test_blocking_trigger_runs_last_and_only_its_exit_code_counts(site):
     """The exit code of the other is ignored, as ever."""
     more = "pre_start = bad 1\nblocking_pre_start = good 2\n"
     assert do(site, "start", resource("fs#1", more)) == 0
@@ -110,7 +110,7 @@ REHEARSED = (
 )
 
 
-def test_a_dry_run_says_each_step_in_order_and_does_none(site):
+def test_dry_run_prints_steps_in_order_and_runs_none(site):
     """Triggers as a list of words; the members of a parallel set one after the other."""
     assert do(site, "start", REHEARSED, dry_run=True) == 0
     assert site.log == [
@@ -150,14 +150,14 @@ def test_a_dry_run_passes_neither_the_safety_net_nor_a_veto(site):
     assert "--cluster option" in site.log[-1]
 
 
-def test_a_service_of_scripts_alone_has_a_dry_run_too(site):
+def test_script_only_service_supports_dry_run(site):
     """It says which scripts would be called, the check script before a start, and calls none."""
 
     def run(*_words):
         pytest.fail("a script was called")
 
     line = ServiceLine("svc", "/srv/launcher", "n1", "n2", "/srv/check", 1)
-    service = ForeignService(site.root, line, site.loader.log("svc"), run)
+    service = ScriptService(site.root, line, site.loader.log("svc"), run)
     assert [service.act(action, dry_run=True) for action in ("start", "stop")] == [0, 0]
     assert site.log == [
         "INFO SVC spawn: /srv/check start",
@@ -167,7 +167,7 @@ def test_a_service_of_scripts_alone_has_a_dry_run_too(site):
     assert service.act("start", cluster=False, dry_run=True) == 1
 
 
-def test_freeze_and_thaw_have_one_too(site):
+def test_freeze_and_thaw_support_dry_run(site):
     """The flag stays as it is."""
     site.service("svc", BASE)
     for words, before in ((["freeze"], False), (["thaw"], True)):

@@ -5,7 +5,12 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.service_file.names import NoSuchServiceError, called_as, list_services, service_file
+from opensvc_hb.agent.service_file.names import (
+    NoSuchServiceError,
+    list_services,
+    parse_command_name,
+    service_file,
+)
 from opensvc_hb.agent.service_file.service import NotAllowedHereError, NotManagedHereError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 
@@ -55,7 +60,7 @@ def test_an_unknown_service_and_one_with_two_files_are_refused(site):
 )
 def test_a_link_names_the_service_and_may_mean_cluster(command, expected):
     """Called through SVC it acts on SVC, through SVC.cluster with --cluster."""
-    called = called_as(command)
+    called = parse_command_name(command)
     assert (called and (called.svcname, called.cluster)) == expected
 
 
@@ -112,7 +117,7 @@ type = OpenHA
         ("n3", {"fs#1": ("ondrp", ""), "fs#2": ("ondrp2", "O"), "fs#3": ("f3", "")}),
     ],
 )
-def test_scoped_keywords_and_lists_of_nodes_hold_where_they_say(tmp_path, node, expected):
+def test_scoped_keywords_and_node_lists_apply_to_their_nodes(tmp_path, node, expected):
     """Values by node, nodes, drpnodes; standby, disabled, optional and monitored by node lists."""
     site = Site(tmp_path, node)
     site.service("svc", SCOPED)
@@ -176,13 +181,13 @@ def test_each_complaint_names_file_line_section_and_keyword(site):
     assert len(refused.value.errors) == len(known)
 
 
-def test_the_file_is_judged_as_each_of_its_nodes_reads_it(site):
+def test_file_is_validated_for_each_of_its_nodes(site):
     """A keyword that is missing on another node only is an error here too."""
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile@n1 = /a\n")
     assert errors == ["svc.env:4: fs#1.file: file must be set in section fs#1 (on n2)"]
 
 
-def test_what_has_no_effect_is_mentioned_and_accepted(site):
+def test_keyword_without_effect_is_accepted_with_notice(site):
     """Keywords of the agents without effect, scopes of nobody, keys twice."""
     errors, notices = complaints(
         site, BASE + "flex_min_nodes = 1\n[fs#1]\ntype = fake\nfile = /a\nfile@n9 = /b\nfile = /c\n"
@@ -195,7 +200,7 @@ def test_what_has_no_effect_is_mentioned_and_accepted(site):
     ]
 
 
-def test_a_reservation_that_nothing_takes_is_mentioned(site):
+def test_unused_reservation_keyword_gives_notice(site):
     """Where no resource is on disks; one that is has a resource beside it that reserves them."""
     said = "svc.env:4: DEFAULT.scsireserv: no resource of this service is on disks: nothing is reserved"
     assert complaints(site, BASE + "scsireserv = true\n") == ([], [said])
@@ -217,7 +222,7 @@ def test_a_resource_of_a_guest_is_refused(site):
     assert errors == ["svc.env:4: fs#1.tags: guests (encap) are not available"]
 
 
-def test_a_kind_of_service_must_be_said_in_an_env_file_only(site):
+def test_service_type_is_required_only_in_env_file(site):
     """`.env` needs service_type; a `.conf` takes env, or the node's."""
     errors, _ = complaints(site, "[DEFAULT]\nnodes = n1\n")
     assert errors[0].startswith("svc.env:1: DEFAULT.service_type: must be set, one of PRD")
@@ -248,8 +253,8 @@ def test_a_driver_that_cannot_be_imported_is_reported(site):
 
 def test_every_driver_of_ours_is_found_and_loads(site):
     """The folder holds no file that cannot be imported."""
-    from opensvc_hb.agent.drivers import Missing
+    from opensvc_hb.agent.drivers import NoDriver
 
     drivers = site.loader.finder.all()
-    assert [driver.reason for driver in drivers if isinstance(driver, Missing)] == []
+    assert [driver.reason for driver in drivers if isinstance(driver, NoDriver)] == []
     assert {"fs", "ip", "app", "disk.loop", "hb.openha", "sync.rsync"} <= {d.type_name for d in drivers}

@@ -32,7 +32,7 @@ def do(site, action, **options):
     ("action", "expected"),
     [("start", STARTS), ("stop", STOPS), ("shutdown", STOPS), ("restart", STOPS + STARTS)],
 )
-def test_the_address_comes_behind_the_shares_and_goes_before_them(site, action, expected):
+def test_address_starts_after_shares_and_stops_before_them(site, action, expected):
     """And still before containers and launchers, which may listen at it."""
     site.service("svc", SHARING)
     assert do(site, action) == 0
@@ -66,7 +66,7 @@ def test_a_failed_start_takes_the_address_away_first(site, fails, expected):
     assert site.journal == expected
 
 
-def test_an_address_that_somebody_has_prevents_a_start_before_its_first_deed(site):
+def test_address_in_use_prevents_start_before_any_change(site):
     """Although it would be taken late."""
     site.service("svc", SHARING.replace("FILE:ip1\n", "FILE:ip1\nfails = veto\n"))
     assert do(site, "start") == 1
@@ -74,7 +74,7 @@ def test_an_address_that_somebody_has_prevents_a_start_before_its_first_deed(sit
     assert site.log[-1] == "ERROR SVC start aborted due to resource ip#1 conflict"
 
 
-def test_chosen_resources_keep_that_order(site):
+def test_selected_resources_keep_share_order(site):
     """--rid leaves some out, and changes nothing else."""
     site.service("svc", SHARING)
     chosen = ("ip#1", "share#1", "container")
@@ -86,7 +86,7 @@ def test_chosen_resources_keep_that_order(site):
 
 
 @pytest.mark.parametrize("family", ["ip", "share"])
-def test_an_action_on_one_family_stays_on_it(site, family):
+def test_family_action_touches_only_that_family(site, family):
     """Startip, stopshare and the like."""
     site.service("svc", SHARING)
     assert do(site, f"start{family}") == 0

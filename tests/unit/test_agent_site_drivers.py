@@ -12,13 +12,13 @@ import pytest
 from opensvc_hb.agent import drivers
 from opensvc_hb.agent.actions import run_action
 from opensvc_hb.agent.declare import declare
-from opensvc_hb.agent.drivers import DriverFinder, Missing
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.preflight import node_findings
 from opensvc_hb.agent.preload import warm_agent
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.status.looking import look_at
+from opensvc_hb.agent.status.looking import background_status
 from opensvc_hb.paths import Root
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "conf.d/examples/flag.py"
@@ -44,7 +44,7 @@ def flag(tmp_path):
     return member.resource
 
 
-def test_the_example_is_there_while_the_service_runs(flag):
+def test_example_driver_is_up_while_service_runs(flag):
     """Started twice and stopped twice it does no harm; nothing of it is held behind a stop."""
     assert (flag.status(), flag.held()) == (Status.DOWN, ())
     for _ in range(2):
@@ -58,7 +58,7 @@ def test_the_example_is_there_while_the_service_runs(flag):
 def test_the_first_driver_of_a_site_is_found_while_the_daemon_runs(tmp_path):
     """Its folder was not there when the daemon began."""
     finder = DriverFinder(tmp_path / "drivers")
-    assert isinstance(finder.choose("fs", "flag"), Missing)
+    assert isinstance(finder.choose("fs", "flag"), NoDriver)
     place = tmp_path / "drivers/resource/fs"
     place.mkdir(parents=True)
     shutil.copy(EXAMPLE, place)
@@ -72,7 +72,7 @@ def test_a_broken_driver_is_not_taken_for_absent(tmp_path):
     (place / "mine.py").write_text("from .._places import place_of\n")
     finder = DriverFinder(tmp_path)
     missing = finder.choose("app", "mine")
-    assert isinstance(missing, Missing)
+    assert isinstance(missing, NoDriver)
     assert f"{place}/mine.py cannot be loaded: ModuleNotFoundError" in missing.reason
     assert finder.choose("app", "").type_name == "app"
     (place / "another.py").write_text(f"open({str(tmp_path / 'imported')!r}, 'w')")
@@ -80,7 +80,7 @@ def test_a_broken_driver_is_not_taken_for_absent(tmp_path):
     assert not (tmp_path / "imported").exists(), "no service pays for a driver that it does not use"
 
 
-def test_the_example_says_in_one_line_what_is_wrong(flag):
+def test_example_driver_reports_errors_in_one_line(flag):
     """As every driver does."""
     Path(flag.label).mkdir()
     with pytest.raises(ActionError, match=r"cannot remove .*/web\.here: Is a directory"):
@@ -124,7 +124,7 @@ def site(tmp_path):
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_faulty_driver_stops_its_own_service_alone(site, mistake, monkeypatch):
+def test_faulty_driver_affects_only_its_own_service(site, mistake, monkeypatch):
     """The service stays known to the heartbeat, with the reason; every other one goes on."""
     if mistake == "hangs":
         monkeypatch.setattr("opensvc_hb.agent.drivers.SITE_LIMIT_S", 0.3)
@@ -137,7 +137,7 @@ def test_a_faulty_driver_stops_its_own_service_alone(site, mistake, monkeypatch)
 
 
 @pytest.mark.parametrize("holds", ["1 + ''", "['/data']", "sys.exit()", "os._exit(0)"])
-def test_a_driver_that_cannot_tell_what_it_holds_is_named(site, holds):
+def test_driver_that_fails_to_list_holdings_is_named(site, holds):
     """Its service goes on as before: the others are asked all the same."""
     declared = declare(site(f"import os, sys\nFsFlag.holds = lambda self: {holds}\n"))
     assert [(one.svcname, one.obstacle) for one in declared.services] == [("good", ""), ("site", "")]
@@ -145,10 +145,10 @@ def test_a_driver_that_cannot_tell_what_it_holds_is_named(site, holds):
     assert "site.env: fs#1: what is still active here is unknown" in error
 
 
-def test_check_judges_the_other_services_all_the_same(site):
+def test_check_covers_other_services_despite_broken_driver(site):
     """A driver that breaks its check is named, and so is what would fail elsewhere."""
     mistakes = "FsFlag.holds = FsFlag.concerns = FsFlag.programs = lambda self: {}['colour']\n"
-    found = [finding.text for finding in concerns_here(site(mistakes))]
+    found = [finding.text for finding in node_findings(site(mistakes))]
     assert any("good.env" in text for text in found)
     assert any("site.env" in text and "KeyError: 'colour'" in text for text in found)
 
@@ -165,12 +165,12 @@ def test_the_runner_imports_no_driver_of_the_site(site, tmp_path):
     assert warm_agent(Root(tmp_path), "n1") is not None
 
 
-def test_the_network_is_told_again_of_what_runs_here(site, tmp_path):
+def test_addresses_of_running_service_are_announced_at_each_probe(site, tmp_path):
     """With each look of the daemon's, and not of a service that does not run."""
     told = tmp_path / "told"
     loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(told)!r}).touch()\n")
-    look_at(loader, "site")
+    background_status(loader, "site")
     assert not told.exists()
     assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 0
-    look_at(loader, "site")
+    background_status(loader, "site")
     assert told.exists()

@@ -7,7 +7,14 @@ import itertools
 import pytest
 
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.status.aggregate import Merged, ResourceStatus, aggregate, merge, overall_of, rest_of
+from opensvc_hb.agent.status.aggregate import (
+    Merged,
+    ResourceStatus,
+    aggregate,
+    base_status,
+    merge,
+    overall_of,
+)
 
 NAMES = {
     "up": Merged.UP,
@@ -57,7 +64,7 @@ def test_merging_is_commutative_and_has_its_neutral_elements(one, other):
         assert merge(one, Merged.WARN) is Merged.WARN
 
 
-def test_nothing_known_and_something_to_do_is_a_warning():
+def test_not_applicable_merged_with_todo_is_warning():
     """n/a merged with todo is the one exception to n/a being neutral."""
     assert merge(Merged.NA, Merged.TODO) is Merged.WARN
 
@@ -104,13 +111,13 @@ def test_a_disabled_resource_counts_for_nothing():
         (Status.NA, Status.NA, [Status.WARN], Status.WARN),
     ],
 )
-def test_overall_is_avail_and_hb_and_what_is_wrong_with_syncs(avail, hb, syncs, expected):
+def test_overall_combines_avail_hb_and_failed_syncs(avail, hb, syncs, expected):
     """A sync that is up counts for nothing, one that is not makes overall a warning."""
     assert overall_of(avail, hb, syncs) is expected
 
 
-def test_the_rest_of_a_service_leaves_out_what_depends_on_it():
+def test_base_status_excludes_app_sync_and_hb():
     """app, sync and hb are judged by the rest, so they are no part of it."""
     others = [resource("app#1", Status.DOWN), resource("sync#1", Status.DOWN), resource("hb#0", Status.WARN)]
-    assert rest_of([resource("fs#1", Status.UP), *others]) is Status.UP
-    assert rest_of(others) is Status.NA
+    assert base_status([resource("fs#1", Status.UP), *others]) is Status.UP
+    assert base_status(others) is Status.NA

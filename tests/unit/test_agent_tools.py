@@ -54,7 +54,7 @@ def test_a_daemon_that_keeps_the_pipe_is_not_waited_for():
     assert (result.status, result.stdout) == (0, "begun\n")
 
 
-def test_of_a_long_output_the_middle_is_left_out(tmp_path):
+def test_long_output_is_truncated_in_the_middle(tmp_path):
     """Neither memory nor the log grows with what a trigger prints."""
     result = run(["sh", "-c", "echo first; head -c 30000000 /dev/zero; echo; echo last"], 300)
     assert len(result.stdout) < OUTPUT_BYTES_MAX + 100
@@ -65,7 +65,7 @@ def test_of_a_long_output_the_middle_is_left_out(tmp_path):
         assert ("first\n" in text, text.rstrip()[-5:], text.count("left out here")) == (True, "\nlast", 1)
 
 
-def test_the_system_s_folders_are_always_in_the_path():
+def test_the_systems_folders_are_always_in_the_path():
     """A bare environment finds the system's tools; the user's own order is kept."""
     assert tool_environment({})["PATH"].split(":")[0] == "/usr/local/sbin"
     assert tool_environment({"PATH": "/opt/x:/usr/sbin"})["PATH"].startswith(
@@ -95,7 +95,7 @@ def test_a_log_that_cannot_be_written_stops_nothing(tmp_path):
     assert said[0].endswith("ERROR   SVC         text\n")
 
 
-def test_options_stand_before_and_behind_the_action():
+def test_options_may_precede_or_follow_action():
     """Words of the action are joined; items of a list are told once."""
     line = read_command_line(["--cluster", "-s", "a,b,a", "print", "--rid=fs#1", "status", "-f"])
     assert line.action == "print_status"

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from opensvc_hb.agent.service_file.unchanged import SETTLED_S, Unchanged
+from opensvc_hb.agent.service_file.unchanged import SETTLED_S, FileCache
 
 
 class Clock:
@@ -28,7 +28,7 @@ def clock():
 def asked(tmp_path, clock):
     """Ask for a file; what is returned says how often it was read, and what stood in it."""
     path = tmp_path / "file"
-    unchanged = Unchanged(clock)
+    unchanged = FileCache(clock)
     reads = []
 
     def read():
@@ -38,7 +38,7 @@ def asked(tmp_path, clock):
     return lambda: (unchanged.get(str(path), read), len(reads))
 
 
-def test_a_file_that_stands_is_read_until_its_times_can_tell(tmp_path, clock, asked):
+def test_recently_changed_file_is_reread_until_timestamps_are_reliable(tmp_path, clock, asked):
     """A change within the step of the file system's times leaves no trace in them."""
     path = tmp_path / "file"
     path.write_text("a")
@@ -73,7 +73,7 @@ def test_a_change_is_seen_at_once(tmp_path, clock, asked, change):
     assert asked()[0] == {"write": "bc", "replace": "b", "remove": ""}[change]
 
 
-def test_that_there_is_no_file_is_kept_too(tmp_path, clock, asked):
+def test_missing_file_is_cached_too(tmp_path, clock, asked):
     """Until there is one."""
     asked()
     clock.now += SETTLED_S

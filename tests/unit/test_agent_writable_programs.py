@@ -7,9 +7,9 @@ import os
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.preflight import concerns_here
-from opensvc_hb.agent.writable_programs import who_can_change
-from opensvc_hb.cli.hbmgr.check.exposure import exposures, scripts_of_others
+from opensvc_hb.agent.preflight import node_findings
+from opensvc_hb.agent.writable_programs import writable_warning
+from opensvc_hb.cli.hbmgr.check.exposure import exposures, replaceable_scripts
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import ServiceLine
@@ -28,12 +28,12 @@ def launcher(tmp_path):
     return path
 
 
-def test_a_launcher_that_is_roots_alone_is_nothing_to_tell(launcher):
+def test_launcher_writable_only_by_root_gives_no_warning(launcher):
     """Nor one in a folder such as /tmp, where everybody writes but nobody moves what is root's."""
-    assert who_can_change(str(launcher)) == ""
+    assert writable_warning(str(launcher)) == ""
     launcher.parent.chmod(0o1777)
-    assert who_can_change(str(launcher)) == ""
-    assert who_can_change("printf") == who_can_change(f"{launcher}/not/here") == ""
+    assert writable_warning(str(launcher)) == ""
+    assert writable_warning("printf") == writable_warning(f"{launcher}/not/here") == ""
 
 
 @as_root
@@ -53,17 +53,17 @@ def test_each_way_to_exchange_a_launcher_is_found(launcher):
         os.chown(path, user, group)
         path.chmod(mode)
         for way in (launcher, top / "link"):
-            assert who_can_change(str(way)).startswith(f"{words}, who thus acts as root here: chown root ")
+            assert writable_warning(str(way)).startswith(f"{words}, who thus acts as root here: chown root ")
         os.chown(path, 0, 0)
         path.chmod(0o755)
-        assert who_can_change(str(launcher)) == ""
+        assert writable_warning(str(launcher)) == ""
 
 
-def test_links_in_a_ring_have_an_end(tmp_path):
+def test_symlink_loop_terminates(tmp_path):
     """Such a program is not there, which others tell."""
     (tmp_path / "a").symlink_to("b")
     (tmp_path / "b").symlink_to("a")
-    assert who_can_change(str(tmp_path / "a")) == ""
+    assert writable_warning(str(tmp_path / "a")) == ""
 
 
 def test_the_check_of_a_service_names_launcher_trigger_and_file(tmp_path):
@@ -86,9 +86,9 @@ def test_the_check_of_a_service_names_launcher_trigger_and_file(tmp_path):
     errors, notices = site.loader.validate("svc")
     assert errors == []
     assert [str(notice).partition("who thus")[0] for notice in notices] == wanted
-    found = [finding.text.partition("who thus")[0] for finding in concerns_here(site.loader)]
+    found = [finding.text.partition("who thus")[0] for finding in node_findings(site.loader)]
     assert [text for text in found if "can be written" in text] == wanted
-    (told,) = scripts_of_others(site.root, [ServiceLine("web", str(program), "n1", "n2", "/bin/true", 3)])
+    (told,) = replaceable_scripts(site.root, [ServiceLine("web", str(program), "n1", "n2", "/bin/true", 3)])
     assert told.startswith(f"{site.root.hb}/services:3: web: {what}")
 
 
@@ -103,7 +103,7 @@ def test_the_check_of_a_service_names_launcher_trigger_and_file(tmp_path):
         ("comment = bypass=1, no password needed", False),
     ],
 )
-def test_a_password_in_a_services_file_is_told_if_others_can_read_it(open_folder, line, is_one):
+def test_password_in_readable_service_file_is_reported(open_folder, line, is_one):
     """By its line, and not what it is."""
     site = Site(open_folder)
     text = f"{BASE}[env]\n{line}\n"
@@ -149,7 +149,7 @@ FENCE = "[fence#1]\nnode = n2\nagent = fence_card\n"
         ("[etcd]\nuser = u\npassword_script = PATH\n", "hb.conf: etcd.password_script: "),
     ],
 )
-def test_what_the_heartbeat_runs_as_root_is_judged_as_a_launcher(exposed, open_folder, conf, where):
+def test_programs_in_hb_conf_are_checked_like_launchers(exposed, open_folder, conf, where):
     """By hb.conf alone: whoever can write it acts as root."""
     program = open_folder / "program"
     (told,) = exposed(conf, program, 0o757)
@@ -159,7 +159,7 @@ def test_what_the_heartbeat_runs_as_root_is_judged_as_a_launcher(exposed, open_f
 
 
 @pytest.mark.parametrize("name", ["hb/hb.conf", "hb/monitor", "drivers/resource/app/mine.py"])
-def test_what_decides_or_is_loaded_is_judged_too(exposed, open_folder, name):
+def test_cluster_files_and_site_drivers_are_checked_too(exposed, open_folder, name):
     """The cluster's files, and drivers of the site."""
     path = open_folder / "etc/opensvc" / name
     (told,) = exposed("[hb]\n", path, 0o666)
@@ -177,9 +177,7 @@ def test_what_decides_or_is_loaded_is_judged_too(exposed, open_folder, name):
     ],
 )
 @pytest.mark.parametrize(("owner", "group", "who"), [(0, 0, ""), (NOBODY, 0, "user"), (0, NOBODY, "group")])
-def test_a_secret_that_others_read_is_named_whatever_its_kind(
-    exposed, open_folder, conf, name, owner, group, who
-):
+def test_every_kind_of_readable_secret_is_reported(exposed, open_folder, conf, name, owner, group, who):
     """A group's members are others, too."""
     path = open_folder / name
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -7,8 +7,8 @@ import pytest
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.services import failed_earlier
 from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
-from opensvc_hb.sim.deeds import Hands
-from opensvc_hb.sim.scenes import parsed
+from opensvc_hb.sim.deeds import ScriptRunner
+from opensvc_hb.sim.scenes import parse_spec
 
 BOTH = {"deb1": ["peer-start-failed-earlier"], "deb2": ["start-failed-earlier"]}
 NONE = {"deb1": [], "deb2": []}
@@ -18,9 +18,9 @@ class Cluster:
     """A simulated cluster: the service runs on deb1, its start has failed on deb2, and `retry` was typed."""
 
     def __init__(self, *options, how="fails"):
-        scene = parsed(["links=net:1,dio:1", "limit_s=2.0", "start_s=0.02", *options])
+        scene = parse_spec(["links=net:1,dio:1", "limit_s=2.0", "start_s=0.02", *options])
         self.world, network = scene.world()
-        self._hands = Hands(self.world, network, scene.all_services(), is_truthful=True)
+        self._hands = ScriptRunner(self.world, network, scene.all_services(), is_honest=True)
         self.do(*(f"boot {node}" for node in scene.node_names), "on svc1 on deb1")
         self.do(f"action svc1 start on deb2 {how}", "switch svc1 on deb1")
         self.do("action svc1 start on deb2 works", "retry svc1 on deb1")
@@ -33,7 +33,7 @@ class Cluster:
 
     def alarms(self, node):
         core = self.world.hosts[node].core
-        return list(failed_earlier(AlarmInput(core, core.last_at)))
+        return list(failed_earlier(AlarmInput(core, core.step_at)))
 
     def ids(self):
         return {node: [alarm.id for alarm in self.alarms(node)] for node in self.world.hosts}
@@ -46,7 +46,7 @@ def test_both_nodes_report_it_until_a_start_succeeds_there(how):
     assert cluster.ids() == BOTH
     assert {alarm.command for node in BOTH for alarm in cluster.alarms(node)} == {"hbmgr drill svc1"}
     cluster.do("switch svc1 on deb1", "switch svc1 on deb2")
-    assert (cluster.world.where("svc1"), cluster.ids()) == (["deb1"], NONE)
+    assert (cluster.world.nodes_running("svc1"), cluster.ids()) == (["deb1"], NONE)
     assert cluster.world.hosts["deb2"].stored.instances["svc1"].start_error is None
 
 
@@ -75,7 +75,7 @@ def test_it_prevents_no_takeover():
     """The cause may have been fixed."""
     cluster = Cluster()
     cluster.do("kill deb1")
-    assert (cluster.world.where("svc1"), cluster.alarms("deb2")) == (["deb2"], [])
+    assert (cluster.world.nodes_running("svc1"), cluster.alarms("deb2")) == (["deb2"], [])
 
 
 def test_a_service_that_is_off_raises_no_alarm():

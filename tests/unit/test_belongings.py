@@ -59,7 +59,7 @@ def node(tmp_path, monkeypatch):
     with short_directory() as folder:
         engine = FakeEngine(folder / "docker.sock")
         monkeypatch.setattr(belongings, "Containers", functools.partial(Containers, socket=str(engine.path)))
-        monkeypatch.setattr(unit_drop_ins, "PLACE", tmp_path / "etc")
+        monkeypatch.setattr(unit_drop_ins, "UNIT_FOLDER", tmp_path / "etc")
         yield Node(tmp_path, engine)
         engine.close()
 
@@ -68,7 +68,7 @@ def node(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("how", ["Requires", "Wants", "BindsTo", "Upholds"])
-def test_the_whole_graph_belongs_to_the_service(node, how):
+def test_all_unit_dependencies_belong_to_service(node, how):
     """Also through a target, and although the service's own unit is enabled."""
     boot = {**SPECIAL, "Wants": "app.service"}
     units = {"app.service": {how: "workers.target"}, "workers.target": {"Wants": "queue.service"}}
@@ -89,7 +89,7 @@ def test_the_whole_graph_belongs_to_the_service(node, how):
         pytest.param("absent.service", id="not installed"),
     ],
 )
-def test_the_nodes_own_units_stay(node, unit):
+def test_stop_leaves_units_of_node_running(node, unit):
     """The queue next to it is stopped."""
     node.has({"app.service": {"Wants": f"{unit} queue.service"}})
     node.app().start()
@@ -98,7 +98,7 @@ def test_the_nodes_own_units_stay(node, unit):
     assert node.systemd.active == before - {"app.service", "queue.service"} != before
 
 
-def test_a_keyword_marks_a_unit_as_the_nodes_own(node):
+def test_keyword_excludes_unit_from_service(node):
     """It gets no drop-in and no stop."""
     node.has({"app.service": {"Requires": "queue.service"}})
     assert node.app(node_units="queue").belongings.holdings == (Holding(HoldingKind.UNIT, "app.service"),)
@@ -107,7 +107,7 @@ def test_a_keyword_marks_a_unit_as_the_nodes_own(node):
 def test_a_unit_that_another_service_names_is_not_permitted_by_this_one(node):
     """Otherwise a start of the application here would start the database next to the one on the peer."""
     node.has({"app.service": {"Requires": "queue.service"}})
-    DropIns(node.runtime, node.systemd.run).keep({Holding(HoldingKind.UNIT, "queue.service"): "q"}, bool)
+    DropIns(node.runtime, node.systemd.run).sync({Holding(HoldingKind.UNIT, "queue.service"): "q"}, bool)
     node.app().prepare()
     assert [unit_groups.is_permitted(node.runtime, f"{it}.service") for it in ("app", "queue")] == [
         True,
@@ -140,16 +140,16 @@ def test_a_stop_needs_no_record_of_the_start(node):
 def test_a_unit_that_is_pulled_in_keeps_its_own_restart_but_needs_a_permit(node):
     """Nobody else would restart it. Without the permit systemd would restart it after the guardian's kill."""
     drop_ins = DropIns(node.runtime, FakeSystemd(node.top, {}).run)
-    drop_ins.keep({Holding(HoldingKind.PULLED_UNIT, "queue.service"): "app"}, bool)
+    drop_ins.sync({Holding(HoldingKind.PULLED_UNIT, "queue.service"): "app"}, bool)
     text = drop_ins.path_of("queue.service").read_text()
     assert f"ExecCondition=+test -e {node.runtime}/units/queue.service\n" in text
     assert "Restart=" not in text
     unit_groups.permit(node.runtime, "queue.service", "app")
-    drop_ins.keep({}, bool)
-    assert drop_ins.here() == {}, "it was enabled meanwhile, and is the node's own"
+    drop_ins.sync({}, bool)
+    assert drop_ins.installed() == {}, "it was enabled meanwhile, and is the node's own"
 
 
-def test_a_systemd_that_does_not_answer_is_not_nothing(node):
+def test_stop_fails_when_systemd_does_not_answer(node):
     """The stop fails, so no other node starts the service."""
     node.has({"app.service": {}})
     resource = node.app()
@@ -202,7 +202,7 @@ def test_only_a_literal_command_line_declares_a_container(node, line, declared):
         pytest.param({}, "? from {}", id="its file system is not mounted"),
     ],
 )
-def test_a_project_without_a_name_is_that_of_its_folder(node, files, name):
+def test_unnamed_compose_project_takes_folder_name(node, files, name):
     """Its name is found as compose finds it. A name that is written holds in any folder."""
     folder = node.top / "My.Shop"
     folder.mkdir()
@@ -212,7 +212,7 @@ def test_a_project_without_a_name_is_that_of_its_folder(node, files, name):
     assert node.app().belongings.own_containers == (Holding(HoldingKind.PROJECT, name.format(folder)),)
 
 
-def test_a_stop_ends_the_containers_of_its_own_file_only(node):
+def test_stop_covers_only_containers_of_own_compose_file(node):
     """Another file of the folder has the same project name; another project may use the same file."""
 
     def labels(project, file):
@@ -230,7 +230,7 @@ def test_a_stop_ends_the_containers_of_its_own_file_only(node):
     assert node.containers() == {**before, "shop": ("exited", "no")}
 
 
-def test_the_keyword_declares_whichever_container_has_the_name_now(node):
+def test_keyword_follows_container_name_after_replacement(node):
     """It was replaced since the start. A query changes nothing, and neither does a start elsewhere."""
     node.has({"app.service": runs("/usr/bin/docker run --name ${NAME} work")}, FakeContainer("shop", 1))
     node.app(containers="docker:shop").start()
@@ -244,7 +244,7 @@ def test_the_keyword_declares_whichever_container_has_the_name_now(node):
     assert node.containers() == {**before, "shop": ("exited", "no")}
 
 
-def test_what_a_deployment_no_longer_declares_ends_with_the_next_stop(node):
+def test_container_dropped_from_deployment_is_stopped_by_next_stop(node):
     """And only with that one: afterwards the names are free for others."""
     before = {**runs("/usr/bin/docker run -d --name v1 work"), "Wants": "queue.service"}
     node.has({"app.service": before}, FakeContainer("v1", 1))
@@ -277,11 +277,11 @@ def test_a_container_that_its_unit_restarted_is_restarted_by_the_cluster(node, l
 def test_an_enabled_unit_that_the_service_needs_is_named(node):
     """It runs on both nodes, which the operator may not expect."""
     node.has({"app.service": {"Wants": "redis.service queue.service docker.service time-sync.target"}})
-    assert node.app().belongings.of_the_boot() == ["redis.service"]
-    assert node.app(node_units="redis").belongings.of_the_boot() == []
+    assert node.app().belongings.boot_units() == ["redis.service"]
+    assert node.app(node_units="redis").belongings.boot_units() == []
 
 
-def test_each_alarm_has_the_whole_line_to_write(node):
+def test_each_alarm_suggests_complete_keyword_line(node):
     """Of two lines with one keyword only the last counts."""
     node.has({"app.service": runs("/bin/sh -c 'docker start a; docker start b; docker exec -d redis x'")})
     alarms = node.app(containers="docker:c", untracked="su").belongings.dangers(tuple)
@@ -289,7 +289,7 @@ def test_each_alarm_has_the_whole_line_to_write(node):
     assert all("untracked = su docker  into" in each for each in alarms)
 
 
-def test_a_faulty_word_of_the_keyword_is_refused():
+def test_invalid_keyword_value_is_refused():
     """The message names the forms."""
     assert [each.name for each in container_list("a, podman:b compose:c")] == ["a", "podman:b", "c"]
     with pytest.raises(ValueError, match=r"'web\*' is not NAME, docker:NAME"):
@@ -331,7 +331,7 @@ SU = runs("/usr/bin/su - app -c /srv/dbstart")
         pytest.param("exit-code", "137", True, False, id="the guardian may have killed it"),
     ],
 )
-def test_untracked_work_has_ended_only_after_a_stop_that_succeeded(node, result, status, at_once, is_proof):
+def test_untracked_work_counts_as_gone_only_after_successful_stop(node, result, status, at_once, is_proof):
     """An empty control group says nothing of a login session. A unit without such work has ended anyway."""
     state = "inactive" if result == "success" else "failed"
     ends = {

@@ -10,7 +10,7 @@ import pytest
 
 
 @pytest.mark.parametrize("call", ["be_command(run)", "run_to_end('x', run, 1)"])
-def test_a_starter_that_ignores_its_children_hides_no_failure(call):
+def test_inherited_ignored_sigchld_hides_no_failure(call):
     """Each program that it starts would do so, too: a launcher's failure would be success."""
     code = (
         "import subprocess\nfrom opensvc_hb.cli.command_end import *\n"

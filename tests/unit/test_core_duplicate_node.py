@@ -20,14 +20,14 @@ from core_builders import (
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Policies, Protocol
-from opensvc_hb.core.duplicate_node import CALLS_LAST, GLANCE_SHARE
+from opensvc_hb.core.duplicate_node import GRACE_TIMEOUTS, SHORT_CHECK_SHARE
 from opensvc_hb.core.events import (
     ActionFinished,
     ActionResult,
     DaemonStarted,
     DaemonStopping,
-    NamesakeHeard,
-    OwnLineHeard,
+    DuplicateNodeDetected,
+    OwnLinkListening,
     SlotFound,
     StopKind,
     Stored,
@@ -35,9 +35,9 @@ from opensvc_hb.core.events import (
     Ticked,
 )
 from opensvc_hb.core.instance import Purpose, RunningAction
-from opensvc_hb.core.messages import Hearing, LinkHeard
-from opensvc_hb.core.negotiation import holding_rule
-from opensvc_hb.core.node_state import DuplicateSigns, Lease, Liveness, PeerAck, Phase, Written, new_node
+from opensvc_hb.core.messages import Ack, LinkAck
+from opensvc_hb.core.negotiation import matching_rule
+from opensvc_hb.core.node_state import DuplicateSigns, Lease, Liveness, PeerAck, Phase, SlotWrite, new_node
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
@@ -53,7 +53,7 @@ def begun(links=("net",), avail=Avail.DOWN, was_off=True, wait_for_peer_s=0.0, b
     config = make_config(links=links, policies=Policies(wait_for_peer_s=wait_for_peer_s))
     config = replace(config, protocol=event.pop("protocol", Protocol.NATIVE))
     stored = Stored(before, {"svc1": StoredInstance(State.STOPPED, 1, 1, 1)})
-    started = DaemonStarted(config, stored, was_off, was_off=was_off, **event)
+    started = DaemonStarted(config, stored, was_off, first_start=was_off, **event)
     state, effects = step(new_node(config), started, NOW)
     asked = only(effects, fx.RunAction)[0].action_id
     told = ActionFinished("svc1", asked, ActionVerb.VERIFY, ActionResult.DONE, avail)
@@ -62,7 +62,7 @@ def begun(links=("net",), avail=Avail.DOWN, was_off=True, wait_for_peer_s=0.0, b
 
 def run(state, until, every_s=0.1):
     """Let time pass up to a moment after `NOW`; return the state and all effects."""
-    effects, now = [], state.last_at
+    effects, now = [], state.step_at
     while now < NOW + until:
         now = min(now + every_s, NOW + until)
         state, more = step(state, Ticked(), now)
@@ -72,24 +72,22 @@ def run(state, until, every_s=0.1):
 
 def said_of_us(state, number, hears, incarnation=BEFORE, holds=b"their"):
     """What the peer's beat says of a node of our name."""
-    tags = [LinkHeard(tag, number) for tag in ([1] if hears else [])]
-    return Hearing(state.config.node, incarnation, number, holds, tuple(tags))
+    tags = [LinkAck(tag, number) for tag in ([1] if hears else [])]
+    return Ack(state.config.node, incarnation, number, holds, tuple(tags))
 
 
 def tell(state, at, number, hears=True, sequence=None, **hearing):
     """A beat of the peer, `at` seconds after `NOW`, that speaks of a node of our name."""
     beat = make_beat(state.config, [make_entry(State.STOPPED)], sequence or int(60 + at * 100))
-    return receive(
-        state, replace(beat, hearings=(said_of_us(state, number, hears, **hearing),)), now=NOW + at
-    )
+    return receive(state, replace(beat, acks=(said_of_us(state, number, hears, **hearing),)), now=NOW + at)
 
 
 def rule(state):
     """The row that holds the service."""
-    return holding_rule(state, state.instances["svc1"], state.last_at).id
+    return matching_rule(state, state.instances["svc1"], state.step_at).id
 
 
-def test_a_node_that_was_off_says_nothing_for_the_timeout():
+def test_booted_node_sends_no_beat_for_one_timeout():
     """A beat of a clone would be newer than its original's, and say that nothing runs."""
     state, effects = begun()
     state, more = run(state, TIMEOUT_S - 0.1)
@@ -100,42 +98,42 @@ def test_a_node_that_was_off_says_nothing_for_the_timeout():
     assert rule(state) != "T2"
 
 
-def test_it_calls_on_networks_meanwhile():
+def test_node_sends_calls_on_networks_during_duplicate_check():
     """So that others hear that there is one more machine of this name."""
     state, _ = begun()
     state, effects = run(state, TIMEOUT_S - 0.1)
-    calls = [effect.beat for effect in only(effects, fx.CallName)]
+    calls = [effect.beat for effect in only(effects, fx.SendNameQuery)]
     assert len(calls) >= 8
-    assert {(call.calls, call.incarnation, call.sequence) for call in calls} == {(True, 0, 0)}
+    assert {(call.is_name_query, call.incarnation, call.sequence) for call in calls} == {(True, 0, 0)}
 
 
 @pytest.mark.parametrize(
     "event",
     [
-        {"was_off": False},
+        {"first_start": False},
         {"lease_until": NOW + 1.0, "lease_services": (("svc1", "svc1"),)},
         {"protocol": Protocol.BOTH},
         {"before": 0, "links": ("net", "dio")},
     ],
     ids=["restarted", "guarded", "with the C program", "new"],
 )
-def test_who_need_not_listen_speaks_at_once(event):
+def test_node_exempt_from_duplicate_check_beats_at_once(event):
     """What runs would be taken over, or ended, for want of beats; those of a new node are older than all."""
     state, _ = begun(**event)
     _, effects = run(state, 1.1)
     assert only(effects, fx.SendNow)
 
 
-def test_what_is_found_running_is_spoken_of_after_a_glance():
+def test_running_service_shortens_duplicate_check():
     """It runs here, so this is the machine that the others know; unless one is heard."""
     state, _ = begun(avail=Avail.UP)
-    state, effects = run(state, GLANCE_SHARE * TIMEOUT_S - 0.1)
+    state, effects = run(state, SHORT_CHECK_SHARE * TIMEOUT_S - 0.1)
     assert only(effects, fx.SendNow) == []
-    _, effects = run(state, GLANCE_SHARE * TIMEOUT_S + 0.1)
+    _, effects = run(state, SHORT_CHECK_SHARE * TIMEOUT_S + 0.1)
     assert only(effects, fx.SendNow)
 
 
-def test_whom_the_peer_hears_is_another_machine():
+def test_peer_acks_for_unsent_beats_reveal_duplicate_node():
     """The peer acknowledges newer and newer beats in our name, and we have not said a word."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 100)
@@ -148,7 +146,7 @@ def test_whom_the_peer_hears_is_another_machine():
     assert any(text.startswith("another machine uses the name deb1 (deb2 hears it)") for text in texts)
 
 
-def test_it_takes_the_place_of_a_machine_that_is_silent_for_the_timeout():
+def test_node_replaces_duplicate_that_is_silent_for_timeout():
     """Above all that was said in this name."""
     state, _ = begun()
     for at, number in ((0.5, 100), (1.0, 101)):
@@ -160,7 +158,7 @@ def test_it_takes_the_place_of_a_machine_that_is_silent_for_the_timeout():
     assert only(effects, fx.Persist)[-1].stored.incarnation == BEFORE + 4
 
 
-def test_it_waits_as_long_as_the_peer_hears_our_name_or_waits_for_it():
+def test_check_continues_while_peer_hears_or_awaits_our_name():
     """Our own last beats stand still there until they are too old, and so does a promise to be back."""
     state, _ = begun()
     for tenth in range(1, 80):
@@ -170,11 +168,11 @@ def test_it_waits_as_long_as_the_peer_hears_our_name_or_waits_for_it():
     assert only(effects, fx.SendNow)
 
 
-def test_a_peer_that_has_lost_our_name_is_enough():
+def test_check_ends_when_peer_has_timed_out_our_name():
     """Its present daemon heard us, and does not for the timeout: a booting node adds next to nothing."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 100, hears=False)
-    state, effects = run(state, GLANCE_SHARE * TIMEOUT_S + 0.1)
+    state, effects = run(state, SHORT_CHECK_SHARE * TIMEOUT_S + 0.1)
     assert only(effects, fx.SendNow)
 
 
@@ -186,14 +184,14 @@ def test_a_peer_that_never_heard_our_name_proves_nothing():
     assert only(effects, fx.SendNow) == []
 
 
-def test_a_line_counts_from_when_it_can_be_listened_to():
+def test_check_time_of_link_counts_from_when_listener_is_up():
     """A network that comes later than the daemon has told nothing yet."""
     state, _ = begun(wait_for_peer_s=90.0)
     line = state.config.links_from("deb1")[0].id
-    state, _ = step(state, OwnLineHeard(line, works=False), NOW + 0.1)
+    state, _ = step(state, OwnLinkListening(line, is_listening=False), NOW + 0.1)
     state, effects = run(state, 3 * TIMEOUT_S, every_s=0.5)
     assert only(effects, fx.SendNow) == []
-    state, _ = step(state, OwnLineHeard(line, works=True), NOW + 3 * TIMEOUT_S)
+    state, _ = step(state, OwnLinkListening(line, is_listening=True), NOW + 3 * TIMEOUT_S)
     state, effects = run(state, 4 * TIMEOUT_S - 0.1, every_s=0.5)
     assert only(effects, fx.SendNow) == []
     _, effects = run(state, 4 * TIMEOUT_S + 0.1, every_s=0.5)
@@ -203,17 +201,19 @@ def test_a_line_counts_from_when_it_can_be_listened_to():
 def test_a_node_without_any_network_is_not_held_for_ever():
     """It waits as long as it would for a peer."""
     state, _ = begun(wait_for_peer_s=20.0)
-    state, _ = step(state, OwnLineHeard(state.config.links_from("deb1")[0].id, works=False), NOW + 0.1)
+    state, _ = step(
+        state, OwnLinkListening(state.config.links_from("deb1")[0].id, is_listening=False), NOW + 0.1
+    )
     _, effects = run(state, 20.1, every_s=0.5)
     assert only(effects, fx.SendNow)
 
 
-def test_whoever_writes_our_slot_is_another_machine():
+def test_foreign_write_to_our_slot_reveals_duplicate_node():
     """It runs services, though no network reaches it."""
     state, _ = begun(links=("net", "dio"))
     slot = state.config.lease_links["deb1"].id
-    state, _ = step(state, OwnLineHeard(slot, works=True), NOW + 0.1)
-    state, _ = step(state, NamesakeHeard(slot), NOW + 1.0)
+    state, _ = step(state, OwnLinkListening(slot, is_listening=True), NOW + 0.1)
+    state, _ = step(state, DuplicateNodeDetected(slot), NOW + 1.0)
     assert rule(state) == "T1"
 
 
@@ -221,14 +221,14 @@ def test_a_promise_in_our_slot_is_waited_for():
     """The original's daemon restarts: its services run on, and nobody beats."""
     state, _ = begun(links=("net", "dio"))
     slot = state.config.lease_links["deb1"].id
-    state, _ = step(state, OwnLineHeard(slot, True, restarting_for_s=30.0), NOW + 0.1)
+    state, _ = step(state, OwnLinkListening(slot, True, restarting_for_s=30.0), NOW + 0.1)
     state, effects = run(state, 30.0, every_s=0.5)
     assert only(effects, fx.SendNow) == []
     _, effects = run(state, 30.2)
     assert only(effects, fx.SendNow)
 
 
-def test_a_node_that_says_nothing_stops_at_once():
+def test_daemon_stops_at_once_during_duplicate_check():
     """Nobody can acknowledge a farewell that was not said."""
     state, _ = begun()
     _, effects = step(state, DaemonStopping(StopKind.RESTART), NOW + 1.0)
@@ -244,11 +244,15 @@ def original(own=State.STARTED, **peer):
     return make_node(config, [make_instance(own)], make_peer(config, [make_entry(State.STOPPED)], **peer))
 
 
-def test_the_original_is_told_by_its_peer_and_goes_on():
+def test_original_learns_of_duplicate_from_peer_and_continues():
     """What runs there stays, and the operator learns why there is an alarm."""
     state = original()
-    after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], warns=True))
-    assert (after.instances["svc1"].state, after.look, after.duplicates.seen_at) == (State.STARTED, None, NOW)
+    after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], sees_duplicate=True))
+    assert (after.instances["svc1"].state, after.dup_check, after.duplicates.seen_at) == (
+        State.STARTED,
+        None,
+        NOW,
+    )
     (entry,) = [entry for entry in only(effects, fx.Journal) if entry.kind == "alarm"]
     assert entry.text == "another machine was switched on as deb1"
     texts = [alarm.line for alarm in alarms(AlarmInput(after, NOW))]
@@ -258,61 +262,61 @@ def test_the_original_is_told_by_its_peer_and_goes_on():
     )
 
 
-def test_a_call_between_two_beats_of_one_life_is_a_second_machine():
+def test_call_between_beats_of_one_incarnation_reveals_duplicate_node():
     """A peer that was switched on calls, too: its next beat is of another life."""
     state = original()
     link = state.config.links_from("deb2")[0].id
-    state, _ = step(state, NamesakeHeard(link), NOW)
+    state, _ = step(state, DuplicateNodeDetected(link), NOW)
     again, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)]))
-    assert again.peers["deb2"].twin_at == NOW
+    assert again.peers["deb2"].duplicate_at == NOW
     assert [e for e in only(effects, fx.Journal) if e.text == "two machines use the name deb2"]
     _, effects = run(again, 2.0)
-    assert only(effects, fx.SendNow)[0].beat.warns
+    assert only(effects, fx.SendNow)[0].beat.sees_duplicate
     anew, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], incarnation=4))
-    assert (anew.peers["deb2"].twin_at, anew.peers["deb2"].name_queries.last_at) == (None, None)
+    assert (anew.peers["deb2"].duplicate_at, anew.peers["deb2"].name_queries.last_at) == (None, None)
 
 
 def test_a_call_is_a_sign_of_life_of_a_peer_that_was_never_heard():
     """Both boot: the one that is done first must not take the other for dead. A call may be sent again."""
     link = make_config().links_from("deb2")[0].id
     for heard, since in ((False, NOW), (True, 0.0)):
-        state, _ = step(original(heard=heard, liveness=Liveness.UNKNOWN), NamesakeHeard(link), NOW)
+        state, _ = step(original(heard=heard, liveness=Liveness.UNKNOWN), DuplicateNodeDetected(link), NOW)
         assert state.peers["deb2"].silent_from == since
 
 
-def test_calls_that_somebody_sends_again_hold_no_takeover_for_long():
+def test_replayed_calls_delay_takeover_only_briefly():
     """A peer that was never heard and only ever calls is not about to speak."""
     state = original(own=State.STOPPED, heard=False, liveness=Liveness.UNPROVEN, silent_from=NOW)
     link = state.config.links_from("deb2")[0].id
     silent_at = None
     for number in range(50):
         now = NOW + 0.1 * number * TIMEOUT_S
-        state, _ = step(state, NamesakeHeard(link), now)
+        state, _ = step(state, DuplicateNodeDetected(link), now)
         state, _ = run(state, now + 0.05 * TIMEOUT_S - NOW)
         if silent_at is None and state.peers["deb2"].liveness is Liveness.UNKNOWN:
             silent_at = now - NOW
-    assert silent_at == pytest.approx((CALLS_LAST + 1) * TIMEOUT_S, abs=0.3 * TIMEOUT_S)
+    assert silent_at == pytest.approx((GRACE_TIMEOUTS + 1) * TIMEOUT_S, abs=0.3 * TIMEOUT_S)
     assert state.peers["deb2"].liveness is Liveness.UNKNOWN
 
 
 @pytest.mark.parametrize(("own", "is_silent"), [(State.STOPPED, True), (State.STARTED, False)])
-def test_of_two_that_speak_the_outdone_one_that_runs_nothing_falls_silent(own, is_silent):
+def test_superseded_duplicate_without_services_falls_silent(own, is_silent):
     """The peer had acknowledged us in this life: no store was lost."""
     state = original(own, ack=PeerAck(150))
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=9, acked=3))
-    assert (after.look is not None) is is_silent
+    assert (after.dup_check is not None) is is_silent
     assert bool(only(effects, fx.SendNow)) is not is_silent
     assert after.incarnation == (7 if is_silent else 10)
 
 
-@pytest.mark.parametrize("purpose", [Purpose.FORCE_STOP, Purpose.LOOK])
-def test_a_look_at_what_does_not_run_makes_no_original(purpose):
+@pytest.mark.parametrize("purpose", [Purpose.FORCE_STOP, Purpose.PROBE])
+def test_pending_probe_does_not_make_duplicate_the_original(purpose):
     """A copy whose check hangs for a minute would speak on, and outdo the machine that runs the services."""
     look = RunningAction(41, ActionVerb.VERIFY, purpose, State.STOPPED, NOW)
     state = original(State.START_FAILED, ack=PeerAck(150))
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], action=look)})
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=9, acked=3))
-    assert (after.look is not None, after.incarnation) == (True, 7)
+    assert (after.dup_check is not None, after.incarnation) == (True, 7)
     assert only(effects, fx.SendNow) == []
 
 
@@ -323,17 +327,20 @@ def test_an_overwritten_slot_is_an_alarm_where_something_runs():
     for own, is_silent in ((State.STARTED, False), (State.STOPPED, True)):
         peer = make_peer(config, [make_entry(State.STOPPED)])
         state = make_node(config, [make_instance(own)], peer, lease=LEASE)
-        after, _ = step(state, NamesakeHeard(slot), NOW)
-        assert (after.look is not None, after.duplicates.seen_at is not None) == (is_silent, not is_silent)
+        after, _ = step(state, DuplicateNodeDetected(slot), NOW)
+        assert (after.dup_check is not None, after.duplicates.seen_at is not None) == (
+            is_silent,
+            not is_silent,
+        )
 
 
-def test_a_node_whose_place_was_taken_while_it_stood_still_says_nothing():
+def test_node_replaced_during_stall_stays_silent():
     """Its lease has expired, so its services end. Its STOPPED would let the peer start them once more."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, [make_entry(State.STOPPED)])
     state = make_node(config, [make_instance(State.STARTED)], peer, lease=LEASE)
     back_at = NOW + 2 * TIMEOUT_S
-    state, effects = step(state, NamesakeHeard(config.lease_links["deb1"].id), back_at)
+    state, effects = step(state, DuplicateNodeDetected(config.lease_links["deb1"].id), back_at)
     (stop,) = only(effects, fx.RunAction)
     ended = ActionFinished("svc1", stop.action_id, stop.verb, ActionResult.DONE, Avail.DOWN)
     state, more = step(state, ended, back_at + 0.1)
@@ -344,32 +351,30 @@ def test_a_node_whose_place_was_taken_while_it_stood_still_says_nothing():
     assert rule(state) == "T1"
 
 
-WRITTEN = Written(sequence=3, began_at=NOW - 0.2, known_at=NOW - 0.1)
+WRITTEN = SlotWrite(sequence=3, began_at=NOW - 0.2, verified_at=NOW - 0.1)
 
 
 @pytest.mark.parametrize(
     ("looked_at", "written", "listens"),
     [(NOW - 0.1, WRITTEN, True), (NOW - 60.0, WRITTEN, False), (NOW - 60.0, None, True), (None, None, False)],
 )
-def test_a_higher_number_in_the_slot_of_a_node_that_has_just_listened_may_be_a_machines(
-    looked_at, written, listens
-):
+def test_higher_number_in_own_slot_right_after_check_suggests_duplicate(looked_at, written, listens):
     """A copy began to speak as the look ended: both would start services. Later it was a lost store.
 
     Unless the disk has taken none of our words yet: then the copy could not hear them.
     """
     config = make_config(links=("dio",))
-    parts = {"duplicates": DuplicateSigns(check_ended_at=looked_at), "written": written}
+    parts = {"duplicates": DuplicateSigns(check_ended_at=looked_at), "last_write": written}
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), **parts)
     after, _ = step(state, SlotFound(config.lease_links["deb1"].id, 9, 4), NOW)
-    assert (after.look is not None, after.duplicates.check_ended_at) == (
+    assert (after.dup_check is not None, after.duplicates.check_ended_at) == (
         listens,
         None if listens else looked_at,
     )
     assert after.incarnation == (7 if listens else 10)
 
 
-def test_a_daemon_begun_anew_that_runs_nothing_listens_before_it_outdoes_its_slot():
+def test_restarted_idle_daemon_checks_for_duplicate_before_overwriting_slot():
     """Somebody may have taken the place of this node while its daemon was down."""
     config = make_config(links=("net", "dio"))
     state = make_node(
@@ -377,7 +382,7 @@ def test_a_daemon_begun_anew_that_runs_nothing_listens_before_it_outdoes_its_slo
     )
     found = SlotFound(config.lease_links["deb1"].id, 9, 4)
     after, effects = step(state, found, NOW)
-    assert (after.look is not None, after.incarnation, only(effects, fx.SendNow)) == (True, 7, [])
+    assert (after.dup_check is not None, after.incarnation, only(effects, fx.SendNow)) == (True, 7, [])
     asking = replace(state, phase=Phase.VERIFYING)
     after, _ = step(asking, found, NOW)
-    assert (after.look, after.incarnation) == (None, 7)
+    assert (after.dup_check, after.incarnation) == (None, 7)

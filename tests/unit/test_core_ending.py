@@ -30,7 +30,7 @@ from opensvc_hb.core.events import (
 )
 from opensvc_hb.core.instance import Purpose, RunningAction
 from opensvc_hb.core.node_state import Lease, Phase
-from opensvc_hb.core.split_brain import HEALED
+from opensvc_hb.core.split_brain import BY_HEALING
 from opensvc_hb.core.states import PERMISSIVE, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
@@ -41,7 +41,7 @@ def node(state=State.STARTED, **rest):
     made = make_config()
     instance = make_instance(state, epoch=3, highest_epoch=3, **rest)
     peer = make_peer(made, [make_entry(State.STOPPED)], trusted_until=NOW + 3)
-    lease = Lease(until=NOW + 3, counts_from=NOW, renewed_by="this daemon sends")
+    lease = Lease(until=NOW + 3, renewed_at=NOW, renewed_by="this daemon sends")
     return make_node(made, [instance], peer, lease=lease)
 
 
@@ -57,7 +57,9 @@ def the_disks_are_taken(state):
 
 def the_lease_was_had(state):
     """The other node has taken over while this one was suspended."""
-    return step(replace(state, lease=replace(state.lease, is_broken=True, had_by="deb2")), Ticked(), NOW)
+    return step(
+        replace(state, lease=replace(state.lease, is_expired=True, taken_over_by="deb2")), Ticked(), NOW
+    )
 
 
 def the_guardian_ends_it(state):
@@ -99,7 +101,7 @@ def finished(state, avail, outcome=ActionResult.DONE, action=None):
 
 
 @pytest.mark.parametrize("end", CAUSES)
-def test_nothing_that_must_end_waits_for_an_operators_look(end):
+def test_urgent_stop_does_not_wait_for_operator_probe(end):
     """With a program that hangs it takes a minute; its answer then is no matter. The operator is told why."""
     state, _ = command(node(), Verb.FORCE_STOP)
     look = state.instances["svc1"].action
@@ -111,7 +113,7 @@ def test_nothing_that_must_end_waits_for_an_operators_look(end):
     for avail, outcome in ((Avail.UP, ActionResult.DONE), (Avail.UNKNOWN, ActionResult.TIMED_OUT)):
         state, effects = finished(state, avail, outcome, look)
         assert (state.instances["svc1"].state, only(effects, fx.Reply)) == (State.STOPPING, [])
-    why = state.instances["svc1"].waiting[0].meanwhile
+    why = state.instances["svc1"].pending[0].note
     state, effects = finished(state, Avail.DOWN)
     (answer, *_) = only(effects, fx.Reply)
     assert answer.code is ExitCode.DONE
@@ -121,7 +123,7 @@ def test_nothing_that_must_end_waits_for_an_operators_look(end):
 
 @pytest.mark.parametrize("links", [("net",), ("net", "dio")], ids=["no lease", "lease"])
 @pytest.mark.parametrize(("late_s", "verb"), [(0.1, ActionVerb.STOP), (5.0, ActionVerb.VERIFY)])
-def test_what_the_guardian_has_ended_long_ago_is_only_looked_at(links, late_s, verb):
+def test_service_that_guardian_stopped_long_ago_is_only_probed(links, late_s, verb):
     """The other node may have started it meanwhile: a stop might take away what that has."""
     made = make_config(links=links)
     state = node()
@@ -130,7 +132,7 @@ def test_what_the_guardian_has_ended_long_ago_is_only_looked_at(links, late_s, v
     assert [each.verb for each in only(effects, fx.RunAction)] == [verb]
 
 
-def test_an_operators_look_is_answered_where_the_stop_fails():
+def test_operator_waiting_for_probe_gets_reply_when_stop_fails():
     """He said that it is stopped, and it is not."""
     state, _ = command(node(), Verb.FORCE_STOP)
     state, _ = the_disks_are_taken(state)
@@ -148,7 +150,7 @@ def starting():
 @pytest.mark.parametrize("end", [*CAUSES[:3], the_other_node_runs_it_too])
 @pytest.mark.parametrize("is_first", [True, False], ids=["operator first", "operator second"])
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_STOP])
-def test_an_operators_stop_of_a_start_that_ends_anyway_counts_once(end, is_first, verb):
+def test_operator_stop_of_already_cancelled_start_applies_once(end, is_first, verb):
     """What he freezes stays frozen, and the next start is not stopped for him."""
     state = starting()
     for is_his in (is_first, not is_first):
@@ -161,10 +163,10 @@ def test_an_operators_stop_of_a_start_that_ends_anyway_counts_once(end, is_first
     assert after.pending_stop.requested_state is None
     if verb is Verb.FREEZE_STOP:
         assert after.state is State.FROZEN_STOP
-        assert after.freeze.who == (HEALED if end is the_other_node_runs_it_too else "root")
+        assert after.freeze.who == (BY_HEALING if end is the_other_node_runs_it_too else "root")
 
 
-def test_a_node_that_leaves_keeps_frozen_what_an_operator_was_freezing():
+def test_leaving_node_keeps_pending_operator_freeze():
     """The look whether it may be is not waited for: its start had failed, and may have left something."""
     state, _ = command(node(State.START_FAILED, resources=Avail.MIXED), Verb.FREEZE_STOP)
     state, effects = the_node_leaves(state)
@@ -176,18 +178,18 @@ def test_a_node_that_leaves_keeps_frozen_what_an_operator_was_freezing():
 
 
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FORCE_STOP, Verb.FREEZE_START, Verb.SWITCH])
-def test_a_second_operator_is_told_what_the_service_waits_for(verb):
+def test_second_operator_learns_what_service_is_waiting_for(verb):
     """And the first one still gets his answer."""
     state, _ = command(node(), Verb.FORCE_STOP)
     state, effects = command(state, verb)
     (refused,) = only(effects, fx.Reply)
     assert refused.code is ExitCode.REFUSED
     assert "another command is checking its resources" in refused.text
-    assert len(state.instances["svc1"].waiting) == 1
+    assert len(state.instances["svc1"].pending) == 1
 
 
 @pytest.mark.parametrize("end", CAUSES[:5])
-def test_nothing_that_must_end_waits_until_all_else_is_known(end):
+def test_urgent_stop_does_not_wait_for_probes_of_other_services(end):
     """A new daemon asks what runs here; one service whose check hangs holds up no other."""
     asked = RunningAction(41, ActionVerb.VERIFY, Purpose.ADOPT, State.STARTED, NOW)
     made = make_config(services=("svc1", "svc2"))

@@ -22,11 +22,11 @@ from opensvc_hb.core.node_state import Lease, Liveness, Phase
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
-from opensvc_hb.core.target import TargetState, next_wish
+from opensvc_hb.core.target import TargetState, next_target
 from opensvc_hb.errors import ExitCode
 
 BUSY = (ActionResult.FAILED, Avail.MIXED, 1, "fs#1 is busy")
-REFUSED = (ActionResult.NOT_BEGUN, Avail.UNKNOWN, 0, "a swap file")
+REFUSED = (ActionResult.NOT_RUN, Avail.UNKNOWN, 0, "a swap file")
 KILLED = (ActionResult.FAILED, Avail.UNKNOWN, 0, "killed")
 WELL = (ActionResult.DONE, Avail.UP)
 
@@ -80,7 +80,7 @@ def test_an_obstacle_refuses_the_switch_and_the_service_runs_on():
     (reply,) = answers(effects)
     assert (reply.code, reply.text) == (ExitCode.REFUSED, f"svc1: {failed_move.RULES['B1']}: a swap file")
     assert (own(state).state, verbs(effects)) == (State.STARTED, [])
-    assert only(effects, fx.SendNow)[0].beat.table[0].asks.endswith("a swap file")
+    assert only(effects, fx.SendNow)[0].beat.table[0].switch_request.endswith("a swap file")
 
 
 def test_a_failed_stop_is_tried_again_while_the_service_stays_stopping():
@@ -112,7 +112,7 @@ def silent(state):
     return replace(state, peers={"deb2": peer})
 
 
-OFF = next_wish(None, TargetState.OFF, "deb1", "root", "", "")
+OFF = next_target(None, TargetState.OFF, "deb1", "root", "", "")
 DOUBTS = {
     "silent peer, no lease": silent,
     "old acknowledgement": lambda state: with_peer(state, trusted_until=NOW),
@@ -123,7 +123,7 @@ DOUBTS = {
     ),
     "expired lease": lambda state: replace(state, lease=Lease(NOW - 0.1)),
     "guardian": lambda state: with_own(state, next_start.note_guardian_kill(own(state), NOW)),
-    "target off": lambda state: with_own(state, replace(own(state), wish=OFF)),
+    "target off": lambda state: with_own(state, replace(own(state), target=OFF)),
     "halt": lambda state: step(state, DaemonStopping(StopKind.LEAVE), NOW)[0],
 }
 
@@ -167,5 +167,5 @@ def test_any_stop_whose_worker_was_killed_is_repeated_once():
 def test_a_move_of_the_resource_monitor_is_not_planned():
     """The service has failed here, so it does not come back."""
     state = switching()
-    state = with_own(state, replace(own(state), watching=replace(own(state).watching, moves=(NOW,))))
+    state = with_own(state, replace(own(state), monitored=replace(own(state).monitored, moves=(NOW,))))
     assert own(end(state, BUSY)[0]).state is State.STOP_FAILED

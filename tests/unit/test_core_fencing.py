@@ -20,8 +20,8 @@ from core_builders import (
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Policies
-from opensvc_hb.core.events import PeerConfirmedDead, PowerTold, Ticked
-from opensvc_hb.core.fencing import waits_s
+from opensvc_hb.core.events import FenceResult, PeerConfirmedDead, Ticked
+from opensvc_hb.core.fencing import fence_delay_s
 from opensvc_hb.core.node_state import Liveness, RestartPromise
 from opensvc_hb.core.states import State
 from opensvc_hb.core.step import step
@@ -38,15 +38,15 @@ def node(ours=State.STOPPED, theirs=State.STARTED, name="deb1", liveness=Livenes
 
 
 def asked(effects):
-    return only(effects, fx.SwitchOff)
+    return only(effects, fx.FenceNode)
 
 
 def tick(state, after_s=0.1):
     """Let the time pass, in steps that are no stall."""
     effects = []
-    end = state.last_at + after_s
-    while state.last_at < end:
-        state, done = step(state, Ticked(), min(end, state.last_at + 0.5))
+    end = state.step_at + after_s
+    while state.step_at < end:
+        state, done = step(state, Ticked(), min(end, state.step_at + 0.5))
         effects.extend(done)
     return state, effects
 
@@ -56,7 +56,7 @@ def started(effects):
 
 
 def told(state, question, is_off, detail="the device says so"):
-    return step(state, PowerTold(question.token, question.node, is_off, detail), state.last_at + 1.0)
+    return step(state, FenceResult(question.token, question.node, is_off, detail), state.step_at + 1.0)
 
 
 def wait_for_question(state):
@@ -69,10 +69,10 @@ def wait_for_question(state):
     return state, question
 
 
-def test_a_silent_node_is_switched_off_before_its_service_starts_here():
+def test_silent_node_is_fenced_before_its_service_starts_locally():
     """It ran the service, so it would go first: it is asked about `fence_delay` later, and once."""
     state, question = wait_for_question(node())
-    assert (question.node, question.only_look) == ("deb2", False)
+    assert (question.node, question.status_only) == ("deb2", False)
     state, effects = tick(state)
     assert asked(effects) == []
     assert started(effects) == []
@@ -89,20 +89,20 @@ def test_a_silent_node_is_switched_off_before_its_service_starts_here():
         pytest.param("deb1", State.STARTED, False, id="not the one that runs less"),
     ],
 )
-def test_of_two_nodes_that_live_one_goes_first(name, theirs, is_first):
+def test_two_live_nodes_agree_which_fences_first(name, theirs, is_first):
     """Both know the same of both, so they agree who waits."""
     _state, effects = tick(node(name=name, theirs=theirs))
     assert bool(asked(effects)) is is_first
 
 
 @pytest.mark.parametrize("told", [State.STARTED, State.STOPPED])
-def test_who_goes_first_goes_by_what_the_other_one_was_told(told):
+def test_fencing_precedence_uses_states_announced_to_peer(told):
     """A service was started or stopped here since the cut: the other node knows nothing of that."""
-    _state, effects = tick(node(name="deb2", theirs=State.STOPPED, told=(make_entry(told),)))
+    _state, effects = tick(node(name="deb2", theirs=State.STOPPED, last_sent_table=(make_entry(told),)))
     assert bool(asked(effects)) is (told is State.STARTED)
 
 
-def test_what_the_agent_is_still_asked_about_gives_no_lead():
+def test_unverified_service_gives_no_fencing_precedence():
     """A daemon that has just begun announces nothing of it, so the other node does not know."""
     state = node(State.STARTED, State.STOPPED, "deb2")
     state = replace(state, instances={"svc1": make_instance(State.STARTED, verified=False)})
@@ -110,7 +110,7 @@ def test_what_the_agent_is_still_asked_about_gives_no_lead():
     assert asked(effects) == []
 
 
-def test_who_runs_a_service_has_a_silent_node_switched_off_too():
+def test_service_owner_also_fences_silent_peer():
     """Else that one, which let it go first, would do the same to it."""
     state, effects = tick(node(ours=State.STARTED, theirs=State.STOPPED))
     (question,) = asked(effects)
@@ -122,13 +122,13 @@ def test_who_runs_a_service_has_a_silent_node_switched_off_too():
 @pytest.mark.parametrize(
     "goodbye", [{"left_until": NOW - 50.0}, {"promise": RestartPromise(60.0, NOW - 1.0)}]
 )
-def test_a_node_whose_daemon_ended_in_order_is_not_switched_off_for_what_runs_here(goodbye):
+def test_owner_does_not_fence_peer_whose_daemon_stopped_cleanly(goodbye):
     """It is being halted, or an administrator is at work on it."""
     _state, effects = tick(node(ours=State.STARTED, theirs=State.STOPPED, **goodbye), DELAY_S)
     assert asked(effects) == []
 
 
-def test_a_device_that_fails_is_asked_again_and_nothing_starts():
+def test_failed_fence_device_is_retried_and_nothing_starts():
     """The service stays where it is, with an alarm, and the pauses grow."""
     state, question = wait_for_question(node())
     state, effects = told(state, question, is_off=False, detail="no route to host")
@@ -136,10 +136,10 @@ def test_a_device_that_fails_is_asked_again_and_nothing_starts():
     assert "no route to host" in " ".join(entry.reason for entry in only(effects, fx.Journal))
     pauses = []
     for _ in range(3):
-        since = state.last_at
+        since = state.step_at
         while not asked(effects):
             state, effects = tick(state, 0.5)
-        pauses.append(state.last_at - since)
+        pauses.append(state.step_at - since)
         (question,) = asked(effects)
         state, effects = told(state, question, is_off=False, detail="no route to host")
         assert [e for e in only(effects, fx.Journal) if e.kind == "alarm"] == [], "it is no news"
@@ -147,11 +147,11 @@ def test_a_device_that_fails_is_asked_again_and_nothing_starts():
     assert pauses[0] < pauses[-1]
 
 
-def test_who_has_not_heard_its_peer_only_asks_whether_it_is_off():
+def test_node_that_never_heard_peer_only_queries_its_power_state():
     """It may be the one that was powered off, and is back without its network."""
     state, effects = tick(node(heard=False))
     (question,) = asked(effects)
-    assert question.only_look
+    assert question.status_only
     state, effects = told(state, question, is_off=False)
     assert started(effects) == []
     _state, effects = told(state, question, is_off=True)
@@ -168,12 +168,12 @@ def test_a_node_that_is_off_is_not_waited_for_after_a_boot():
     state = make_node(config, [make_instance(State.STOPPED)], peer, started_at=NOW - 2 * TIMEOUT_S)
     state, effects = tick(state)
     (question,) = asked(effects)
-    assert question.only_look
+    assert question.status_only
     _state, effects = told(state, question, is_off=True)
     assert started(effects) == ["svc1"]
 
 
-def test_a_node_that_is_heard_again_is_left_alone():
+def test_node_heard_again_is_not_fenced():
     """It came back while this node let it go first."""
     state, _effects = tick(node())
     state, _effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
@@ -183,7 +183,7 @@ def test_a_node_that_is_heard_again_is_left_alone():
     assert asked(effects) == [], "it may fall silent again: then it goes first again"
 
 
-def test_an_order_ends_when_the_node_is_heard_again():
+def test_fence_order_is_cancelled_when_node_is_heard_again():
     """It has booted, and a slow device would switch it off once more; what is done already is said."""
     state, question = wait_for_question(node())
     state, effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
@@ -191,51 +191,51 @@ def test_an_order_ends_when_the_node_is_heard_again():
     assert "not powered off: the order is cancelled" in " ".join(e.text for e in only(effects, fx.Journal))
     state, effects = tick(state)
     assert only(effects, fx.CancelFencing) == []
-    late = PowerTold(question.token, "deb2", False, "called off", taken_by="fence#n2 (fence_card)")
-    _state, effects = step(state, late, state.last_at + 1.0)
+    late = FenceResult(question.token, "deb2", False, "called off", taken_by="fence#n2 (fence_card)")
+    _state, effects = step(state, late, state.step_at + 1.0)
     (entry,) = only(effects, fx.Journal)
     assert (entry.kind, entry.text) == ("alarm", "deb2 may still be powered off")
     assert "fence#n2 (fence_card) had the order" in entry.reason
 
 
-def test_an_order_ends_when_this_node_stood_still():
+def test_fence_order_is_cancelled_by_local_stall():
     """What arrived meanwhile has not been read: nobody says that the other one was heard."""
     state, question = wait_for_question(node())
-    _state, effects = step(state, Ticked(), state.last_at + TIMEOUT_S)
+    _state, effects = step(state, Ticked(), state.step_at + TIMEOUT_S)
     assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
     (entry,) = [entry for entry in only(effects, fx.Journal) if entry.kind == "fence"]
     assert entry.reason == "its silence is counted from zero"
 
 
-def test_what_a_device_said_while_this_node_stood_still_starts_nothing():
+def test_fence_reply_from_during_stall_starts_nothing():
     """The other one was off then, and may have been booted since."""
     state, question = wait_for_question(node())
-    answer = PowerTold(question.token, "deb2", True, "off")
-    state, effects = step(state, answer, state.last_at + TIMEOUT_S)
+    answer = FenceResult(question.token, "deb2", True, "off")
+    state, effects = step(state, answer, state.step_at + TIMEOUT_S)
     assert started(effects) == []
     assert not state.peers["deb2"].confirmed_dead
 
 
-def test_an_order_ends_when_somebody_vouches_that_the_node_is_dead():
+def test_fence_order_is_cancelled_by_confirm_dead():
     """He has pulled its plug, and will put it back."""
     state, question = wait_for_question(node())
     vouched = PeerConfirmedDead(1, "deb2", "root", "I pulled its plug")
-    _state, effects = step(state, vouched, state.last_at + 0.1)
+    _state, effects = step(state, vouched, state.step_at + 0.1)
     assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
 
 
-def test_an_order_that_was_carried_out_is_not_called_off():
+def test_completed_fence_order_is_not_cancelled():
     """Its answer ends it."""
     state, question = wait_for_question(node())
     _state, effects = told(state, question, is_off=True)
     assert only(effects, fx.CancelFencing) == []
 
 
-def test_an_operator_who_vouches_needs_no_device():
+def test_confirm_dead_needs_no_fence_device():
     """The one way around a device that is broken."""
     state, _question = wait_for_question(node())
     _state, effects = step(
-        state, PeerConfirmedDead(1, "deb2", "root", "I pulled its plug"), state.last_at + 0.1
+        state, PeerConfirmedDead(1, "deb2", "root", "I pulled its plug"), state.step_at + 0.1
     )
     assert started(effects) == ["svc1"]
 
@@ -243,20 +243,20 @@ def test_an_operator_who_vouches_needs_no_device():
 @pytest.mark.parametrize(
     ("still_s", "first_s", "second_s"), [(0.0, 0.0, 7.0), (10.0, 4.0, 11.0), (30.0, 0.0, 7.0)]
 )
-def test_a_node_that_stood_still_comes_behind_the_other_one(still_s, first_s, second_s):
+def test_stalled_node_fences_second(still_s, first_s, second_s):
     """It cannot know what the other one is about to do, and both would be off."""
     for theirs, wait_s in ((State.STOPPED, first_s), (State.STARTED, second_s)):
         state = node(theirs=theirs)
         peer = state.peers["deb2"]
         heard_at = max(link.heard_at for link in peer.links.values())
-        assert waits_s(state, replace(peer, silent_from=heard_at + still_s)) == pytest.approx(wait_s)
+        assert fence_delay_s(state, replace(peer, silent_from=heard_at + still_s)) == pytest.approx(wait_s)
 
 
 @pytest.mark.parametrize("is_reborn", [False, True])
 @pytest.mark.parametrize(
     ("deaf_s", "first_s", "second_s"), [(1.0, 0.0, 7.0), (6.0, 8.0, 8.0), (20.0, 0.0, 7.0)]
 )
-def test_a_node_that_its_peer_did_not_hear_comes_behind_it(deaf_s, first_s, second_s, is_reborn):
+def test_node_unheard_by_its_peer_fences_second(deaf_s, first_s, second_s, is_reborn):
     """The peer has counted its silence for longer, and acts a `fence_delay` behind its timeout at most."""
     for theirs, wait_s in ((State.STOPPED, first_s), (State.STARTED, second_s)):
         state = node(theirs=theirs)
@@ -266,6 +266,6 @@ def test_a_node_that_its_peer_did_not_hear_comes_behind_it(deaf_s, first_s, seco
         peer = replace(
             peer,
             ack=replace(peer.ack, sent_at=None if is_reborn else since),
-            heard_from_at=since if is_reborn else 0.0,
+            heard_since=since if is_reborn else 0.0,
         )
-        assert waits_s(state, peer) == pytest.approx(wait_s)
+        assert fence_delay_s(state, peer) == pytest.approx(wait_s)

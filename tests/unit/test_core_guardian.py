@@ -3,18 +3,18 @@
 import pytest
 
 from opensvc_hb.core.guardian import (
-    CUT_SHARE,
+    ABORT_SHARE,
     KILL_SHARE,
     RESET_SHARE,
     STOP_SHARE,
     GuardianMemory,
     GuardOrder,
     KillInstance,
+    Observation,
     ResetNode,
-    Seen,
     StopInstance,
-    next_deeds,
-    ordered,
+    apply_order,
+    next_actions,
 )
 
 ORDER = GuardOrder(until=100.0, timeout_s=10.0, services=(("web", "web"),))
@@ -24,39 +24,47 @@ RESET = ResetNode(("web",))
 
 def deeds_while(*seen):
     """Return what is done at each of the guardian's moments, where it sees this then."""
-    watch, done = ordered(GuardianMemory(), ORDER), []
-    for share, sight in zip((STOP_SHARE, KILL_SHARE, CUT_SHARE, RESET_SHARE), seen):
-        watch, deeds, _ = next_deeds(watch, {} if sight is None else {"web": sight}, ORDER.at(share))
+    watch, done = apply_order(GuardianMemory(), ORDER), []
+    for share, sight in zip((STOP_SHARE, KILL_SHARE, ABORT_SHARE, RESET_SHARE), seen):
+        watch, deeds, _ = next_actions(watch, {} if sight is None else {"web": sight}, ORDER.at(share))
         done.extend(deeds)
     return done
 
 
-RUNS = Seen(lives=True, is_open=True)
-STOPS = Seen(is_acting=True, is_open=True)
-HOLDS = Seen(is_held=True, is_open=True)
-DEAD = Seen(is_open=True)
+RUNS = Observation(has_processes=True, is_tracked=True)
+STOPS = Observation(is_stopping=True, is_tracked=True)
+HOLDS = Observation(has_holdings=True, is_tracked=True)
+DEAD = Observation(is_tracked=True)
 
 
 @pytest.mark.parametrize(
     ("seen", "deeds"),
     [
-        pytest.param((None, Seen(was_stopped=True)), [STOP], id="its stop has said so, and nothing is seen"),
+        pytest.param(
+            (None, Observation(was_stopped=True)), [STOP], id="its stop has said so, and nothing is seen"
+        ),
         pytest.param((None, RUNS, DEAD, DEAD), [STOP, KILL], id="all that it had begun was seen, and killed"),
         pytest.param((None, RUNS, HOLDS, HOLDS), [STOP, KILL, CUT, RESET], id="its file system is mounted"),
         pytest.param((None, RUNS, STOPS, DEAD), [STOP, KILL, CUT], id="its stop still runs: that is ended"),
-        pytest.param((None, Seen(), Seen(), Seen()), [STOP, KILL, CUT, RESET], id="others have begun it"),
-        pytest.param((None, STOPS, Seen(was_stopped=True)), [STOP], id="a stop that only takes long goes on"),
+        pytest.param(
+            (None, Observation(), Observation(), Observation()),
+            [STOP, KILL, CUT, RESET],
+            id="others have begun it",
+        ),
+        pytest.param(
+            (None, STOPS, Observation(was_stopped=True)), [STOP], id="a stop that only takes long goes on"
+        ),
         pytest.param((None, None, None, None), [STOP, KILL, CUT, RESET], id="nobody has looked"),
     ],
 )
-def test_a_node_is_reset_unless_it_can_show_that_all_has_gone(seen, deeds):
+def test_node_is_reset_unless_all_resources_are_provably_gone(seen, deeds):
     """To see nothing is not enough: a launcher may have had systemd begin something."""
     assert deeds_while(*seen) == deeds
 
 
-def test_a_guardian_that_stood_still_kills_and_begins_no_stop_any_more():
+def test_stalled_guardian_only_kills_and_runs_no_stop():
     """The peer may have started the service: a stop would touch what both share."""
-    watch, deeds, _ = next_deeds(ordered(GuardianMemory(), ORDER), {"web": RUNS}, ORDER.at(1.5))
+    watch, deeds, _ = next_actions(apply_order(GuardianMemory(), ORDER), {"web": RUNS}, ORDER.at(1.5))
     assert deeds == (CUT,)
-    assert next_deeds(watch, {"web": DEAD}, ORDER.at(1.55))[1] == ()
-    assert next_deeds(watch, {"web": HOLDS}, ORDER.at(1.55))[1] == (RESET,)
+    assert next_actions(watch, {"web": DEAD}, ORDER.at(1.55))[1] == ()
+    assert next_actions(watch, {"web": HOLDS}, ORDER.at(1.55))[1] == (RESET,)

@@ -6,7 +6,7 @@ from core_builders import NOW, make_config, make_entry, make_instance, make_node
 
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import ActionFinished, ActionResult, ConfigurationChanged, Ticked
-from opensvc_hb.core.negotiation import act
+from opensvc_hb.core.negotiation import apply_verdict
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
@@ -26,9 +26,9 @@ def finish(state, effects, avail, now):
 def take_over(digest):
     """Return a node that has taken the service over from a peer whose file was `whole`."""
     config = with_file(digest)
-    peer = make_peer(config, [make_entry(State.STARTED, 3, file="whole")], Liveness.UNKNOWN)
+    peer = make_peer(config, [make_entry(State.STARTED, 3, file_digest="whole")], Liveness.UNKNOWN)
     turn = Turn(make_node(config, [make_instance(State.STOPPED)], peer), NOW)
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     state, _ = finish(*turn.close(), Avail.UP, NOW)
     assert state.instances["svc1"].state is State.STARTED
     return state

@@ -23,13 +23,13 @@ from opensvc_hb.errors import ExitCode
 
 
 @pytest.mark.parametrize(("left_s", "is_looked_at"), [(30.0, False), (0.0, True)])
-def test_what_was_switched_away_is_looked_at_when_its_time_is_over_and_not_in_each_turn(left_s, is_looked_at):
+def test_handover_is_reevaluated_at_its_deadline_not_every_turn(left_s, is_looked_at):
     """A node that switches a thousand services away has as many turns meanwhile."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
     instance = replace(make_instance(State.STOPPED), switchover=Switchover(until=NOW + left_s))
     after = step(make_node(config, [instance], peer), Ticked(), NOW)[0].instances["svc1"]
-    assert (after.held_by != "") is is_looked_at  # whoever looks notes the row that holds it
+    assert (after.holding_rule_id != "") is is_looked_at  # whoever looks notes the row that holds it
     assert (after.switchover.until is None) is is_looked_at
 
 
@@ -40,7 +40,7 @@ def test_what_was_switched_away_is_looked_at_when_its_time_is_over_and_not_in_ea
         ("deb2", ExitCode.FAILED, "svc1: STARTED on deb2, but it was to go to deb3"),
     ],
 )
-def test_who_named_a_node_hears_where_the_service_went(lands_on, code, said):
+def test_switch_to_named_node_reports_where_service_really_went(lands_on, code, said):
     """It may have gone elsewhere, since that node died meanwhile: that is not what was asked for."""
     config = make_config(nodes=("deb1", "deb2", "deb3"))
     first = make_peer(config, [make_entry(State.STOPPED)])

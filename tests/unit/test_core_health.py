@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from opensvc_hb.core.events import ResourceReport
-from opensvc_hb.core.health import Reported, ResourceProbe, health_of, named, parts_of
+from opensvc_hb.core.health import AgentStatus, ResourceProbe, health_of, probes_of, summary
 from opensvc_hb.core.states import Avail, ProbeStatus
 
-UP, DOWN, WARNS, NOTHING, UNKNOWN = Reported
+UP, DOWN, WARNS, NOTHING, UNKNOWN = AgentStatus
 
 
 def parts(*says, **rest):
@@ -32,30 +32,30 @@ def parts(*says, **rest):
         ([UNKNOWN], Avail.UNKNOWN, False),
     ],
 )
-def test_what_runs_here_by_what_its_resources_say(says, avail, whole):
+def test_resource_statuses_decide_whether_service_runs_locally(says, avail, whole):
     """A warning fails nothing, and alone it tells nothing; whoever cannot tell is no proof of either."""
     health = health_of(parts(*says), was_started=False)
-    assert (health.avail, health.whole) == (avail, whole)
+    assert (health.avail, health.all_up) == (avail, whole)
 
 
 @pytest.mark.parametrize(
     ("was_started", "avail"), [(True, Avail.UP), (False, Avail.DOWN), (None, Avail.UNKNOWN)]
 )
 @pytest.mark.parametrize("listed", [parts(NOTHING), parts(DOWN, needed=False), parts(UP, standby=True), []])
-def test_where_nothing_can_tell_the_last_start_or_stop_decides(listed, was_started, avail):
+def test_last_action_decides_when_no_resource_has_status(listed, was_started, avail):
     """Nor do an optional resource that is down, and one that is always on, say anything of an instance."""
     health = health_of(listed, was_started)
     assert health.avail is avail
-    assert health.ailing == ()
+    assert health.failed == ()
 
 
 def test_an_optional_resource_fails_no_service():
     """Beside an application that is up, its file system may be down; it is nothing that ails."""
     health = health_of([ResourceProbe("app#1", UP), ResourceProbe("fs#1", DOWN, needed=False)])
-    assert (health.avail, health.whole, health.ailing) == (Avail.UP, True, ())
+    assert (health.avail, health.all_up, health.failed) == (Avail.UP, True, ())
 
 
-def test_what_ails_is_named_with_its_own_words():
+def test_failed_resource_is_named_with_its_message():
     """Down and unable to tell are two things; the first are those that a start waits for."""
     health = health_of(
         [
@@ -65,14 +65,14 @@ def test_what_ails_is_named_with_its_own_words():
         ]
     )
     assert health.down == (ResourceReport("app#1", ProbeStatus.DOWN, "exit 1"),)
-    assert named(health.ailing) == "app#1 is down (exit 1), ip#1 cannot tell whether it is up"
+    assert summary(health.failed) == "app#1 is down (exit 1), ip#1 cannot tell whether it is up"
 
 
-def test_a_standby_resource_that_is_down_ails_a_running_service():
+def test_standby_resource_down_counts_as_failure_of_running_service():
     """It is no sign that the service runs, but the service needs it."""
     health = health_of([ResourceProbe("app#1", UP), ResourceProbe("fs#1", DOWN, standby=True)])
     assert health.avail is Avail.UP
-    assert named(health.ailing) == "fs#1 is down"
+    assert summary(health.failed) == "fs#1 is down"
 
 
 def test_a_status_document_is_read():
@@ -90,7 +90,7 @@ def test_a_status_document_is_read():
             "sync#i0": {"status": "down"},
         },
     }
-    assert parts_of(document) == (
+    assert probes_of(document) == (
         ResourceProbe("app#1", UP, detail="first"),
         ResourceProbe("app#2", UNKNOWN, detail="check reports errors (5)"),
         ResourceProbe("fs#1", UP, needed=False, standby=True),

@@ -20,7 +20,7 @@ from core_builders import (
 
 from opensvc_hb.core.config import Policies
 from opensvc_hb.core.events import PeerConfirmedDead, Ticked
-from opensvc_hb.core.held_orders import NEWS_S
+from opensvc_hb.core.held_orders import FILE_SYNC_S
 from opensvc_hb.core.node_state import Liveness, PeerLink, Phase
 from opensvc_hb.core.states import State, Verb
 from opensvc_hb.core.step import step
@@ -61,7 +61,7 @@ def told(state, theirs):
         (Verb.FORCE_START, State.FROZEN_STOP, State.FROZEN_STOP, ExitCode.DONE),
     ],
 )
-def test_an_order_that_depends_on_the_peer_waits_for_its_word(peer, verb, own, theirs, code):
+def test_command_that_depends_on_peer_waits_for_its_beat(peer, verb, own, theirs, code):
     """And is then taken in as ever: None is one that goes on."""
     state, effects = command(make_node(CONFIG, [make_instance(own, epoch=1)], peer()), verb)
     assert answers(effects) == []
@@ -73,18 +73,18 @@ def test_an_order_that_depends_on_the_peer_waits_for_its_word(peer, verb, own, t
 
 
 @PEERS
-def test_retry_has_heard_whether_the_start_failed_there(peer):
+def test_retry_waits_to_learn_whether_start_failed_on_peer(peer):
     """`nothing of it has failed` is said by who knows."""
     state, effects = command(make_node(CONFIG, [make_instance(State.STOPPED)], peer()), Verb.RETRY)
     assert answers(effects) == []
     state, effects = told(state, State.START_FAILED)
     assert not any("nothing of it has failed" in answer.text for answer in answers(effects))
-    assert state.instances["svc1"].wish is not None
+    assert state.instances["svc1"].target is not None
 
 
 @PEERS
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_START, Verb.FREEZE_STOP])
-def test_an_order_that_concerns_this_node_alone_waits_for_nobody(peer, verb):
+def test_local_command_does_not_wait_for_peer(peer, verb):
     """Such as the freeze before a repair."""
     state, _ = command(make_node(CONFIG, [make_instance(State.STARTED)], peer()), verb)
     assert state.instances["svc1"].state in (State.STOPPING, State.FROZEN_START)
@@ -97,7 +97,7 @@ def test_force_waits_for_no_peer():
     assert reply_code(effects) is ExitCode.DONE
 
 
-def test_an_order_beside_a_dead_peer_waits_for_the_timeout_and_no_longer():
+def test_command_waits_at_most_one_timeout_for_dead_peer():
     """Then the rules have their usual answer."""
     state = make_node(CONFIG, [make_instance(State.STARTED)], not_heard_yet())
     state, effects = command(state, Verb.SWITCH)
@@ -112,7 +112,7 @@ def test_an_order_beside_a_dead_peer_waits_for_the_timeout_and_no_longer():
 
 
 @pytest.mark.parametrize("phase", [Phase.VERIFYING, Phase.RUNNING])
-def test_a_peer_that_lives_is_not_confirmed_dead_by_a_daemon_that_has_not_heard_it_yet(phase):
+def test_new_daemon_does_not_confirm_live_peer_dead_before_hearing_it(phase):
     """The one guard against a mistaken word holds from the first moment on: nothing is started."""
     instance = make_instance(State.STOPPED, verified=phase is Phase.RUNNING)
     state = make_node(CONFIG, [instance], not_heard_yet(), phase=phase)
@@ -141,15 +141,15 @@ def test_a_file_that_was_just_copied_to_the_peer_is_waited_for(verb, arrives):
     now = NOW
     while not answers(effects):
         now += 0.5
-        assert now <= NOW + 2 * NEWS_S
+        assert now <= NOW + 2 * FILE_SYNC_S
         state, effects = receive(
             state, make_beat(CONFIG, sequence=100 + int(now), config_digest=b"another "), now
         )
-    assert now >= NOW + NEWS_S
+    assert now >= NOW + FILE_SYNC_S
     assert reply_code(effects) is ExitCode.REFUSED
 
 
-def test_a_later_order_that_need_not_wait_replaces_the_one_that_does():
+def test_later_immediate_command_replaces_waiting_command():
     """Who gave up waiting, and froze the service, does not find it declared started a moment later."""
     state = make_node(CONFIG, [make_instance(State.FROZEN_STOP)], not_heard_yet())
     state, _ = command(state, Verb.FORCE_START)
@@ -162,7 +162,7 @@ def test_a_later_order_that_need_not_wait_replaces_the_one_that_does():
 
 
 @pytest.mark.parametrize("is_dead", [True, False])
-def test_a_node_that_stood_still_confirms_nobody_dead_before_it_has_listened(is_dead):
+def test_confirm_dead_after_stall_waits_for_queued_beats(is_dead):
     """Its peer's beats may wait in a queue: by an operator's word alone the service would run twice."""
     peer = make_peer(CONFIG, [make_entry(State.STARTED, epoch=1)])
     state, _ = step(make_node(CONFIG, [make_instance(State.STOPPED)], peer), Ticked(), NOW + 60)

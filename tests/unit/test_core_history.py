@@ -8,11 +8,11 @@ from datetime import timezone
 import pytest
 
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.core.clocks import in_one_order, wall_s
+from opensvc_hb.core.clocks import merge_journals, parse_wall_s
 from opensvc_hb.core.history import histories
 from opensvc_hb.core.journal_entry import BOOTED, HEARD, SILENT, Facts, JournalRecord
 
-BEGAN = wall_s("2014-06-12T03:00:00Z")
+BEGAN = parse_wall_s("2014-06-12T03:00:00Z")
 
 
 def entry(node, at_s, kind, facts, service="", reason="", rule="", wall_off_s=0.0):
@@ -32,7 +32,7 @@ def told(*journals):
     return runs, [(each.source, each.target, each.cause.why) for each in web.outages]
 
 
-def test_a_service_that_moved_was_away_from_its_stop_to_the_end_of_its_start():
+def test_outage_of_move_lasts_from_stop_to_end_of_start():
     """Both journals say the same as each alone."""
     first = [
         change("n1", 10, "STARTING", "STARTED"),
@@ -54,7 +54,7 @@ def test_a_switch_that_was_refused_is_no_outage():
     assert told(records) == ([("n1", 10, None)], [])
 
 
-def test_a_power_cut_ended_what_ran_between_the_last_word_and_the_boot():
+def test_power_cut_ends_run_between_last_journal_entry_and_boot():
     """The node writes every minute that it lives."""
     records = [
         change("n1", 10, "STARTING", "STARTED"),
@@ -73,7 +73,7 @@ def heard(at_s, before, after, life=1):
     ("rule", "life", "nodes", "doubles"),
     [("U12", 1, "n2 n1 n2", 0), ("U8", 2, "n2 n1 n2", 0), ("U8", 1, "n2 n1", 1)],
 )
-def test_nodes_that_fail_in_turn_did_not_run_it_together(rule, life, nodes, doubles):
+def test_nodes_failing_in_turn_are_not_reported_as_split_brain(rule, life, nodes, doubles):
     """n1 takes over, loses power, and finds it on n2: a split brain only if n2's run can have lasted."""
     records = [
         heard(10, "STARTING", "STARTED"),
@@ -86,10 +86,10 @@ def test_nodes_that_fail_in_turn_did_not_run_it_together(rule, life, nodes, doub
         heard(301, "UNKNOWN", "STARTED", life),
     ]
     web = histories([records])["web"]
-    assert (" ".join(run.node for run in web.runs), len(web.doubles)) == (nodes, doubles)
+    assert (" ".join(run.node for run in web.runs), len(web.split_brains)) == (nodes, doubles)
 
 
-def test_after_a_reboot_of_both_nodes_the_end_on_the_other_one_is_uncertain():
+def test_end_of_run_on_peer_is_uncertain_after_both_reboot():
     """That n2 is heard again does not prove that the service ran there until then."""
     records = [
         heard(10, "STARTING", "STARTED"),
@@ -101,18 +101,18 @@ def test_after_a_reboot_of_both_nodes_the_end_on_the_other_one_is_uncertain():
         change("n1", 95, "STARTING", "STARTED"),
     ]
     [outage] = histories([records])["web"].outages
-    assert outage.away_between(0.0) == (3, 45)
+    assert outage.duration_range(0.0) == (3, 45)
 
 
-def test_a_stop_on_another_node_was_asked_for_if_the_target_is_off():
+def test_stop_on_peer_counts_as_requested_if_target_is_off():
     """That node's journal has the reason, but the order is in this one as well."""
     order = entry("n1", 20, "wish", Facts(part="off", who="root"), "web", reason="off by root on n1")
     records = [heard(10, "STARTING", "STARTED"), order, heard(21, "STARTED", "STOPPING")]
     [outage] = histories([records])["web"].outages
-    assert (outage.cause.why, outage.cause.is_asked) == ("off by root on n1", True)
+    assert (outage.cause.why, outage.cause.is_planned) == ("off by root on n1", True)
 
 
-def test_clocks_that_differ_are_told_by_the_beats():
+def test_clock_skew_is_derived_from_beats():
     """The wall clock of n2 is 40 s ahead; a beat of n1 says what the clock of n1 showed as it was sent."""
     first = [
         entry("n1", 0, "node", Facts(after=BOOTED, life=1)),
@@ -126,12 +126,12 @@ def test_clocks_that_differ_are_told_by_the_beats():
         change("n2", 21, "STARTING", "STARTED", wall_off_s=40),
         entry("n2", 22, "peer", Facts("n1", after=HEARD, life=1), wall_off_s=40),
     ]
-    moments, remarks = in_one_order([first, second])
+    moments, remarks = merge_journals([first, second])
     assert [round(moment.at_s - BEGAN, 3) for moment in moments] == [0, 0, 20, 20, 21, 21, 22]
     assert remarks == ["all times are by the clock of n1: that of n2 is 40.0 s ahead"]
 
 
-def test_a_resource_that_was_restarted_is_told_although_the_service_stayed():
+def test_resource_restart_appears_in_history_without_move():
     """As docs/monitoring.md shows it: when it was found down, for how long, and by which rule."""
 
     def look(at_s, state, text, rule="M4"):

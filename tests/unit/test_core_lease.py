@@ -43,10 +43,10 @@ from opensvc_hb.core.events import (
 )
 from opensvc_hb.core.guardian import END_SHARE
 from opensvc_hb.core.instance import PendingStop, Purpose, RunningAction
-from opensvc_hb.core.lease import guarded
-from opensvc_hb.core.messages import repeated, table_digest
-from opensvc_hb.core.negotiation import act, holding_rule
-from opensvc_hb.core.node_state import Lease, Liveness, PeerAck, Phase, Sent, Written, new_node
+from opensvc_hb.core.lease import guarded_services
+from opensvc_hb.core.messages import repeat_beat, table_digest
+from opensvc_hb.core.negotiation import apply_verdict, matching_rule
+from opensvc_hb.core.node_state import Lease, Liveness, PeerAck, Phase, Sent, SlotWrite, new_node
 from opensvc_hb.core.silence_times import claimable_at
 from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step, steps
@@ -90,12 +90,12 @@ def idle(slot=None, peer=None, **policies):
 
 def rule_of(state, now=NOW):
     """The row that holds svc1."""
-    return holding_rule(state, state.instances["svc1"], now).id
+    return matching_rule(state, state.instances["svc1"], now).id
 
 
 def drained(state, slot, now, effects):
     """Both listeners answer the question in `effects`."""
-    token = only(effects, fx.AskLinks)[-1].token
+    token = only(effects, fx.DrainLinks)[-1].token
     return steps(state, (LinkDrained(PEER_NET, token), LinkDrained(PEER_SLOT, token, slot)), now)
 
 
@@ -118,7 +118,7 @@ def test_a_slot_written_and_read_back_renews_the_lease_from_before_the_write():
     ],
     ids=["another slot", "an earlier life", "another disk"],
 )
-def test_only_this_lifes_own_slot_on_the_lease_disk_renews(event):
+def test_only_own_slot_of_this_incarnation_on_lease_disk_renews_lease(event):
     """Anything else says nothing of our lease."""
     state, _ = step(running(), event, NOW + 1.0)
     assert state.lease.until == NOW + HOLD_S
@@ -141,7 +141,7 @@ def test_an_older_acknowledgement_never_shortens_the_lease():
     assert after.lease.until == NOW + HOLD_S
 
 
-def test_at_its_end_what_runs_here_is_stopped():
+def test_lease_expiry_stops_local_services():
     """L1, with the evidence; the guardian knows that this daemon does it."""
     state, effects = step(running(), Ticked(), NOW + HOLD_S)
     assert announced(effects) is State.STOPPING
@@ -156,7 +156,7 @@ def test_at_its_end_what_runs_here_is_stopped():
 
 
 @pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
-def test_no_stop_begins_once_the_guardian_has_ended_the_last_one(share, verb):
+def test_no_stop_begins_after_guardian_stop_deadline(share, verb):
     """A daemon wakes late: nobody would end that stop before the peer may start it."""
     _state, effects = step(running(), Ticked(), NOW + share * TIMEOUT_S)
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
@@ -164,43 +164,43 @@ def test_no_stop_begins_once_the_guardian_has_ended_the_last_one(share, verb):
 
 @pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
 @pytest.mark.parametrize("typed", [Verb.STOP, Verb.FREEZE_STOP])
-def test_no_stop_begins_that_an_operator_typed_while_the_daemon_stood_still(typed, share, verb):
+def test_operator_stop_typed_during_stall_does_not_begin(typed, share, verb):
     """The daemon reads his command before it looks at its lease."""
     state, _ = step(running(), Ticked(), NOW)
     _state, effects = command(state, typed, NOW + share * TIMEOUT_S)
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
 
 
-def test_a_timer_is_set_for_its_end():
+def test_timer_is_set_for_lease_expiry():
     """Nobody needs to wake the core for it."""
     _, effects = step(running(next_beat_at=NOW + 100.0), Ticked(), NOW + 0.1)
     assert only(effects, fx.ArmTimer)[0].at <= NOW + HOLD_S
 
 
-def test_what_waited_during_a_pause_does_not_revive_it():
+def test_events_queued_during_pause_do_not_revive_lease():
     """The write that is told of on waking may be older than the other's claim."""
     events = (SlotWritten(OWN_SLOT, 7, 200, NOW + HOLD_S - 0.1),)
     state, effects = steps(running(), events, NOW + HOLD_S + 0.5)
     assert announced(effects) is State.STOPPING
-    assert state.lease.is_broken
+    assert state.lease.is_expired
 
 
-def test_a_lease_that_ran_out_is_renewed_only_when_what_ran_has_ended():
+def test_expired_lease_is_renewed_only_after_services_stopped():
     """Until then nothing is started here either."""
     state, effects = step(running(), Ticked(), NOW + HOLD_S)
     (action,) = only(effects, fx.RunAction)
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 220, NOW + HOLD_S + 0.1), NOW + HOLD_S + 0.2)
-    assert state.lease.is_broken
+    assert state.lease.is_expired
     ended = ActionFinished("svc1", action.action_id, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     state, effects = step(state, ended, NOW + HOLD_S + 0.5)
     assert state.instances["svc1"].state is State.STOPPED
-    assert not state.lease.is_broken
+    assert not state.lease.is_expired
     assert only(effects, fx.ArmGuardian)[-1].services == ()
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 221, NOW + HOLD_S + 0.6), NOW + HOLD_S + 0.7)
     assert state.lease.until == NOW + HOLD_S + 0.6 + HOLD_S
 
 
-def test_what_was_written_meanwhile_renews_it_as_soon_as_what_ran_has_ended():
+def test_writes_during_stop_renew_lease_once_services_stopped():
     """The next turn may start the service again: a lease of long ago would end it at once, for ever."""
     now = NOW + HOLD_S
     state, effects = step(running(), Ticked(), now)
@@ -217,7 +217,7 @@ def test_what_was_written_meanwhile_renews_it_as_soon_as_what_ran_has_ended():
 
 
 @pytest.mark.parametrize(("links", "is_dead"), [(("net",), False), (("net",), True), (("net", "dio"), True)])
-def test_where_beats_alone_renew_it_they_went_on_meanwhile(links, is_dead):
+def test_acks_during_stop_renew_lease_without_disk(links, is_dead):
     """The service starts again behind a stop of any length, and is not ended in the same turn."""
     made = make_config(links=links)
     peer = make_peer(made, [make_entry(State.STARTED, 2)], Liveness.UNKNOWN, confirmed_dead=is_dead)
@@ -236,13 +236,13 @@ def test_where_beats_alone_renew_it_they_went_on_meanwhile(links, is_dead):
     assert only(effects, fx.CancelAction) == []
 
 
-def test_nothing_is_started_that_would_be_ended_at_once():
+def test_nothing_starts_while_own_lease_is_expired():
     """The other node allows the start, but our own leave has run out: the next beat renews it."""
     made = config()
     peer = settled(make_peer(made, [make_entry(State.STOPPED)], Liveness.ALIVE))
     old = Lease(NOW - 1, NOW - 1 - HOLD_S, "its slot")
     turn = Turn(make_node(made, [make_instance(State.START_READY)], peer, lease=old), NOW)
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     state, effects = turn.close()
     assert only(effects, fx.RunAction) == []
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 201, NOW + 0.02), NOW + 0.03)
@@ -251,7 +251,7 @@ def test_nothing_is_started_that_would_be_ended_at_once():
     assert only(effects, fx.CancelAction) == []
 
 
-def test_a_stop_that_the_guardian_ended_counts_when_the_resources_are_down():
+def test_stop_killed_by_guardian_succeeds_if_resources_are_down():
     """It kills actions that take too long; what matters is that nothing runs."""
     state, effects = step(running(), Ticked(), NOW + HOLD_S)
     (action,) = only(effects, fx.RunAction)
@@ -266,7 +266,7 @@ def test_a_stop_that_the_guardian_ended_counts_when_the_resources_are_down():
     ("avail", "state"),
     [(Avail.DOWN, State.STOPPED), (Avail.UP, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
-def test_a_stop_that_the_guardian_killed_is_looked_at_again(avail, state):
+def test_stop_killed_by_guardian_is_verified(avail, state):
     """The guardian stops the instance itself: a verify waits for that, and says what is true."""
     ending, _ = step(running(), Ticked(), NOW + HOLD_S)
     killed = ActionFinished(
@@ -298,7 +298,7 @@ def stop_failed(purpose):
         ResourcesReported("svc1", Avail.DOWN),
     ],
 )
-def test_what_has_ended_after_its_failed_stop_is_stopped(news):
+def test_service_found_down_after_failed_stop_becomes_stopped(news):
     """The other node could not start it while it was held here: nobody would ever start it again."""
     state = stop_failed(Purpose.LEASE)
     state, effects = step(state, news, NOW + 0.2)
@@ -310,7 +310,7 @@ def test_what_has_ended_after_its_failed_stop_is_stopped(news):
 
 @pytest.mark.parametrize("verified", [True, False])
 @pytest.mark.parametrize(("after_s", "state"), [(0.5, State.STOPPING), (30.0, State.START_FAILED)])
-def test_a_start_that_the_guardian_has_hit_is_tried_again(after_s, state, verified):
+def test_start_killed_by_guardian_is_retried(after_s, state, verified):
     """It was killing what ran before, also of an earlier daemon; on a node alone nobody else starts it."""
     node = running(state=State.STOPPING)
     before = replace(node.instances["svc1"], verified=verified)
@@ -319,26 +319,26 @@ def test_a_start_that_the_guardian_has_hit_is_tried_again(after_s, state, verifi
     node, _ = step(node, killed, NOW + 0.1)
     action = RunningAction(41, ActionVerb.START, Purpose.RULE, State.STARTED, NOW + 0.2)
     starting = replace(node.instances["svc1"], state=State.STARTING, action=action, verified=True)
-    lease = replace(node.lease, until=NOW + 60.0, is_broken=False)
+    lease = replace(node.lease, until=NOW + 60.0, is_expired=False)
     node = replace(node, instances={"svc1": starting}, lease=lease)
     failed = ActionFinished("svc1", 41, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, 1, "killed")
     after, _ = step(node, failed, NOW + after_s)
     assert after.instances["svc1"].state is state
 
 
-def test_what_an_operator_could_not_stop_is_his():
+def test_failed_operator_stop_is_left_to_operator():
     """Whoever looks after it decides what becomes of it; it needs no lease when nothing of it is held."""
     state = stop_failed(Purpose.OPERATOR)
-    assert guarded(state)
+    assert guarded_services(state)
     told = GuardianActed(("svc1",), "the guardian has stopped svc1 in 4.7 s", alarm=False)
     state, effects = step(state, told, NOW + 0.2)
     (action,) = only(effects, fx.RunAction)
     seen_then = ActionFinished("svc1", action.action_id, ActionVerb.VERIFY, ActionResult.DONE, Avail.DOWN)
     state, _ = step(state, seen_then, NOW + 0.4)
-    assert (state.instances["svc1"].state, guarded(state)) == (State.STOP_FAILED, ())
+    assert (state.instances["svc1"].state, guarded_services(state)) == (State.STOP_FAILED, ())
 
 
-def test_a_start_under_way_is_cancelled_and_what_it_began_stopped():
+def test_lease_expiry_cancels_start_in_flight_and_stops_service():
     """STARTING counts as running."""
     state = running(state=State.STARTING)
     action = RunningAction(41, ActionVerb.START, Purpose.RULE, State.STARTED, NOW - 1)
@@ -364,7 +364,7 @@ def test_without_a_disk_the_deadline_follows_the_beats_made():
     assert announced(effects) is State.STOPPING
 
 
-def test_what_the_guardian_ends_does_not_count_as_running_though_the_lease_was_renewed_meanwhile():
+def test_service_stopped_by_guardian_is_not_running_despite_late_renewal():
     """It acted on a renewal that came late: nobody would start the service again."""
     state = running(NOW + 2 * HOLD_S)
     acted = GuardianActed(("svc1",), "not renewed for 0.2 s of 0.3 s: the guardian stops svc1")
@@ -372,7 +372,7 @@ def test_what_the_guardian_ends_does_not_count_as_running_though_the_lease_was_r
     assert announced(effects) is State.STOPPING
     (action,) = only(effects, fx.RunAction)
     assert action.verb is ActionVerb.STOP
-    assert next(e.text for e in only(effects, fx.Journal) if e.kind == "alarm") == acted.what
+    assert next(e.text for e in only(effects, fx.Journal) if e.kind == "alarm") == acted.text
     again, effects = step(state, acted, NOW + 0.1)
     assert not only(effects, fx.RunAction)
     done = ActionFinished("svc1", action.action_id, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN, 0, "")
@@ -381,7 +381,7 @@ def test_what_the_guardian_ends_does_not_count_as_running_though_the_lease_was_r
 
 
 @pytest.mark.parametrize("state", [State.STOPPED, State.FROZEN_STOP, State.STOP_FAILED])
-def test_what_the_guardian_did_to_what_does_not_run_is_told_only(state):
+def test_guardian_action_on_stopped_service_is_only_journaled(state):
     """There is nothing left to stop: a line in the journal, no action, the same state."""
     after, effects = step(running(state=state), GuardianActed(("svc1",), "it killed them"), NOW)
     assert after.instances["svc1"].state is state
@@ -389,7 +389,7 @@ def test_what_the_guardian_did_to_what_does_not_run_is_told_only(state):
     assert "it killed them" in [e.text for e in only(effects, fx.Journal)]
 
 
-def test_the_end_of_a_stop_action_of_the_guardian_is_told_only():
+def test_completed_guardian_stop_action_is_only_journaled():
     """It is no alarm, and no reason to act."""
     event = GuardianActed(("svc1",), "the guardian has stopped svc1 in 0.1 s", alarm=False)
     after, effects = step(running(), event, NOW)
@@ -415,13 +415,13 @@ def test_a_start_against_a_peer_confirmed_dead_is_not_ended_by_an_old_lease():
     assert only(effects, fx.CancelAction) == []
 
 
-def test_lease_no_turns_it_off():
+def test_lease_no_disables_lease():
     """Networks and disks then carry beats only."""
     assert config(lease=LeasePolicy.NO).lease_links == {}
     assert set(config().lease_links) == {"deb1", "deb2"}
 
 
-def test_without_a_lease_a_later_deadline_is_told_behind_the_beat_that_renews_it():
+def test_without_lease_guardian_deadline_is_extended_after_beat_is_sent():
     """A daemon that stands still between the two has been silent since its beat before."""
     services = ("svc1", "svc2")
     made = make_config(services=services)
@@ -448,7 +448,7 @@ def with_timeout(state, timeout_s, now):
     return step(state, ConfigurationChanged(make_config(links=LINKS, timeout_s=timeout_s)), now)
 
 
-def test_a_shorter_timeout_shortens_the_lease_before_it_is_told():
+def test_shorter_timeout_shortens_lease_before_it_is_announced():
     """Who hears of it counts with it from then on; the guardian hears of it before the beat goes out."""
     state, effects = with_timeout(running(), 1.0, NOW + 0.1)
     assert state.lease.until == pytest.approx(NOW + 0.1 + END_SHARE * 1.0)
@@ -459,7 +459,7 @@ def test_a_shorter_timeout_shortens_the_lease_before_it_is_told():
 
 
 @pytest.mark.parametrize("by", ["acknowledgement", "slot"])
-def test_a_longer_timeout_counts_from_the_first_beat_that_told_it(by):
+def test_longer_timeout_counts_from_first_beat_that_announces_it(by):
     """A contender that has not read it counts with the one before, the guardian too."""
     state, effects = with_timeout(running(peer_liveness=Liveness.ALIVE), 50.0, NOW + 0.1)
     (order,) = only(effects, fx.ArmGuardian) or [state.guarded]
@@ -487,7 +487,7 @@ def test_a_new_daemon_goes_on_with_the_timeout_of_the_deadline_that_it_inherits(
     assert (order.until, order.timeout_s) == (NOW + 1.0, TIMEOUT_S)
 
 
-def test_a_contender_that_was_restarted_still_counts_with_the_timeout_that_it_had_acknowledged():
+def test_restarted_contender_keeps_timeout_it_had_acknowledged():
     """The other's slot may be older than that: its disk hangs."""
     state = idle(peer=make_peer(config(), [make_entry(State.STARTED, 3)]))
     beat = make_beat(state.config, [make_entry(State.STARTED, 3)], longest_timeout_s=50.0)
@@ -515,50 +515,50 @@ def make_beat_table(state):
 def acknowledging(made, sequence, digest):
     """A beat of the peer, which has svc1 stopped, processed ours of `sequence` and holds that table of us."""
     beat = make_beat(made, [make_entry(State.STOPPED)], acked=sequence)
-    return replace(beat, hearings=tuple(replace(each, table_digest=digest) for each in beat.hearings))
+    return replace(beat, acks=tuple(replace(each, table_digest=digest) for each in beat.acks))
 
 
 def test_maintenance_that_every_peer_acknowledged_outlives_the_lease():
     """It was stored before: a daemon that is killed then leaves it alone, too."""
-    state = frozen(frozen_at=199)
+    state = frozen(freeze_seq=199)
     beat = acknowledging(state.config, 199, table_digest(make_beat_table(State.FROZEN_START)))
     state, effects = receive(state, beat, NOW + 0.1)
-    assert only(effects, fx.Persist)[0].stored.instances["svc1"].excused
+    assert only(effects, fx.Persist)[0].stored.instances["svc1"].lease_exempt
     assert not any(guard.services for guard in only(effects, fx.ArmGuardian))
     state, _ = step(state, Ticked(), NOW + 10 * TIMEOUT_S)
     assert state.instances["svc1"].state is State.FROZEN_START
 
 
-def test_maintenance_is_not_excused_by_who_acknowledged_an_older_table():
+def test_ack_of_older_table_does_not_exempt_maintenance_from_lease():
     """While the store fails a beat repeats what was announced before, with the newest sequence."""
     before = running(peer_liveness=Liveness.ALIVE)
     before, effects = step(before, Ticked(), NOW + 1.0)
     (announcement,) = only(effects, fx.SendNow)
     state, effects = command(before, Verb.FREEZE_START, NOW + 1.1)
-    said = repeated(announcement.beat, only(effects, fx.SendNow)[0].beat)
+    said = repeat_beat(announcement.beat, only(effects, fx.SendNow)[0].beat)
     state, _ = receive(state, acknowledging(state.config, said.sequence, said.table_digest), NOW + 1.2)
-    assert state.peers["deb2"].ack.sequence >= state.instances["svc1"].frozen_at
-    assert not state.instances["svc1"].excused
+    assert state.peers["deb2"].ack.sequence >= state.instances["svc1"].freeze_seq
+    assert not state.instances["svc1"].lease_exempt
 
 
-def test_a_node_that_may_run_it_from_now_on_has_not_heard_of_the_maintenance():
+def test_maintenance_needs_lease_until_new_node_acknowledges_it():
     """It would take over what it does not know to be frozen: until it acknowledges, the lease counts."""
-    state = frozen(frozen_at=150, excused=True)
+    state = frozen(freeze_seq=150, lease_exempt=True)
     wider = make_config(links=LINKS, nodes=("deb1", "deb2", "deb3"))
     state, effects = step(state, ConfigurationChanged(wider), NOW + 0.1)
-    assert not state.instances["svc1"].excused
+    assert not state.instances["svc1"].lease_exempt
     assert only(effects, fx.ArmGuardian)[-1].services == (("svc1", "svc1"),)
 
 
-def test_maintenance_that_nobody_acknowledged_ends_with_the_lease_and_stays_frozen():
+def test_unacknowledged_maintenance_is_stopped_at_lease_expiry_and_stays_frozen():
     """The peer does not know of it and would take over."""
-    state, _ = step(frozen(frozen_at=199), Ticked(), NOW + HOLD_S)
-    assert state.instances["svc1"].action.then is State.FROZEN_STOP
+    state, _ = step(frozen(freeze_seq=199), Ticked(), NOW + HOLD_S)
+    assert state.instances["svc1"].action.success_state is State.FROZEN_STOP
 
 
-def test_takeover_frozen_excuses_nobody():
+def test_takeover_frozen_disables_maintenance_exemption():
     """The peer would take over what is frozen, too."""
-    state = frozen(excused=True)
+    state = frozen(lease_exempt=True)
     state = replace(state, config=config(takeover_frozen=True))
     state, _ = step(state, Ticked(), NOW + HOLD_S)
     assert state.instances["svc1"].state is State.STOPPING
@@ -566,7 +566,7 @@ def test_takeover_frozen_excuses_nobody():
 
 def test_unfreeze_is_refused_while_the_lease_is_not_held():
     """It would be ended at once; the words say what to do."""
-    state = replace(frozen(excused=True), lease=Lease(NOW - 1.0, NOW - 4.0, "its slot"))
+    state = replace(frozen(lease_exempt=True), lease=Lease(NOW - 1.0, NOW - 4.0, "its slot"))
     after, effects = command(state, Verb.UNFREEZE)
     assert reply_code(effects) is ExitCode.REFUSED
     assert after.instances["svc1"].state is State.FROZEN_START
@@ -598,7 +598,7 @@ def test_a_new_daemon_inherits_the_guardians_deadline():
 
 
 @pytest.mark.parametrize("until", [None, NOW - 0.1], ids=["unknown", "past"])
-def test_an_age_that_is_unknown_or_past_ends_what_runs(until):
+def test_unknown_or_expired_inherited_lease_stops_services(until):
     """The peer may have taken over; no write of ours makes that undone."""
     state, effects = begin(until)
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 1, NOW + 0.05), NOW + 0.06)
@@ -612,22 +612,22 @@ def test_the_first_beat_of_a_new_daemon_ends_the_promise_of_the_old():
     assert state.lease.until == NOW + HOLD_S
 
 
-def test_without_a_disk_a_daemon_that_is_back_adopts_what_runs():
+def test_without_disk_restarted_daemon_adopts_running_services():
     """There is nothing better to go by; a double start heals."""
     state, effects = begin(None, links=("net",))
     state, _ = verified(state, effects, NOW + 0.1)
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_excused_maintenance_survives_a_daemon_without_any_deadline():
+def test_exempt_maintenance_survives_restart_without_deadline():
     """The record says that every peer knew of it."""
-    state, effects = begin(None, State.FROZEN_START, excused=True)
+    state, effects = begin(None, State.FROZEN_START, lease_exempt=True)
     state, _ = verified(state, effects, NOW + 0.1)
     assert state.instances["svc1"].state is State.FROZEN_START
-    assert state.instances["svc1"].excused
+    assert state.instances["svc1"].lease_exempt
 
 
-def test_what_is_found_running_though_no_record_says_so_has_the_time_of_a_renewal():
+def test_unrecorded_running_service_gets_time_for_lease_renewal():
     """A service that is new here: how fast the agent answers must not decide whether it is ended."""
     state, effects = begin(None, State.FROZEN_STOP)
     state, effects = verified(state, effects, NOW + 0.05)
@@ -639,7 +639,7 @@ def test_what_is_found_running_though_no_record_says_so_has_the_time_of_a_renewa
     assert renewed.lease.until == NOW + 0.1 + HOLD_S
 
 
-def test_what_was_guarded_stays_so_while_the_agent_cannot_say_which_services_there_are():
+def test_service_stays_guarded_while_agent_cannot_list_services():
     """This daemon lives and renews the lease: the guardian must not end what runs."""
     made = make_config(links=LINKS, services=())
     guarded = (("svc1", "svc1"),)
@@ -650,10 +650,10 @@ def test_what_was_guarded_stays_so_while_the_agent_cannot_say_which_services_the
     assert only(effects, fx.ArmGuardian)[0].until == NOW + 0.5 + HOLD_S
     state, _ = step(state, Ticked(), NOW + 0.5 + HOLD_S)
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 2, NOW + 4.0), NOW + 4.1)
-    assert state.lease.is_broken
+    assert state.lease.is_expired
 
 
-def test_what_was_guarded_stays_so_while_its_file_cannot_be_read():
+def test_service_stays_guarded_while_its_file_is_unreadable():
     """A typing error in one of two files, then a restart: the guardian keeps its deadline for both.
 
     The record of the one that cannot be read stays in the store, and it is taken up again with it.
@@ -662,7 +662,13 @@ def test_what_was_guarded_stays_so_while_its_file_cannot_be_read():
     torn = replace(made, services={"db": made.services["db"]})
     records = {name: StoredInstance(State.STARTED, 3, 5, 5) for name in ("db", "web")}
     event = DaemonStarted(
-        torn, Stored(6, records), False, NOW + 2.0, TIMEOUT_S, (("db", "db"), ("web", "web")), is_whole=False
+        torn,
+        Stored(6, records),
+        False,
+        NOW + 2.0,
+        TIMEOUT_S,
+        (("db", "db"), ("web", "web")),
+        is_complete=False,
     )
     state, effects = step(new_node(torn), event, NOW)
     assert set(only(effects, fx.Persist)[-1].stored.instances) == {"db", "web"}
@@ -679,13 +685,13 @@ def test_what_was_guarded_stays_so_while_its_file_cannot_be_read():
     assert (mended.instances["web"].state, mended.instances["web"].epoch) == (State.STARTED, 5)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     gone, _ = step(state, ConfigurationChanged(torn), NOW + 0.7)
-    assert gone.guarded.services == (("db", "db"), ("web", "web")), "it may run here, file or no file"
+    assert gone.guard_order.services == (("db", "db"), ("web", "web")), "it may run here, file or no file"
     removed, effects = step(state, ConfigurationChanged(torn, is_final=True), NOW + 0.7)
-    assert removed.guarded.services == (("db", "db"),)
+    assert removed.guard_order.services == (("db", "db"),)
     assert set(only(effects, fx.Persist)[-1].stored.instances) == {"db"}
 
 
-def test_what_was_guarded_stays_so_until_the_agent_was_asked_though_the_store_was_lost():
+def test_service_stays_guarded_until_verified_after_store_loss():
     """No record says that it runs; a deadline that has passed ends it as soon as it is seen."""
     made = make_config(links=LINKS)
     event = DaemonStarted(made, Stored(), False, NOW + 2.0, TIMEOUT_S, (("svc1", "svc1"), ("gone", "gone")))
@@ -699,7 +705,7 @@ def test_what_was_guarded_stays_so_until_the_agent_was_asked_though_the_store_wa
     late, _ = verified(late, effects, NOW + 2.3)
     assert late.instances["svc1"].action.verb is ActionVerb.STOP
     down, _ = verified(begun, effects, NOW + 0.1, Avail.DOWN)
-    assert down.guarded.services == ()
+    assert down.guard_order.services == ()
 
 
 def restarting(before):
@@ -708,16 +714,16 @@ def restarting(before):
     return state, only(effects, fx.SendNow)[0].beat
 
 
-def test_a_promise_stands_in_the_beat_that_is_acknowledged_though_the_store_fails():
+def test_acknowledged_beat_carries_promise_even_if_store_fails():
     """The peer would take over long before the guardian ends what runs here."""
     before, effects = step(running(peer_liveness=Liveness.ALIVE), Ticked(), NOW + 1.0)
     state, farewell = restarting(before)
-    said = repeated(only(effects, fx.SendNow)[0].beat, farewell)
-    assert said.sequence == state.farewell
+    said = repeat_beat(only(effects, fx.SendNow)[0].beat, farewell)
+    assert said.sequence == state.last_seq
     assert said.restarting_for_s == farewell.restarting_for_s > 0
 
 
-def test_another_promise_is_another_farewell():
+def test_changed_promise_sends_new_final_heartbeat():
     """The configuration changed while the first one was on its way: that one was of another time."""
     state, first = restarting(running(peer_liveness=Liveness.ALIVE))
     longer = Policies(wait_for_peer_s=0.0, restart_within_s=600.0)
@@ -727,20 +733,20 @@ def test_another_promise_is_another_farewell():
     state, _ = receive(state, make_beat(state.config, acked=first.sequence), NOW + 0.12)
     assert state.phase is Phase.RESTARTING
     state, _ = receive(state, make_beat(state.config, sequence=61, acked=promise.sequence), NOW + 0.13)
-    assert state.phase is Phase.GONE
+    assert state.phase is Phase.EXITED
 
 
 # -- a silent peer's ------------------------------------------------------------------------------
 
 
-def test_look_write_look_and_start():
+def test_claim_reads_slot_writes_rereads_and_starts():
     """The whole claim: nothing is asked twice, nothing waits."""
     state, effects = step(idle(slot=seen(NOW - 0.1)), Ticked(), NOW)
-    assert only(effects, fx.SendNow)[0].beat.claims == "deb2"
+    assert only(effects, fx.SendNow)[0].beat.claimed_node == "deb2"
     sequence = only(effects, fx.SendNow)[0].beat.sequence
     assert rule_of(state) == "U11"
     state, effects = step(state, SlotWritten(OWN_SLOT, 7, sequence, NOW + 0.01), NOW + 0.02)
-    assert only(effects, fx.AskLinks)
+    assert only(effects, fx.DrainLinks)
     state, effects = drained(state, seen(NOW + 0.03), NOW + 0.04, effects)
     assert announced(effects) is State.STARTING
     (action,) = only(effects, fx.RunAction)
@@ -754,10 +760,10 @@ def test_look_write_look_and_start():
 
 def written(began_at, known_at, sequence=200):
     """A node whose slot was written by an ordinary beat, and read back."""
-    return replace(idle(slot=seen(NOW - 0.1)), written=Written(sequence, began_at, known_at))
+    return replace(idle(slot=seen(NOW - 0.1)), last_write=SlotWrite(sequence, began_at, known_at))
 
 
-def test_after_an_ordinary_write_one_look_is_enough():
+def test_claim_needs_one_read_after_ordinary_write():
     """Each beat is a write: the peer, if it lives, sees our slot change. A takeover waits for one look."""
     _, effects = step(written(NOW - 0.5, NOW - 0.4), Ticked(), NOW)
     assert announced(effects) is State.STARTING
@@ -775,7 +781,7 @@ def test_a_slot_is_as_old_as_the_beat_in_it(sequence, seen_s, is_one):
     made = config()
     peer = make_peer(made, [make_entry(State.STARTED, 3)], now=NOW - TIMEOUT_S)
     state = make_node(made, [make_instance(State.STOPPED)], peer, lease=Lease(NOW + 1, NOW, "its slot"))
-    state, effects = step(replace(state, written=Written(200, NOW - 0.5, NOW - 0.4)), Ticked(), NOW)
+    state, effects = step(replace(state, last_write=SlotWrite(200, NOW - 0.5, NOW - 0.4)), Ticked(), NOW)
     slot = replace(seen(NOW + 0.001, NOW - TIMEOUT_S + seen_s), incarnation=3, sequence=sequence)
     state, effects = drained(state, slot, NOW + 0.002, effects)
     assert (announced(effects) is State.STARTING) is is_one
@@ -783,7 +789,7 @@ def test_a_slot_is_as_old_as_the_beat_in_it(sequence, seen_s, is_one):
 
 
 @pytest.mark.parametrize("digest", [b"other", None], ids=["it lives", "it is silent"])
-def test_behind_a_write_that_is_younger_than_the_look_it_is_looked_again(digest):
+def test_slot_is_read_again_if_own_write_is_newer_than_read(digest):
     """Two nodes that both look first and write then would both see nothing change. No claim is written."""
     state, effects = step(written(NOW - 0.5, NOW - 0.05), Ticked(), NOW)
     assert rule_of(state) == "U11"
@@ -793,14 +799,14 @@ def test_behind_a_write_that_is_younger_than_the_look_it_is_looked_again(digest)
     assert announced(effects) is (State.STARTING if digest is None else None)
 
 
-def test_a_write_of_long_ago_is_followed_by_a_claim():
+def test_stale_own_write_requires_claim_write():
     """A start inherits the age of the write, and must have begun before that is as old as a lease may be."""
     state, effects = step(written(NOW - 0.31 * TIMEOUT_S, NOW - 0.4), Ticked(), NOW)
     assert rule_of(state) == "U11"
-    assert only(effects, fx.SendNow)[0].beat.claims == "deb2"
+    assert only(effects, fx.SendNow)[0].beat.claimed_node == "deb2"
 
 
-def test_without_a_fresh_look_an_ordinary_write_is_a_claim_all_the_same():
+def test_ordinary_write_serves_as_claim_when_read_follows():
     """The look that follows is behind it: nothing more is asked, and nothing written."""
     before = replace(written(NOW - 0.5, NOW - 0.4), peers=idle(slot=seen(NOW - TIMEOUT_S)).peers)
     state, effects = step(before, Ticked(), NOW)
@@ -809,9 +815,9 @@ def test_without_a_fresh_look_an_ordinary_write_is_a_claim_all_the_same():
     assert announced(effects) is State.STARTING
 
 
-def test_a_write_that_told_a_shorter_timeout_is_no_claim():
+def test_write_with_shorter_timeout_is_not_a_claim():
     """The peer would count our lease with that one."""
-    _, effects = step(replace(written(NOW - 0.5, NOW - 0.4), longer_from=201), Ticked(), NOW)
+    _, effects = step(replace(written(NOW - 0.5, NOW - 0.4), longer_t_sequence=201), Ticked(), NOW)
     assert only(effects, fx.RunAction) == []
 
 
@@ -820,15 +826,15 @@ def test_a_write_from_before_the_claim_proves_nothing():
     state, effects = step(idle(slot=seen(NOW - 0.1)), Ticked(), NOW)
     sequence = only(effects, fx.SendNow)[0].beat.sequence
     state, effects = step(state, SlotWritten(OWN_SLOT, 7, sequence - 1, NOW + 0.01), NOW + 0.02)
-    assert not only(effects, fx.AskLinks)
+    assert not only(effects, fx.DrainLinks)
 
 
-def test_without_a_fresh_look_the_slot_is_read_first():
+def test_claim_reads_slot_first_without_fresh_view():
     """What was seen long ago is asked for again."""
     state, effects = step(idle(slot=seen(NOW - TIMEOUT_S)), Ticked(), NOW)
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
     state, effects = drained(state, seen(NOW + 0.01), NOW + 0.02, effects)
-    assert only(effects, fx.SendNow)[0].beat.claims == "deb2"
+    assert only(effects, fx.SendNow)[0].beat.claimed_node == "deb2"
 
 
 def claimed():
@@ -861,7 +867,7 @@ def test_a_slot_that_changed_or_cannot_be_read_refuses_the_claim(slot, word):
 
 
 @pytest.mark.parametrize("heard", [True, False], ids=["heard", "known from an earlier daemon"])
-def test_a_slot_that_stood_still_while_its_node_was_heard_proves_no_death(heard):
+def test_slot_unchanged_while_its_node_was_heard_proves_no_death(heard):
     """The node writes to another disk of the same name. One that moved in its last life is its last word."""
     life = 4
     for written_in, rule in ((life - 1, "U13"), (life, "U11")):
@@ -879,7 +885,7 @@ def test_a_slot_that_stood_still_while_its_node_was_heard_proves_no_death(heard)
     assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_a_beat_of_the_peer_ends_the_claim():
+def test_peer_beat_cancels_claim():
     """It lives, on whatever link it is heard; rule 3 decides then."""
     state, effects = claimed()
     beat = make_beat(state.config, [make_entry(State.STARTED, 3)])
@@ -889,7 +895,7 @@ def test_a_beat_of_the_peer_ends_the_claim():
     assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_a_stall_ends_the_claim():
+def test_stall_cancels_claim():
     """What was seen before it says nothing of now."""
     state, _ = claimed()
     state, _ = step(state, Ticked(), NOW + 3.0)
@@ -902,9 +908,9 @@ def test_a_disk_that_does_not_answer_refuses_the_claim():
     state, _ = claimed()
     for tenth in range(1, 40):
         state, _ = step(state, Ticked(), NOW + 0.02 + tenth / 10)
-        if state.peers["deb2"].claim.refused:
+        if state.peers["deb2"].claim.refusal:
             break
-    assert "does not answer" in state.peers["deb2"].claim.refused
+    assert "does not answer" in state.peers["deb2"].claim.refusal
     assert rule_of(state, NOW + 0.02 + tenth / 10) == "U13"
 
 
@@ -930,7 +936,7 @@ def test_an_acknowledged_maintenance_is_never_claimed():
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
 
 
-def test_confirm_dead_goes_around_the_lease():
+def test_confirm_dead_bypasses_lease():
     """The one audited way."""
     _, effects = step(idle(), PeerConfirmedDead(99, "deb2", "root", "seen dead"), NOW)
     assert announced(effects) is State.STARTING
@@ -951,7 +957,7 @@ def test_an_operators_takeover_is_claimed_first():
     assert announced(effects) is State.STARTING
 
 
-def test_a_boot_alone_is_settled_by_the_lease_before_wait_for_peer_ends():
+def test_lease_ends_wait_for_peer_early_after_lone_boot():
     """The slot has not changed for T since the first look: nobody lives there."""
     made = make_config(links=LINKS, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)
@@ -967,7 +973,7 @@ def test_a_boot_alone_is_settled_by_the_lease_before_wait_for_peer_ends():
         (LINKS[:1], "waiting for it for another 84 s"),
     ],
 )
-def test_a_boot_alone_tells_what_is_waited_for(links, end):
+def test_lone_boot_reports_that_it_waits_for_lease(links, end):
     """With a lease it is not wait_for_peer."""
     made = make_config(links=links, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)

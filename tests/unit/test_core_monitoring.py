@@ -38,17 +38,17 @@ from opensvc_hb.core.monitor_rules import (
     MONITOR_RULES,
     MonitorSituation,
     MonitorVerdict,
+    RestartBudget,
     TakeoverReadiness,
-    Tries,
     decide_monitored,
 )
-from opensvc_hb.core.monitoring import MONITOR, monitor_rows, taker_of
-from opensvc_hb.core.negotiation import holding_rule
+from opensvc_hb.core.monitoring import BY_MONITOR, best_readiness, monitor_rows
+from opensvc_hb.core.negotiation import matching_rule
 from opensvc_hb.core.node_state import Lease, Liveness, new_node
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.stored_state import Stored, StoredInstance
-from opensvc_hb.core.watching import UPGRADE_LIMIT_S, Watching
+from opensvc_hb.core.watching import UPGRADE_LIMIT_S, MonitoredResources
 from opensvc_hb.errors import ExitCode
 
 BOOLEANS = (False, True)
@@ -60,7 +60,7 @@ MOVES = frozenset(
 def product():
     """Every situation of the table, with the row that decides it."""
     fields = itertools.product(
-        ProbeStatus, Tries, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, BOOLEANS
+        ProbeStatus, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, BOOLEANS
     )
     return [(s, decide_monitored(s)) for s in itertools.starmap(MonitorSituation, fields)]
 
@@ -79,7 +79,7 @@ def test_rows_have_ids_of_their_own_and_a_sentence():
     assert all(len(r.sentence) > 10 and not r.sentence.endswith(".") for r in MONITOR_RULES)
 
 
-def test_only_a_resource_that_is_down_has_anything_done():
+def test_only_resource_that_is_down_triggers_action():
     """Unknown never restarts or moves anything, nor does up; what was stopped in order is started again."""
     for situation, rule in product():
         if situation.answer is ProbeStatus.STOPPED:
@@ -88,18 +88,18 @@ def test_only_a_resource_that_is_down_has_anything_done():
             assert rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD), situation
 
 
-def test_a_move_needs_everything():
+def test_move_requires_all_its_conditions():
     """No restart left, a second look, a node that can take it, and a move left."""
     for s, rule in product():
         if rule.verdict in MOVES | {MonitorVerdict.PREPARE}:
-            assert s.tries is Tries.SPENT, s
+            assert s.tries is RestartBudget.SPENT, s
             assert s.confirmed, s
             assert s.taker is TakeoverReadiness.READY, s
             assert not s.moved_often, s
             assert s.action is not MonitorAction.NONE, s
 
 
-def test_what_holds_a_resource_that_is_down_is_an_alarm():
+def test_failed_resource_that_cannot_be_handled_raises_alarm():
     """Nobody is left to find out by himself that the database is dead."""
     for s, rule in product():
         if s.answer is ProbeStatus.DOWN and rule.verdict is MonitorVerdict.HOLD:
@@ -154,7 +154,7 @@ def actions(effects):
     return [effect.verb for effect in only(effects, fx.RunAction)]
 
 
-def test_what_an_operator_only_declared_started_is_not_restarted_until_it_was_up_here():
+def test_force_started_service_is_not_restarted_until_seen_up():
     """`force-start` runs nothing, and what is down here may be up elsewhere."""
     config = watched_config(restarts=2)
     state = running_node(config)
@@ -168,14 +168,14 @@ def test_what_an_operator_only_declared_started_is_not_restarted_until_it_was_up
     assert actions(effects) == [ActionVerb.RESTART]
 
 
-def test_what_runs_on_another_node_by_hand_is_not_restarted_here():
+def test_resource_moved_manually_to_peer_is_not_restarted_locally():
     """A virtual machine that was moved there has its disk here, too."""
     state = running_node(watched_config(restarts=2))
     peer = state.peers["deb2"]
     moved = replace(peer, table={"svc1": make_entry(State.STOPPED, resources_up=True)})
     there, effects = tell(replace(state, peers={"deb2": moved}), DOWN, DOWN, DOWN)
     assert actions(effects) == []
-    assert holding_rule(there, there.instances["svc1"], NOW).id == "O17"
+    assert matching_rule(there, there.instances["svc1"], NOW).id == "O17"
     there, effects = command(there, Verb.RETRY)
     there, effects = finish(there, verb=ActionVerb.VERIFY, avail=Avail.MIXED)
     assert ActionVerb.START not in actions(effects)
@@ -184,7 +184,7 @@ def test_what_runs_on_another_node_by_hand_is_not_restarted_here():
     assert actions(effects) == [ActionVerb.RESTART]
 
 
-def test_nothing_is_restarted_or_moved_while_it_is_up():
+def test_resource_that_is_up_is_never_restarted_or_moved():
     """A report of up is no news."""
     state, effects = tell(running_node(watched_config()), UP, UP)
     assert actions(effects) == []
@@ -192,7 +192,7 @@ def test_nothing_is_restarted_or_moved_while_it_is_up():
     assert [e for e in only(effects, fx.Journal) if e.rule] == []
 
 
-def test_the_shell_is_told_once_whom_to_watch():
+def test_watch_list_is_sent_to_daemon_once():
     """What runs here and has monitored resources is evaluated more often; when it ends, no more."""
     state, effects = tell(running_node(watched_config()), UP, UP)
     assert only(effects, fx.WatchServices) == [fx.WatchServices((("svc1", "svc1"),))]
@@ -200,7 +200,7 @@ def test_the_shell_is_told_once_whom_to_watch():
     assert only(effects, fx.WatchServices) == [fx.WatchServices(())]
 
 
-def test_a_service_without_monitored_resources_has_nothing_of_it():
+def test_service_without_monitored_resources_is_not_watched():
     """Nothing is journaled, watched or done."""
     config = make_config()
     state, effects = tell(running_node(config), DOWN, DOWN)
@@ -209,23 +209,23 @@ def test_a_service_without_monitored_resources_has_nothing_of_it():
     assert monitor_rows(state, state.instances["svc1"], NOW) == []
 
 
-def test_down_is_looked_at_once_more_before_the_service_moves():
+def test_failure_is_confirmed_by_second_probe_before_move():
     """One answer is not enough; an evaluation is asked for at once, and the second one decides."""
     state, effects = tell(running_node(watched_config()), DOWN)
     assert actions(effects) == []
-    assert only(effects, fx.LookAgain) == [fx.LookAgain("svc1", "svc1")]
+    assert only(effects, fx.ProbeService) == [fx.ProbeService("svc1", "svc1")]
     state, effects = tell(state, DOWN)
     assert actions(effects) == [ActionVerb.STOP]
     assert announced(effects) is State.STOPPING
     state, effects = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
     instance = state.instances["svc1"]
     assert instance.state is State.FROZEN_STOP
-    assert instance.freeze.who == MONITOR
+    assert instance.freeze.who == BY_MONITOR
     assert "app#1" in instance.freeze.reason
 
 
 @pytest.mark.parametrize("between", [UP, UNKNOWN])
-def test_only_downs_in_a_row_count(between):
+def test_only_consecutive_down_reports_count(between):
     """What was up, or unknown, in between is looked at twice again."""
     state, effects = tell(running_node(watched_config()), DOWN, between, DOWN)
     assert actions(effects) == []
@@ -241,7 +241,7 @@ def test_unknown_is_an_alarm_and_moves_nothing():
     assert [alarm.rule for alarm in alarms] == ["M2"]
 
 
-def test_a_resource_of_which_nothing_is_said_is_unknown():
+def test_resource_missing_from_report_is_unknown():
     """An evaluation that timed out names no resource."""
     state, _ = step(running_node(watched_config()), ResourcesReported("svc1", Avail.UNKNOWN), NOW)
     [(_, row)] = monitor_rows(state, state.instances["svc1"], NOW)
@@ -268,7 +268,7 @@ def test_restarts_come_first_a_second_apart():
     assert actions(effects) == [ActionVerb.STOP]
 
 
-@pytest.mark.parametrize("outcome", [ActionResult.NOT_BEGUN, ActionResult.UNSTORED])
+@pytest.mark.parametrize("outcome", [ActionResult.NOT_RUN, ActionResult.UNSTORED])
 def test_a_restart_that_did_not_begin_does_not_count(outcome):
     """A node that was too busy for it moves no service that would run again here."""
     state = running_node(watched_config(restarts=1))
@@ -279,7 +279,7 @@ def test_a_restart_that_did_not_begin_does_not_count(outcome):
         state, _ = finish(state, outcome, now + 0.1)
 
 
-def test_what_somebody_stops_is_started_again_and_never_moves():
+def test_deliberately_stopped_resource_is_restarted_and_never_moves():
     """An upgrade stops a database: it waits for that, and `restart = 0` is about failures."""
     state, effects = tell(running_node(watched_config()), *[UPGRADING] * 9)
     assert actions(effects) == []
@@ -293,7 +293,7 @@ def test_what_somebody_stops_is_started_again_and_never_moves():
         assert actions(effects) == []
 
 
-def test_what_is_stopped_behind_the_start_that_answered_it_is_down():
+def test_resource_stopped_again_right_after_restart_counts_as_down():
     """Nobody stops it then: it does not start."""
     state, _ = tell(running_node(watched_config()), STOPPED)
     state, _ = finish(state)
@@ -317,14 +317,14 @@ def test_restarts_are_forgotten_after_their_window():
         fresh = settled(state.peers["deb2"], at)
         links = {n: replace(link, heard_at=at, up=True) for n, link in fresh.links.items()}
         peers = {"deb2": replace(fresh, links=links)}
-        state = replace(state, last_at=at, peers=peers, lease=Lease())  # as if beats had gone on
+        state = replace(state, step_at=at, peers=peers, lease=Lease())  # as if beats had gone on
         state, effects = tell(state, DOWN, now=at)
         assert actions(effects) == [ActionVerb.RESTART], number
         state, _ = finish(state, now=at + 0.1)
         state, _ = tell(state, UP, now=at + 0.2)
 
 
-def test_who_has_restarted_it_in_vain_is_believed():
+def test_restarts_reported_by_svcmgr_are_counted():
     """`svcmgr resource monitor` tells what it restarted: the daemon does not begin anew."""
     state, effects = tell(running_node(watched_config(restarts=5)), DOWN, spent=True)
     assert actions(effects) == []
@@ -332,7 +332,7 @@ def test_who_has_restarted_it_in_vain_is_believed():
     assert actions(effects) == [ActionVerb.STOP]
 
 
-def test_of_several_resources_the_one_that_asks_for_most_counts():
+def test_most_severe_resource_verdict_wins():
     """The database is unknown, and the file system down: the file system decides."""
     rids = ("fs#1", "app#1", "app#2")
     state = running_node(watched_config(rids=rids))
@@ -360,20 +360,20 @@ def test_of_several_resources_the_one_that_asks_for_most_counts():
         (State.STARTED, Liveness.ALIVE, TakeoverReadiness.BUSY),
     ],
 )
-def test_who_can_take_a_service(state, liveness, taker):
+def test_only_live_peer_with_unfrozen_stopped_instance_can_take_service(state, liveness, taker):
     """Nobody but a node that is heard, hears us, and has it stopped and not frozen."""
     node = running_node(watched_config(), state, liveness=liveness)
-    assert taker_of(node, "svc1", NOW) is taker
+    assert best_readiness(node, "svc1", NOW) is taker
 
 
-def test_a_peer_that_has_not_answered_lately_is_no_taker():
+def test_peer_without_recent_ack_cannot_take_service():
     """It may be dead already: what is frozen here for its sake would run nowhere."""
     node = running_node(watched_config())
-    assert taker_of(node, "svc1", NOW + 2.9) is TakeoverReadiness.READY
-    assert taker_of(node, "svc1", NOW + 3.1) is TakeoverReadiness.UNHEARD
+    assert best_readiness(node, "svc1", NOW + 2.9) is TakeoverReadiness.READY
+    assert best_readiness(node, "svc1", NOW + 3.1) is TakeoverReadiness.UNHEARD
 
 
-def test_without_a_taker_it_stays_and_moves_when_there_is_one():
+def test_failed_service_stays_until_peer_can_take_it():
     """The reason is an alarm, once; it is looked at again when the peer says otherwise."""
     state, effects = tell(running_node(watched_config(), State.FROZEN_STOP), DOWN, DOWN, DOWN)
     assert actions(effects) == []
@@ -386,12 +386,12 @@ def test_without_a_taker_it_stays_and_moves_when_there_is_one():
 # -- moves ------------------------------------------------------------------------------------------
 
 
-def test_a_service_that_has_moved_as_often_as_it_may_stays():
+def test_service_stays_after_reaching_max_moves():
     """The monitor of this node has used up max_moves."""
     config = watched_config(action=MonitorAction.SWITCH, moves_max=1)
     state = running_node(config)
-    moved = replace(state.instances["svc1"].watching, moves=(NOW - 10.0,))
-    state = replace(state, instances={"svc1": replace(state.instances["svc1"], watching=moved)})
+    moved = replace(state.instances["svc1"].monitored, moves=(NOW - 10.0,))
+    state = replace(state, instances={"svc1": replace(state.instances["svc1"], monitored=moved)})
     state, effects = tell(state, DOWN, DOWN)
     assert actions(effects) == []
     [(_, row)] = monitor_rows(state, state.instances["svc1"], NOW)
@@ -400,7 +400,7 @@ def test_a_service_that_has_moved_as_often_as_it_may_stays():
 
 def with_moves(config, own=(), theirs=0):
     """A node that runs the service, after moves by its own monitor and by that of its peer."""
-    state = running_node(config, watching=Watching(moves=own))
+    state = running_node(config, monitored=MonitoredResources(moves=own))
     peer = replace(state.peers["deb2"], table={"svc1": make_entry(State.STOPPED, monitor_moves=theirs)})
     return replace(state, peers={"deb2": peer})
 
@@ -422,7 +422,7 @@ def test_a_planned_move_there_and_back_uses_up_no_move(verb):
     for sequence, there in enumerate((State.STARTED, State.STOPPING, State.STOPPED)):
         entry = make_entry(there, 5, sequence=2 + sequence)
         state, _ = receive(state, make_beat(state.config, [entry], sequence=60 + sequence))
-    back = running_node(state.config, watching=state.instances["svc1"].watching)
+    back = running_node(state.config, monitored=state.instances["svc1"].monitored)
     assert actions(tell(back, DOWN, DOWN)[1]) == [ActionVerb.STOP]
 
 
@@ -442,14 +442,14 @@ def test_a_stored_move_keeps_its_time_after_a_restart_and_counts_from_a_boot(boo
     config = watched_config()
     stored = Stored(3, {"svc1": StoredInstance(State.STARTED, 1, 4, 4, moves=(500.0,))})
     state, effects = step(new_node(config), DaemonStarted(config, stored, booted), now)
-    assert state.instances["svc1"].watching.moves == (counted_from,)
+    assert state.instances["svc1"].monitored.moves == (counted_from,)
     assert only(effects, fx.Persist)[0].stored.instances["svc1"].moves == (counted_from,)
 
 
 def test_a_move_that_leaves_the_window_is_withdrawn_from_the_peers_and_the_store():
     """This needs no event: the service is stopped here, and the node that runs it waits for a move."""
     config = watched_config(move_window_s=60.0)
-    instance = make_instance(State.STOPPED, watching=Watching(moves=(NOW - 59.7, NOW - 5.0)))
+    instance = make_instance(State.STOPPED, monitored=MonitoredResources(moves=(NOW - 59.7, NOW - 5.0)))
     state = make_node(config, [instance], make_peer(config, [make_entry(State.STARTED)]))
     state, _ = step(state, Ticked(), NOW + 0.1)
     before = state.summary
@@ -459,7 +459,7 @@ def test_a_move_that_leaves_the_window_is_withdrawn_from_the_peers_and_the_store
     assert only(effects, fx.Persist)[0].stored.instances["svc1"].moves == (NOW - 5.0,)
 
 
-def test_a_switch_is_handed_over_as_an_operators():
+def test_monitor_switch_hands_over_like_operator_switch():
     """It holds back until the other node has it; nothing is frozen."""
     state, effects = tell(running_node(watched_config(action=MonitorAction.SWITCH)), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.STOP]
@@ -467,11 +467,11 @@ def test_a_switch_is_handed_over_as_an_operators():
     instance = state.instances["svc1"]
     assert instance.state is State.STOPPED
     assert instance.switchover.until is not None
-    assert instance.watching.moves == (NOW,)
+    assert instance.monitored.moves == (NOW,)
 
 
 @pytest.mark.parametrize("action", [MonitorAction.REBOOT, MonitorAction.CRASH])
-def test_a_reset_is_asked_for_and_its_failure_looked_at_anew(action):
+def test_reset_is_requested_and_retried_after_new_probes(action):
     """A node that cannot be reset tries again after two more looks, as often as it may move."""
     state, effects = tell(running_node(watched_config(action=action)), DOWN, DOWN)
     [reset] = only(effects, fx.ResetNode)
@@ -498,7 +498,7 @@ def test_the_services_own_command_is_run_before_it_moves():
 
 
 @pytest.mark.parametrize("state", [State.FROZEN_START, State.STARTING, State.STOPPED, State.START_FAILED])
-def test_nothing_is_watched_but_what_is_started(state):
+def test_only_started_service_is_watched(state):
     """A frozen service is left alone."""
     node = running_node(watched_config(restarts=2))
     node = replace(node, instances={"svc1": make_instance(state)})
@@ -554,7 +554,7 @@ def test_a_restart_does_not_begin_after_the_lease():
     """Storing and waiting may take long: from the lease's deadline on it is not begun."""
     config = watched_config(restarts=1, links=("net", "dio"))
     state = running_node(config)
-    lease = replace(state.lease, until=NOW + 2.0, counts_from=NOW - 1.0)
+    lease = replace(state.lease, until=NOW + 2.0, renewed_at=NOW - 1.0)
     state = replace(state, lease=lease)
     _, effects = tell(state, DOWN)
     [restart] = [e for e in only(effects, fx.RunAction) if e.verb is ActionVerb.RESTART]
@@ -562,12 +562,12 @@ def test_a_restart_does_not_begin_after_the_lease():
     assert restart.begin_by <= NOW + END_SHARE * config.longest_timeout_s
 
 
-def test_a_service_that_stops_and_starts_is_looked_at_anew():
+def test_monitor_state_is_reset_by_stop_and_start():
     """What was down before says nothing of the new run; the moves go on to count."""
     state, _ = tell(running_node(watched_config()), DOWN)
     state, _ = command(state, Verb.STOP)
-    watching = state.instances["svc1"].watching
-    assert [r for r in watching.resources if r.answer is not None or r.downs_count] == []
+    watching = state.instances["svc1"].monitored
+    assert [r for r in watching.resources if r.status is not None or r.downs_count] == []
 
 
 def test_the_wait_for_a_package_manager_has_a_limit():
@@ -576,11 +576,11 @@ def test_the_wait_for_a_package_manager_has_a_limit():
     instance = state.instances["svc1"]
 
     def after(seconds):
-        known = replace(instance.watching.resource("app#1"), upgrading_since=NOW - seconds)
-        waited = replace(instance, watching=instance.watching.with_resource(known))
-        return tell(running_node(watched_config(), watching=waited.watching), UPGRADING)
+        known = replace(instance.monitored.resource("app#1"), upgrading_since=NOW - seconds)
+        waited = replace(instance, monitored=instance.monitored.with_resource(known))
+        return tell(running_node(watched_config(), monitored=waited.monitored), UPGRADING)
 
-    assert instance.watching.resource("app#1").upgrading_since == NOW
+    assert instance.monitored.resource("app#1").upgrading_since == NOW
     assert actions(after(UPGRADE_LIMIT_S - 1)[1]) == []
     state, effects = after(UPGRADE_LIMIT_S)
     assert actions(effects) == [ActionVerb.RESTART]
@@ -605,7 +605,7 @@ NO_LINK = ResourcesReported(
 )
 
 
-def test_an_address_that_is_gone_when_its_link_returns_is_restored_once_without_a_restart_left():
+def test_address_lost_with_link_is_restored_once_even_without_restarts_left():
     """If that start does not bring it back, the service moves."""
     state, _ = step(running_node(watched_config()), NO_LINK, NOW)
     state, effects = tell(state, DOWN)
@@ -621,9 +621,9 @@ def test_a_link_that_returns_on_the_other_node_is_probed_here_before_a_move():
     state = running_node(config, State.STOPPING)
     for _ in range(3):
         state, effects = step(state, NO_LINK, NOW)
-    assert state.instances["svc1"].watching.resource("app#1").held_by == "M11"
+    assert state.instances["svc1"].monitored.resource("app#1").rule_id == "M11"
     state, effects = step(replace(state, peers=running_node(config).peers), NO_LINK, NOW)
-    assert (actions(effects), len(only(effects, fx.LookAgain))) == ([], 1)
+    assert (actions(effects), len(only(effects, fx.ProbeService))) == ([], 1)
     assert actions(step(state, report(UP), NOW)[1]) == []
     assert actions(step(state, NO_LINK, NOW)[1]) == [ActionVerb.STOP]
 

@@ -26,8 +26,8 @@ from opensvc_hb.core import effects as fx
 from opensvc_hb.core.config import Policies, TakeoverPolicy
 from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
 from opensvc_hb.core.instance import Offer
-from opensvc_hb.core.messages import LinkHeard
-from opensvc_hb.core.negotiation import act, holding_rule, offer_is_settled
+from opensvc_hb.core.messages import LinkAck
+from opensvc_hb.core.negotiation import apply_verdict, is_offer_acked, matching_rule
 from opensvc_hb.core.node_state import Liveness, PeerAck, Phase
 from opensvc_hb.core.situation import Verdict
 from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, Role, State
@@ -48,7 +48,7 @@ def look(own, peer_state, role, liveness, acknowledged=False, **policies):
     instance = make_instance(own, epoch=OWN_EPOCH, highest_epoch=SEEN_EPOCH)
     before = make_node(config, [instance], settled(peer) if acknowledged else peer)
     turn = Turn(before, NOW)
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     after, effects = turn.close()
     return before, after, effects
 
@@ -56,13 +56,13 @@ def look(own, peer_state, role, liveness, acknowledged=False, **policies):
 EVERYTHING = list(itertools.product(State, ANNOUNCED, Role, Liveness, (False, True)))
 
 
-def test_acting_does_what_the_table_says_in_every_situation():
+def test_negotiation_follows_decision_table_in_every_situation():
     """The whole product of states, role and liveness: the verdict's deed, and nothing else."""
     for case in EVERYTHING:
         before, after, effects = look(*case)
         own = before.instances["svc1"].state
         now = after.instances["svc1"].state
-        verdict = holding_rule(before, before.instances["svc1"], NOW).verdict
+        verdict = matching_rule(before, before.instances["svc1"], NOW).verdict
         target = {
             Verdict.START: State.STARTING,
             Verdict.OFFER: State.START_READY,
@@ -93,7 +93,7 @@ def test_a_start_stores_starting_with_an_epoch_above_all_seen_before_it_acts():
     assert starts > 50
 
 
-def test_what_changes_is_stored_before_it_is_announced_in_every_situation():
+def test_state_change_is_stored_before_announced_in_every_situation():
     """No beat tells a state that a crash could take back."""
     for case in EVERYTHING:
         before, after, effects = look(*case)
@@ -120,13 +120,13 @@ def test_a_frozen_instance_is_left_alone_in_every_situation():
             assert not only(effects, fx.RunAction)
 
 
-def test_an_instance_that_was_not_verified_is_not_looked_at():
+def test_unverified_instance_is_not_evaluated():
     """Until the agent was asked what runs here, nothing is decided."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
     state = make_node(config, [make_instance(State.STOPPED, verified=False)], peer)
     turn = Turn(state, NOW)
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     assert turn.effects == []
 
 
@@ -143,7 +143,7 @@ def acknowledging(**changes):
 
 def test_an_offer_is_settled_by_an_acknowledgement_in_the_snapshot_of_its_states():
     """All conditions together make a start."""
-    assert offer_is_settled(OFFER, 7, acknowledging(), NOW)
+    assert is_offer_acked(OFFER, 7, acknowledging(), NOW)
 
 
 @pytest.mark.parametrize(
@@ -156,12 +156,12 @@ def test_an_offer_is_settled_by_an_acknowledgement_in_the_snapshot_of_its_states
 )
 def test_an_offer_is_not_settled_when_one_condition_fails(changes, why):
     """Each clause alone holds the start."""
-    assert not offer_is_settled(OFFER, 7, acknowledging(**changes), NOW), why
+    assert not is_offer_acked(OFFER, 7, acknowledging(**changes), NOW), why
 
 
-def test_an_offer_of_another_life_is_not_settled():
+def test_offer_of_earlier_incarnation_is_not_settled():
     """An acknowledgement of an earlier incarnation's beats says nothing of this one's."""
-    assert not offer_is_settled(OFFER, 8, acknowledging(), NOW)
+    assert not is_offer_acked(OFFER, 8, acknowledging(), NOW)
 
 
 def offering(role=Role.PRIMARY, peer_state=State.STOPPED):
@@ -204,7 +204,7 @@ def test_an_acknowledgement_of_an_old_beat_of_ours_is_void():
     """A permission counts from our own beat's sending, and is void at 0.6 of the timeout."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
-    after, _ = receive(replace(state, last_at=NOW + 3.0), beat, NOW + 3.0)
+    after, _ = receive(replace(state, step_at=NOW + 3.0), beat, NOW + 3.0)
     assert after.instances["svc1"].state is State.START_READY
 
 
@@ -212,13 +212,13 @@ def test_a_void_permission_is_renewed_by_the_next_beat():
     """The offer stands; an acknowledgement of a younger beat of ours settles it."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
-    after, _ = receive(replace(state, last_at=NOW + 3.0), beat, NOW + 3.0)
+    after, _ = receive(replace(state, step_at=NOW + 3.0), beat, NOW + 3.0)
     again = make_beat(state.config, [make_entry(State.STOPPED)], sequence=61, acked=after.sequence)
     after, _ = receive(after, again, NOW + 3.1)
     assert after.instances["svc1"].state is State.STARTING
 
 
-def test_a_start_is_to_begin_while_its_permission_holds():
+def test_start_must_begin_before_its_permit_expires():
     """Storing the state takes time; begun later, it would meet the peer that took us for dead."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -227,21 +227,19 @@ def test_a_start_is_to_begin_while_its_permission_holds():
     assert run.begin_by == after.peers["deb2"].trusted_until == NOW + 3.0
 
 
-def test_a_takeover_is_begun_only_while_the_peer_cannot_be_back_and_have_it():
+def test_takeover_must_begin_before_peer_could_be_back():
     """No word of the peer permits it, and its silence is that of a moment ago, not of now."""
     _, _, effects = look(State.STOPPED, State.STARTED, Role.PRIMARY, Liveness.UNKNOWN)
     assert [run.begin_by for run in only(effects, fx.RunAction)] == [NOW + 0.6 * TIMEOUT_S]
 
 
-def test_a_start_not_begun_is_stopped_and_offered_anew_after_a_beat():
+def test_start_not_begun_becomes_stopped_and_is_offered_again():
     """Nothing was done, so nothing has failed; what kept it from beginning may last for a while."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
     state, effects = receive(state, beat)
     (run,) = only(effects, fx.RunAction)
-    late = ActionFinished(
-        "svc1", run.action_id, run.verb, ActionResult.NOT_BEGUN, Avail.UNKNOWN, 1, "too late"
-    )
+    late = ActionFinished("svc1", run.action_id, run.verb, ActionResult.NOT_RUN, Avail.UNKNOWN, 1, "too late")
     state, effects = step(state, late, NOW + 1.0)
     assert state.instances["svc1"].state is State.STOPPED
     assert only(effects, fx.ArmTimer)[0].at <= NOW + 2.0
@@ -267,13 +265,13 @@ def test_a_start_whose_state_cannot_be_stored_has_not_failed_and_is_tried_again(
     assert state.instances["svc1"].state is State.START_READY
 
 
-def test_a_sequence_that_this_life_never_sent_gives_no_permission():
+def test_ack_of_unsent_sequence_gives_no_permit():
     """A peer that lost track of our lives names the sequences of another one."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
-    (hearing,) = beat.hearings
-    links = tuple(LinkHeard(heard.tag, 5000) for heard in hearing.links)
-    beat = replace(beat, hearings=(replace(hearing, links=links),))
+    (hearing,) = beat.acks
+    links = tuple(LinkAck(heard.tag, 5000) for heard in hearing.links)
+    beat = replace(beat, acks=(replace(hearing, links=links),))
     after, _ = receive(state, beat)
     assert after.peers["deb2"].trusted_until == 0.0
     assert after.instances["svc1"].state is State.START_READY
@@ -315,7 +313,7 @@ def test_the_primary_answers_an_offer_in_the_beat_that_acknowledges_it():
     after, effects = receive(state, make_beat(config, [make_entry(State.START_READY, sequence=2)]))
     sent = only(effects, fx.SendNow)[0].beat
     assert announced(effects) is State.START_READY
-    assert sent.hearing_of("deb2").sequence == 60
+    assert sent.ack_for("deb2").sequence == 60
     assert after.instances["svc1"].next_start.offer == Offer(7, sent.sequence, NOW)
 
 
@@ -350,13 +348,13 @@ def maintained(**policies):
 def test_a_peers_maintenance_holds_its_takeover():
     """The peer's operator froze it started: silence of that node is no failure."""
     state = maintained()
-    assert holding_rule(state, state.instances["svc1"], NOW).id == "U6"
+    assert matching_rule(state, state.instances["svc1"], NOW).id == "U6"
 
 
 def test_takeover_frozen_takes_over_in_spite_of_maintenance():
     """takeover_frozen = yes is OpenHA's behaviour."""
     state = maintained(takeover_frozen=True)
-    assert holding_rule(state, state.instances["svc1"], NOW).id == "U8"
+    assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
 
 
 @pytest.mark.parametrize("unended", [True, False])
@@ -365,17 +363,15 @@ def test_takeover_frozen_takes_over_in_spite_of_maintenance():
     [(("net",), (), "U6"), (("net", "dio"), (), "U10"), (("net",), ("deb2",), "U16")],
     ids=["networks", "lease", "fence"],
 )
-def test_what_a_node_left_without_ending_it_starts_where_it_is_proven_to_have_ended(
-    links, fenced, row, unended
-):
+def test_service_left_running_by_leaving_node_starts_once_proven_stopped(links, fenced, row, unended):
     """Its guardian ends it before the lease has run out, a device at once; nobody ends an operator's work."""
     config = replace(make_config(links=links), fenced=frozenset(fenced))
     names = frozenset({"svc1"})
     peer = make_peer(
-        config, [], Liveness.UNKNOWN, maintenance=names, unended=names if unended else frozenset()
+        config, [], Liveness.UNKNOWN, maintenance=names, failed_to_stop=names if unended else frozenset()
     )
     state = make_node(config, [make_instance(State.STOPPED)], peer)
-    assert holding_rule(state, state.instances["svc1"], NOW).id == (row if unended else "U6")
+    assert matching_rule(state, state.instances["svc1"], NOW).id == (row if unended else "U6")
 
 
 def test_a_node_confirmed_dead_is_taken_over_in_spite_of_maintenance_and_ask():
@@ -383,19 +379,19 @@ def test_a_node_confirmed_dead_is_taken_over_in_spite_of_maintenance_and_ask():
     state = maintained(takeover=TakeoverPolicy.ASK)
     peer = replace(state.peers["deb2"], confirmed_dead=True)
     state = replace(state, peers={"deb2": peer})
-    assert holding_rule(state, state.instances["svc1"], NOW).id == "U8"
+    assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
 
 
 @pytest.mark.parametrize("phase", [Phase.RESTARTING, Phase.LEAVING, Phase.LEFT])
 @pytest.mark.parametrize("own", [State.STOPPED, State.UNKNOWN, State.START_READY])
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.UNKNOWN, Liveness.LEFT])
-def test_a_daemon_on_its_way_out_starts_nothing(phase, own, liveness):
+def test_stopping_daemon_starts_nothing(phase, own, liveness):
     """Whatever the peer is in, and whatever was acknowledged."""
     config = make_config()
     peer = settled(make_peer(config, [make_entry(State.STOPPED)], liveness))
     state = make_node(config, [make_instance(own)], peer, phase=phase)
     turn = Turn(state, NOW)
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     assert only(turn.effects, fx.RunAction) == []
     assert turn.instances["svc1"].state in (State.STOPPED, State.UNKNOWN)
 
@@ -405,12 +401,12 @@ def test_a_hold_is_journaled_once_with_its_rule_and_inputs():
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
     turn = Turn(state, NOW)
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     (entry,) = only(turn.effects, fx.Journal)
     assert (entry.kind, entry.rule, entry.text) == ("hold", "S4", "stays STOPPED")
     assert ("deb2 state", "STARTED") in entry.inputs
     assert [name for name, _ in entry.inputs if name.startswith("last beat net:")]
-    act(turn, "svc1")
+    apply_verdict(turn, "svc1")
     assert len(only(turn.effects, fx.Journal)) == 1
 
 
@@ -424,7 +420,7 @@ def test_a_slow_action_of_one_service_does_not_hold_another():
         config, [make_instance(State.STOPPED, n) for n in services], replace(peer, links=silent)
     )
     state, effects = step(state, Ticked(), NOW)
-    (asked,) = only(effects, fx.AskLinks)
+    (asked,) = only(effects, fx.DrainLinks)
     state, effects = step(state, Ticked(), NOW + 0.3)
     assert asked.token > 0
     assert [action.service for action in only(effects, fx.RunAction)] == ["slow", "swift"]

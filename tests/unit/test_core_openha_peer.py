@@ -26,7 +26,7 @@ from opensvc_hb.core.events import (
     ActionFinished,
     ActionResult,
     DaemonStopping,
-    LegacyBeat,
+    OpenHaBeatReceived,
     StallDetected,
     StopKind,
     Ticked,
@@ -47,7 +47,7 @@ def config(links=("net",)):
 
 def rule_of(state):
     """The row that holds the one service now."""
-    (rule,) = rule_ids(state, state.last_at)
+    (rule,) = rule_ids(state, state.step_at)
     return rule
 
 
@@ -62,7 +62,7 @@ def fresh(own=State.STOPPED, links=("net",), **rest):
 def hear(state, said, at=NOW, link_id=NET, elapsed=None, pid=17, service="svc1", node="deb2"):
     """A structure arrives: the sender's clock goes with ours unless it is said."""
     elapsed = int(at * 10) if elapsed is None else elapsed
-    return step(state, LegacyBeat(link_id, node, ((service, said),), elapsed, pid), at)
+    return step(state, OpenHaBeatReceived(link_id, node, ((service, said),), elapsed, pid), at)
 
 
 def listen(state, said, start, seconds, link_id=NET):
@@ -76,18 +76,18 @@ def listen(state, said, start, seconds, link_id=NET):
     return state, begun
 
 
-def test_it_is_alive_while_it_is_heard():
+def test_openha_peer_is_alive_while_heard():
     """No dialogue is asked for: never one-way, and unknown when all its links are silent."""
     state, effects = hear(fresh(), State.STARTED)
     peer = state.peers["deb2"]
-    assert (peer.liveness, peer.is_legacy) == (Liveness.ALIVE, True)
+    assert (peer.liveness, peer.is_openha) == (Liveness.ALIVE, True)
     assert peer.table["svc1"].state is State.STARTED
     assert "deb2 runs the C program" in [j.text for j in only(effects, fx.Journal)]
     state, _ = listen(state, State.STARTED, NOW, 4 * TIMEOUT_S)
     assert state.peers["deb2"].liveness is Liveness.ALIVE
 
 
-def test_the_same_structure_again_is_no_sign_of_life():
+def test_repeated_packet_is_no_sign_of_life():
     """Delivered twice, or replayed: neither clock nor process nor a state has moved."""
     state, _ = hear(fresh(), State.STOPPED, elapsed=5)
     state, _ = hear(state, State.STOPPED, NOW + 1.0, elapsed=5)
@@ -103,7 +103,7 @@ def test_a_change_within_the_second_is_seen():
     assert state.peers["deb2"].table["svc1"].state is State.STARTING
 
 
-def test_its_structures_set_no_pace():
+def test_openha_packets_do_not_set_our_beat_pace():
     """It acknowledges nothing and keeps no lease: nobody follows it, and it gets our beats at our pace."""
     state, _ = hear(fresh(State.FROZEN_STOP), State.STARTED)
     state, effects = step(state, Ticked(), NOW + 1.0)
@@ -113,7 +113,7 @@ def test_its_structures_set_no_pace():
     assert not only(effects, fx.SendNow)
 
 
-def test_services_and_nodes_that_are_not_configured_are_nothing():
+def test_unconfigured_services_and_nodes_are_ignored():
     """Nothing from the wire makes a service."""
     state, _ = hear(fresh(), State.STARTED, service="unheard-of")
     assert dict(state.peers["deb2"].table) == {}
@@ -159,20 +159,20 @@ def test_five_seconds_count_from_the_peers_last_change():
     assert begun == [(ActionVerb.START, NOW + 3.5 + OFFER_S)]
 
 
-def test_where_only_a_disk_is_left_an_offer_stands_for_a_timeout_more():
+def test_offer_waits_extra_timeout_when_only_disk_link_is_left():
     """Its disk listeners look once in a timeout."""
     state, _ = hear(fresh(links=("net", "dio")), State.STOPPED, link_id=DIO)
     state, begun = listen(state, State.STOPPED, NOW, OFFER_S + TIMEOUT_S + 1.0, DIO)
     assert begun == [(ActionVerb.START, NOW + OFFER_S + TIMEOUT_S)]
 
 
-def test_a_peer_that_has_it_unknown_permits_nothing():
+def test_peer_state_unknown_permits_no_start():
     """OpenHA starts against it; what does not say where it stands is no leave for us."""
     state, _ = hear(fresh(), State.UNKNOWN)
     assert rule_of(state) == "S6"
 
 
-def test_frozen_while_started_is_told_from_an_offer():
+def test_frozen_start_is_distinguished_from_offer():
     """One number for both: after STARTED it is a freeze, and so it is when it stands too long."""
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
@@ -185,7 +185,7 @@ def test_frozen_while_started_is_told_from_an_offer():
     assert state.peers["deb2"].table["svc1"].state is State.FROZEN_START
 
 
-def test_what_it_says_stops_nothing_here():
+def test_openha_packet_never_stops_local_service():
     """Its word is not authentic: a double start is an alarm, whoever has which role."""
     for own in (State.STARTED, State.STARTING, State.FROZEN_START):
         state, effects = hear(fresh(own), State.STARTED)
@@ -193,18 +193,18 @@ def test_what_it_says_stops_nothing_here():
         assert not only(effects, fx.RunAction)
 
 
-def test_a_native_beat_ends_it_and_structures_do_not_count_while_it_speaks_natively():
+def test_openha_packets_are_ignored_while_peer_sends_native_beats():
     """A node that was moved to our daemon; nobody can talk it back by forging structures."""
     state, _ = hear(fresh(), State.STARTED)
     beat = make_beat(state.config, [make_entry(State.STOPPED)], us=7, acked=0)
     state, _ = receive(state, beat, NOW + 1.0)
-    assert not state.peers["deb2"].is_legacy
+    assert not state.peers["deb2"].is_openha
     state, _ = hear(state, State.STARTED, NOW + 1.5)
-    assert not state.peers["deb2"].is_legacy
+    assert not state.peers["deb2"].is_openha
     assert state.peers["deb2"].table["svc1"].state is State.STOPPED
 
 
-def test_who_goes_back_to_the_c_program_is_not_dead_meanwhile():
+def test_peer_reverting_to_c_program_is_not_declared_dead():
     """Its structures were heard while its native beats fell silent: they count at that very moment."""
     made = config()
     state = make_node(made, [make_instance(State.FROZEN_STOP)], make_peer(made, [make_entry(State.STOPPED)]))
@@ -214,22 +214,22 @@ def test_who_goes_back_to_the_c_program_is_not_dead_meanwhile():
         state, _ = hear(state, State.STARTED, at) if tenth % 10 == 0 else step(state, Ticked(), at)
         seen.append(state.peers["deb2"].liveness)
     assert set(seen) == {Liveness.ALIVE}
-    assert state.peers["deb2"].is_legacy
+    assert state.peers["deb2"].is_openha
     assert state.peers["deb2"].table["svc1"].state is State.STARTED
 
 
-def test_the_silent_one_is_taken_over_from_at_its_timeout():
+def test_silent_openha_peer_is_taken_over_at_timeout():
     """No five seconds: nobody is there to be asked."""
     state, _ = hear(fresh(), State.STARTED)
     for tenth in range(1, int(TIMEOUT_S * 10)):
         state, effects = step(state, Ticked(), NOW + tenth / 10)
         assert not only(effects, fx.RunAction)
     state, effects = step(state, Ticked(), NOW + TIMEOUT_S)
-    asked = only(effects, fx.AskLinks)
+    asked = only(effects, fx.DrainLinks)
     assert asked or only(effects, fx.RunAction)
 
 
-def test_what_it_froze_started_is_held_when_it_falls_silent():
+def test_freeze_start_of_silent_openha_peer_blocks_takeover():
     """Its operator's maintenance, as on a native node; the C program itself would take it over."""
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
@@ -239,7 +239,7 @@ def test_what_it_froze_started_is_held_when_it_falls_silent():
     assert rule_of(state) == "U6"
 
 
-def test_a_freeze_of_its_native_days_ends_when_it_says_otherwise():
+def test_native_freeze_ends_when_openha_packet_reports_other_state():
     """It was frozen started, moved to the C program and unfrozen there: its silence is a takeover."""
     state = fresh()
     peer = replace(state.peers["deb2"], maintenance=frozenset({"svc1", "other"}))
@@ -257,7 +257,7 @@ def test_there_is_no_lease_where_a_node_may_run_the_c_program():
     assert make_config(links=("net", "dio")).lease_links
 
 
-def test_a_restart_does_not_wait_for_an_answer_that_cannot_come():
+def test_restart_does_not_wait_for_ack_from_openha_peer():
     """The C program takes over at its timeout: the next daemon had better be back."""
     state, _ = hear(fresh(State.STARTED), State.STOPPED)
     _, effects = step(state, DaemonStopping(StopKind.RESTART), NOW + 0.1)
@@ -265,7 +265,7 @@ def test_a_restart_does_not_wait_for_an_answer_that_cannot_come():
     assert "the C program on another node answers nothing" in end.reason
 
 
-def test_a_node_that_stood_still_is_confirmed_by_hearing_it():
+def test_stalled_node_is_confirmed_by_hearing_openha_peer():
     """Nobody is there who could acknowledge a beat sent after waking."""
     state, _ = hear(fresh(State.STARTED), State.STOPPED)
     state, _ = step(state, StallDetected(1.0), NOW + 1.0)
@@ -287,19 +287,19 @@ def guarded(effects):
     return only(effects, fx.ArmGuardian)[-1].services
 
 
-def test_what_is_frozen_on_both_sides_outlives_the_daemon():
+def test_service_frozen_on_both_nodes_outlives_daemon():
     """The C program acknowledges nothing, and never starts what is frozen there."""
     state, effects = frozen_against(State.FROZEN_STOP)
     assert guarded(effects) == ()
-    assert only(effects, fx.Persist)[-1].stored.instances["svc1"].excused
+    assert only(effects, fx.Persist)[-1].stored.instances["svc1"].lease_exempt
     _, effects = step(state, DaemonStopping(StopKind.RESTART), NOW + 0.3)
     assert not any(order.services for order in only(effects, fx.ArmGuardian))
 
 
-def test_a_freeze_that_the_c_program_does_not_respect_says_so_and_is_guarded():
+def test_freeze_ignored_by_c_program_warns_and_stays_guarded():
     """It takes over at its timeout: two would run."""
     state, _ = frozen_against(State.STOPPED)
-    assert not state.instances["svc1"].excused
+    assert not state.instances["svc1"].lease_exempt
     look = state.instances["svc1"].action
     is_up = ActionFinished("svc1", look.action_id, look.verb, ActionResult.DONE, Avail.UP, 0)
     _, effects = step(state, is_up, NOW + 0.3)
@@ -308,9 +308,9 @@ def test_a_freeze_that_the_c_program_does_not_respect_says_so_and_is_guarded():
     assert "openha service -A svc1 freeze-stop" in reply.text
 
 
-def test_what_the_c_program_unfreezes_is_guarded_again():
+def test_service_unfrozen_by_c_program_is_guarded_again():
     """From then on it would start it."""
     state, _ = frozen_against(State.FROZEN_STOP)
     state, effects = hear(state, State.STOPPED, NOW + 1.0)
     assert guarded(effects) == (("svc1", "svc1"),)
-    assert not state.instances["svc1"].excused
+    assert not state.instances["svc1"].lease_exempt

@@ -23,7 +23,7 @@ from opensvc_hb.core.config import Policies, TakeoverPolicy
 from opensvc_hb.core.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
 from opensvc_hb.core.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness, Phase
-from opensvc_hb.core.states import WISHES, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.states import TARGET_VERBS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 
@@ -119,8 +119,8 @@ def peer_for(own):
 
 
 @pytest.mark.parametrize("own", State)
-@pytest.mark.parametrize("verb", [verb for verb in Verb if verb not in WISHES])
-def test_every_verb_from_every_state(verb, own):
+@pytest.mark.parametrize("verb", [verb for verb in Verb if verb not in TARGET_VERBS])
+def test_every_verb_has_expected_outcome_from_every_state(verb, own):
     """Done at once, begun, waited for, or refused with nothing changed."""
     target, code = TABLE[verb].get(own, (SAME, REFUSED))
     after, effects = command(node(own, peer_for(own)), verb)
@@ -131,7 +131,7 @@ def test_every_verb_from_every_state(verb, own):
         assert only(effects, fx.RunAction) == []
 
 
-def test_a_refusal_says_what_to_do():
+def test_refusal_names_the_remedy():
     """The text names the service, what it refuses, and the way out."""
     _, effects = command(node(State.STOP_FAILED), Verb.START)
     (reply,) = only(effects, fx.Reply)
@@ -240,7 +240,7 @@ def test_start_against_a_silent_peer_starts_at_once(own):
 @pytest.mark.parametrize(
     "peer_state", [s for s in State if s not in (State.STOPPED, State.FROZEN_STOP, State.START_READY)]
 )
-def test_start_is_refused_while_the_peer_permits_none(peer_state):
+def test_start_is_refused_without_permit_from_peer(peer_state):
     """The reply names the rule that holds it."""
     state, effects = command(node(State.STOPPED, peer_state), Verb.START)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, REFUSED)
@@ -292,7 +292,7 @@ def test_a_start_that_succeeds_with_resources_down_has_failed(avail):
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.NOT_EVALUATED, Avail.UNKNOWN])
-def test_a_start_that_succeeds_without_evidence_against_it_is_started(avail):
+def test_successful_start_without_contrary_status_is_started(avail):
     """Exit 0 with avail up or n/a; an agent that cannot tell moves nothing."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, _ = finish(state, effects, ActionResult.DONE, avail)
@@ -352,7 +352,7 @@ def test_force_stop_declares_a_service_stopped_whose_resources_are_down(own, ava
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, DONE)
 
 
-def test_force_stop_forced_asks_nobody():
+def test_force_stop_with_force_skips_probe():
     """OpenHA's own behaviour."""
     state, effects = command(node(State.STARTED), Verb.FORCE_STOP, force=True)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, DONE)
@@ -381,7 +381,7 @@ def test_freeze_stop_after_a_failure_is_refused_while_resources_may_be_up(own):
         (State.STARTED, Verb.FREEZE_STOP, State.FROZEN_STOP),
     ],
 )
-def test_a_freeze_is_kept_with_who_when_and_why(own, verb, frozen):
+def test_freeze_is_stored_with_user_time_and_reason(own, verb, frozen):
     """Stored with the state, shown as long as it lasts, gone when unfrozen."""
     state, effects = command(node(own), verb)
     persisted = only(effects, fx.Persist)
@@ -400,7 +400,7 @@ def test_unfreezing_a_stopped_instance_may_start_it_at_once():
     assert reply_code(effects) is DONE
 
 
-def test_unfreezing_what_the_agent_cannot_see_permits_nothing():
+def test_unfreezing_instance_of_unknown_status_permits_nothing():
     """An instance whose resources nobody could look at is not announced as STOPPED."""
     state = node(State.FROZEN_STOP, State.STARTED, health=InstanceHealth(status_unknown=True))
     state, effects = command(state, Verb.UNFREEZE)
@@ -408,7 +408,7 @@ def test_unfreezing_what_the_agent_cannot_see_permits_nothing():
     assert reply_code(effects) is DONE
 
 
-def test_an_operator_who_waits_is_told_when_an_offer_is_taken_back():
+def test_waiting_operator_gets_error_when_offer_is_withdrawn():
     """A start that does not come about is a failure with its reason."""
     state, _ = command(node(State.STOPPED, State.STOPPED), Verb.START)
     beat = make_beat(state.config, [make_entry(State.STARTED, epoch=4, sequence=2)], acked=state.sequence)
@@ -425,20 +425,22 @@ def test_several_operators_may_wait_for_one_start():
     assert sorted(reply.code for reply in only(effects, fx.Reply)) == [DONE, FAILED]
 
 
-def test_stop_forced_ends_a_start_under_way():
+def test_stop_with_force_cancels_start_in_flight():
     """The action is cancelled; its end decides."""
     _, effects = command(node(State.STARTING), Verb.STOP, force=True)
     assert [cancel.action_id for cancel in only(effects, fx.CancelAction)] == [1]
 
 
-def test_stop_forced_ends_what_a_stop_waits_for_and_the_stop_goes_on():
+def test_stop_with_force_kills_what_blocks_running_stop():
     """Without force it is refused, and that is offered."""
     state, began = command(node(State.STARTED, State.STOPPED), Verb.STOP)
     _, effects = command(state, Verb.STOP)
     assert reply_code(effects) is REFUSED
     assert only(effects, fx.Reply)[0].text.endswith("wait for its end, or use stop --force")
     state, effects = command(state, Verb.STOP, force=True)
-    assert only(effects, fx.EndTool) == [fx.EndTool("svc1", "svc1", state.instances["svc1"].action.action_id)]
+    assert only(effects, fx.KillProgram) == [
+        fx.KillProgram("svc1", "svc1", state.instances["svc1"].action.action_id)
+    ]
     assert only(effects, fx.CancelAction) == []
     state, effects = finish(state, began)
     assert [reply.code for reply in only(effects, fx.Reply)] == [DONE, DONE]
@@ -494,7 +496,7 @@ def test_switch_is_refused_unless_the_peer_is_heard_and_has_it_stopped(peer_stat
 # -- beside the services ---------------------------------------------------------------------
 
 
-def test_an_unknown_service_is_said_with_those_there_are():
+def test_unknown_service_error_lists_known_services():
     """A typing error is found at once."""
     _, effects = command(node(State.STOPPED), Verb.START, service="svcl")
     (reply,) = only(effects, fx.Reply)
@@ -508,14 +510,14 @@ def test_a_command_waits_until_the_service_is_verified():
     """Until the agent was asked, no state is known that a verb could act on."""
     state, effects = command(node(State.STOPPED, verified=False), Verb.START)
     assert reply_code(effects) is None
-    assert [event.verb for event in state.held] == [Verb.START]
+    assert [event.verb for event in state.deferred_orders] == [Verb.START]
 
 
 @pytest.mark.parametrize("phase", [Phase.RESTARTING, Phase.LEAVING, Phase.LEFT])
-def test_a_daemon_on_its_way_out_takes_no_command(phase):
+def test_stopping_daemon_accepts_no_command(phase):
     """The next daemon, or the peer, does."""
     config = make_config()
-    state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), phase=phase, farewell=999)
+    state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), phase=phase, last_seq=999)
     _, effects = command(state, Verb.START)
     assert reply_code(effects) is REFUSED
 
@@ -549,7 +551,7 @@ def test_only_a_peer_can_be_confirmed_dead():
     assert reply_code(effects) is ExitCode.NOT_RUNNING
 
 
-def test_a_beat_ends_the_belief_that_a_node_is_dead():
+def test_beat_cancels_confirm_dead():
     """Confirmed dead lasts until it is heard again."""
     state, _ = confirm(node(State.FROZEN_STOP, State.STARTED, Liveness.UNKNOWN))
     assert state.peers["deb2"].confirmed_dead

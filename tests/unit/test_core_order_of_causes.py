@@ -34,15 +34,15 @@ def node(links):
     services = {name: replace(service, reserves=True) for name, service in made.services.items()}
     made = replace(made, services=services)
     instance = make_instance(State.STARTED, epoch=3, highest_epoch=3)
-    lease = Lease(until=NOW + 50, counts_from=NOW, renewed_by="the peer")
+    lease = Lease(until=NOW + 50, renewed_at=NOW, renewed_by="the peer")
     return make_node(made, [instance], make_peer(made, liveness=Liveness.UNKNOWN), lease=lease)
 
 
 def hears(state, now, is_told=False):
     """The other node says that it runs the service, and perhaps that it had this node's lease."""
     beat = make_beat(state.config, [make_entry(State.STARTED, epoch=9)], sequence=60 + int(10 * (now - NOW)))
-    hearings = tuple(replace(hearing, taken=is_told) for hearing in beat.hearings)
-    return receive(state, replace(beat, hearings=hearings), now)
+    hearings = tuple(replace(hearing, lease_acquired=is_told) for hearing in beat.acks)
+    return receive(state, replace(beat, acks=hearings), now)
 
 
 def runs_out(state, now):

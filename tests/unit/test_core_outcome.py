@@ -25,16 +25,16 @@ from opensvc_hb.core.events import (
     ActionResult,
     ResourceReport,
     ResourcesReported,
-    StartAwaits,
+    StartWaits,
 )
 from opensvc_hb.core.instance import InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.outcome import is_news
+from opensvc_hb.core.outcome import needs_processing
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.summarise import needs_lease
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import status_document
 from opensvc_hb.errors import ExitCode
 
@@ -59,8 +59,8 @@ def end(state, verb, outcome, avail, detail="", status=0):
 
 def told(state, avail, ailing=(), whole=False):
     """An evaluation says this of the service."""
-    event = ResourcesReported("svc1", avail, ailing=ailing, whole=whole)
-    assert is_news(state, event)
+    event = ResourcesReported("svc1", avail, failed=ailing, all_up=whole)
+    assert needs_processing(state, event)
     return step(state, event, NOW)
 
 
@@ -70,14 +70,14 @@ def own(state):
 
 def alarms(state):
     """What the status page says first; `hbmgr status --exit-code` goes by it."""
-    return [alarm["text"] for alarm in status_document(state, {}, Notices(), NOW)["alarms"]]
+    return [alarm["text"] for alarm in status_document(state, {}, DaemonProblems(), NOW)["alarms"]]
 
 
 # -- stopped: nothing is held ---------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("outcome", [ActionResult.FAILED, ActionResult.TIMED_OUT])
-def test_a_stop_that_does_not_end_well_is_one_when_nothing_is_held(outcome):
+def test_failed_stop_counts_as_stopped_when_nothing_is_held(outcome):
     """What it left decides, not its exit status; the journal says both."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     state, effects = end(state, ActionVerb.STOP, outcome, Avail.DOWN, "exit status 1")
@@ -85,7 +85,7 @@ def test_a_stop_that_does_not_end_well_is_one_when_nothing_is_held(outcome):
     assert "nothing of it is held here: exit status 1" in only(effects, fx.Reply)[0].text
 
 
-def test_what_is_still_held_is_named():
+def test_resource_still_held_is_named():
     """To whoever asked for the stop, and on the status page."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     held = "fs#1 holds /srv/www"
@@ -99,7 +99,7 @@ def test_what_is_still_held_is_named():
     ("avail", "target"),
     [(Avail.DOWN, State.STOPPED), (Avail.MIXED, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
-def test_a_stop_that_nobody_could_look_behind_is_looked_at(avail, target):
+def test_stop_with_unknown_result_is_verified(avail, target):
     """It was ended at its limit: a verify tells what has come of it."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     state, effects = end(state, ActionVerb.STOP, ActionResult.TIMED_OUT, Avail.UNKNOWN)
@@ -112,7 +112,7 @@ def test_a_stop_that_nobody_could_look_behind_is_looked_at(avail, target):
 
 @pytest.mark.parametrize("failed", [State.STOP_FAILED, State.START_FAILED])
 @pytest.mark.parametrize(("avail", "needs"), [(Avail.MIXED, True), (Avail.DOWN, False)])
-def test_statuses_alone_do_not_let_go_of_what_has_failed(failed, avail, needs):
+def test_failed_service_needs_lease_until_nothing_is_held(failed, avail, needs):
     """An evaluation finds nothing up: only when nothing is held either does it need no lease any more."""
     state, effects = told(node(failed, resources=Avail.MIXED), Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
@@ -122,7 +122,7 @@ def test_statuses_alone_do_not_let_go_of_what_has_failed(failed, avail, needs):
     assert needs_lease(state, own(state)) is needs
 
 
-def test_an_operator_does_not_wait_for_such_a_look():
+def test_operator_command_does_not_wait_for_background_verify():
     """The command is what counts now."""
     state, _ = told(node(State.STOP_FAILED, resources=Avail.MIXED), Avail.DOWN)
     state, effects = command(state, Verb.FORCE_STOP)
@@ -134,12 +134,12 @@ def test_an_operator_does_not_wait_for_such_a_look():
 # -- started: all is up, or has time for that -----------------------------------------------------
 
 
-def test_a_start_that_waits_says_what_for_and_how_long():
+def test_waiting_start_reports_pending_resources_and_time():
     """STARTING is the truth until it is ready; another node does not start what is announced so."""
     state = node(State.STARTING, action=STARTING)
-    state, _ = step(state, StartAwaits("svc1", 1, "app#1", NOW + 55.0), NOW)
+    state, _ = step(state, StartWaits("svc1", 1, "app#1", NOW + 55.0), NOW)
     assert own(state).state is State.STARTING
-    page = " ".join(status_text(status_document(state, {}, Notices(), NOW + 5.0)).split())
+    page = " ".join(status_text(status_document(state, {}, DaemonProblems(), NOW + 5.0)).split())
     assert "start action running for 5.0 s: it has ended well, and app#1 has another 50.0 s to be up" in page
     state, _ = end(state, ActionVerb.START, ActionResult.DONE, Avail.UP)
     assert own(state).state is State.STARTED
@@ -148,11 +148,11 @@ def test_a_start_that_waits_says_what_for_and_how_long():
 @pytest.mark.parametrize(
     ("verb", "target"), [(Verb.STOP, State.STOPPED), (Verb.FREEZE_STOP, State.FROZEN_STOP)]
 )
-def test_a_stop_cuts_the_waiting_short(verb, target):
+def test_stop_interrupts_wait_for_readiness(verb, target):
     """Without --force: the start action itself has ended."""
     state = node(State.STARTING, action=STARTING)
     assert reply_code(command(state, verb)[1]) is ExitCode.REFUSED
-    state, _ = step(state, StartAwaits("svc1", 1, "app#1", NOW + 55.0), NOW)
+    state, _ = step(state, StartWaits("svc1", 1, "app#1", NOW + 55.0), NOW)
     state, effects = command(state, verb)
     assert only(effects, fx.CancelAction) == [fx.CancelAction("svc1", 1)]
     state, _ = end(state, ActionVerb.START, ActionResult.TIMED_OUT, Avail.UNKNOWN)
@@ -161,7 +161,7 @@ def test_a_stop_cuts_the_waiting_short(verb, target):
     assert (own(state).state, reply_code(effects)) == (target, ExitCode.DONE)
 
 
-def test_what_is_down_after_its_time_is_named():
+def test_resource_down_after_ready_timeout_is_named():
     """The service has failed to start, and the alarm says because of what."""
     state = node(State.STARTING, action=STARTING)
     state, _ = end(state, ActionVerb.START, ActionResult.DONE, Avail.MIXED, "app#1 is down (exit 1)")
@@ -169,7 +169,7 @@ def test_what_is_down_after_its_time_is_named():
     assert "(app#1 is down (exit 1))" in alarms(state)[0]
 
 
-def test_what_a_failed_start_has_stopped_again_is_not_its_cause():
+def test_rolled_back_resource_is_not_blamed_for_failed_start():
     """Its rollback took the rest down: whoever reads that first looks at the wrong resource."""
     state = node(State.STARTING, action=STARTING)
     state, _ = end(
@@ -179,7 +179,7 @@ def test_what_a_failed_start_has_stopped_again_is_not_its_cause():
     assert alarms(state)[0].startswith("its start failed here (app#2: no port), tried 1 time; ")
 
 
-def test_a_start_that_was_ended_in_the_middle_may_have_left_something():
+def test_interrupted_start_needs_lease_until_verified():
     """Until somebody has looked it needs the lease, whatever was known before it began."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, status=1)
@@ -200,7 +200,7 @@ def test_a_start_that_timed_out_or_lost_its_worker_is_undone_and_tried_again(how
 
 
 @pytest.mark.parametrize("left", ["", "process 12 is left"])
-def test_a_look_behind_a_start_that_was_ended_does_not_replace_its_reason(left):
+def test_verify_after_killed_start_keeps_failure_reason(left):
     """The alarm goes on to say what has ended it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, "it was killed by SIGKILL", 1)
@@ -211,13 +211,13 @@ def test_a_look_behind_a_start_that_was_ended_does_not_replace_its_reason(left):
 
 
 @pytest.mark.parametrize("failed", [State.START_FAILED, State.STOP_FAILED])
-def test_where_an_earlier_daemon_knew_the_reason_the_alarm_says_who_tells_it(failed):
+def test_alarm_points_to_journal_when_earlier_daemon_knew_reason(failed):
     """It is in the journal; what is down here now is a consequence."""
     state = node(failed, resources=Avail.MIXED, health=InstanceHealth(DOWN))
     assert " (hbmgr events svc1 tells why)" in alarms(state)[0]
 
 
-def test_a_failed_start_ends_by_itself_when_all_of_it_is_up():
+def test_failed_start_clears_when_all_resources_are_up():
     """Nothing is run for that; part of it is not enough."""
     state = node(State.START_FAILED, resources=Avail.MIXED)
     state, _ = told(state, Avail.UP, whole=False, ailing=DOWN)
@@ -229,7 +229,7 @@ def test_a_failed_start_ends_by_itself_when_all_of_it_is_up():
 
 
 @pytest.mark.parametrize("peer_state", [State.STARTED, State.STARTING, State.STOPPING, State.START_READY])
-def test_a_failed_start_stays_one_while_the_other_node_has_the_service(peer_state):
+def test_failed_start_stays_failed_while_peer_runs_service(peer_state):
     """Two nodes that call it theirs would have one of them stopped."""
     state, _ = told(node(State.START_FAILED, peer_state, resources=Avail.MIXED), Avail.UP, whole=True)
     assert own(state).state is State.START_FAILED
@@ -238,7 +238,7 @@ def test_a_failed_start_stays_one_while_the_other_node_has_the_service(peer_stat
 # -- what has died -----------------------------------------------------------------------------------
 
 
-def test_what_has_died_is_an_alarm_until_it_is_up_again():
+def test_dead_resource_raises_alarm_until_up_again():
     """With its name and its own words; the journal has it once."""
     state, effects = told(node(State.STARTED, State.STOPPED), Avail.MIXED, DOWN)
     assert alarms(state)[0].startswith("app#1 is down (exit 1): it runs here, but not all of it; ")
@@ -249,7 +249,7 @@ def test_what_has_died_is_an_alarm_until_it_is_up_again():
     assert not any("app#1" in text for text in alarms(state))
 
 
-def test_what_cannot_be_judged_says_so():
+def test_resource_of_unknown_status_is_reported_with_its_output():
     """With what it answered: a launcher without a usable status, a probe that hangs."""
     untold = (ResourceReport("app#1", ProbeStatus.UNKNOWN, "check reports errors (5)"),)
     state, _ = told(node(State.STARTED), Avail.UNKNOWN, untold)
@@ -257,13 +257,13 @@ def test_what_cannot_be_judged_says_so():
     assert rule_ids(state, NOW) == {"O10"}
 
 
-def test_a_monitored_resource_has_rows_of_its_own():
+def test_monitored_resource_raises_no_second_alarm():
     """It is no second alarm."""
     state, _ = told(node(State.STARTED, monitored=["app#1"]), Avail.MIXED, DOWN)
     assert "O1" in rule_ids(state, NOW)
 
 
-def test_a_look_while_somebody_acts_says_nothing():
+def test_probe_during_action_does_not_change_alarm():
     """The alarm neither comes nor goes by it."""
     state, _ = told(node(State.STARTED), Avail.MIXED, DOWN)
     state, _ = step(state, ResourcesReported("svc1", Avail.UP), NOW)

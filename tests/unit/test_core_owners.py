@@ -29,10 +29,10 @@ from opensvc_hb.core.events import (
     StoredInstance,
     Ticked,
 )
-from opensvc_hb.core.negotiation import holding_rule
+from opensvc_hb.core.negotiation import matching_rule
 from opensvc_hb.core.node_state import Liveness, Phase, new_node
 from opensvc_hb.core.snapshot import make_beat as make_our_beat
-from opensvc_hb.core.snapshot import stored
+from opensvc_hb.core.snapshot import make_record
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 from opensvc_hb.core.summarise import needs_lease, summary_of
@@ -60,29 +60,29 @@ def started(effects):
 
 
 @pytest.mark.parametrize("there", [State.STARTED, State.FROZEN_START, State.STARTING, State.STOPPING])
-def test_what_another_node_runs_is_not_started_although_the_file_here_leaves_that_node_out(there):
+def test_service_running_on_node_missing_from_local_file_is_not_started(there):
     """Its file was edited on one node before the other: that is no stop."""
     state, effects = node([make_entry(there, 4)])
     assert state.instances["svc1"].state is State.STOPPED
     assert not started(effects)
-    assert holding_rule(state, state.instances["svc1"], NOW).id == "S4"
+    assert matching_rule(state, state.instances["svc1"], NOW).id == "S4"
 
 
 @pytest.mark.parametrize("liveness", [Liveness.UNPROVEN, Liveness.RESTARTING, Liveness.ONE_WAY])
-def test_what_another_node_ran_waits_until_that_one_is_proven_dead(liveness):
+def test_service_that_ran_on_unlisted_node_waits_for_proof_of_death(liveness):
     """As for any node of the file."""
     _, effects = node([make_entry(State.STARTED, 4)], liveness=liveness)
     assert not started(effects)
 
 
-def test_two_nodes_whose_files_name_only_themselves_ask_each_other():
+def test_two_nodes_whose_files_name_only_themselves_negotiate():
     """One of the two offers, and starts by the other's leave."""
     state, effects = node([make_entry(State.STOPPED)])
     assert state.instances["svc1"].state is State.START_READY
     assert not started(effects)
 
 
-def test_what_no_other_node_has_starts_at_once_and_needs_no_lease():
+def test_single_node_service_starts_at_once_without_lease():
     """A service of one node waits for nobody who says that he does not have it."""
     state, effects = node()
     assert started(effects)
@@ -90,7 +90,7 @@ def test_what_no_other_node_has_starts_at_once_and_needs_no_lease():
 
 
 @pytest.mark.parametrize("entries", [(), (make_entry(State.STOPPED),)], ids=["nowhere else", "there, too"])
-def test_it_needs_the_lease_once_another_node_could_have_it(entries):
+def test_service_needs_lease_once_another_node_could_run_it(entries):
     """That one may take it over when it hears nothing of this node."""
     state, _ = node(entries, own=State.STARTED, links=LEASED)
     assert needs_lease(state, state.instances["svc1"]) is bool(entries)
@@ -110,49 +110,49 @@ def begun(links=LEASED, record=None):
     return step(state, event, NOW + 0.1)
 
 
-def test_who_was_not_heard_since_the_daemon_began_may_have_it():
+def test_peer_unheard_since_daemon_start_counts_as_possible_owner():
     """Which services that node has was known to the daemon before, and may have changed since."""
     state, effects = begun()
     assert state.phase is Phase.RUNNING
     assert not started(effects)
-    assert holding_rule(state, state.instances["svc1"], NOW + 0.1).id == "U1"
+    assert matching_rule(state, state.instances["svc1"], NOW + 0.1).id == "U1"
 
 
-def test_it_starts_as_soon_as_the_other_node_says_that_it_does_not_have_it():
+def test_service_starts_once_peer_reports_not_having_it():
     """Its first beat is enough."""
     state, _ = begun()
     _, effects = receive(state, make_beat(state.config, us=state.incarnation), NOW + 0.2)
     assert started(effects)
 
 
-def test_a_daemon_that_still_asks_what_runs_there_has_not_said_that():
+def test_incomplete_table_of_starting_peer_permits_no_start():
     """Its table lacks what its agent was not asked about yet."""
     state, _ = begun()
-    looking = make_beat(state.config, us=state.incarnation, looks=True)
+    looking = make_beat(state.config, us=state.incarnation, partial=True)
     state, effects = receive(state, looking, NOW + 0.2)
     assert not started(effects)
-    assert holding_rule(state, state.instances["svc1"], NOW + 0.2).id == "S6"
-    _, effects = receive(state, replace(looking, sequence=61, looks=False), NOW + 0.3)
+    assert matching_rule(state, state.instances["svc1"], NOW + 0.2).id == "S6"
+    _, effects = receive(state, replace(looking, sequence=61, partial=False), NOW + 0.3)
     assert started(effects)
 
 
-def test_a_daemon_says_so_itself_while_it_asks_its_agent():
+def test_daemon_announces_incomplete_table_while_querying_agent():
     """And no longer."""
     config = make_config()
     state, _ = step(new_node(config), DaemonStarted(config, Stored(6, {}), False), NOW)
-    assert make_our_beat(state).looks
-    assert not make_our_beat(begun()[0]).looks
+    assert make_our_beat(state).partial
+    assert not make_our_beat(begun()[0]).partial
 
 
-def test_a_node_whose_daemon_never_began_has_nothing():
+def test_node_whose_daemon_never_ran_owns_no_service():
     """It was added to the cluster, and is still being installed: what runs elsewhere does not wait for it."""
     state, _ = begun()
     blank = SlotView(NOW + 9.0, NOW + 9.0, b"", "never written", is_blank=True)
     peer = replace(state.peers["deb2"], slot=blank)
     state = replace(state, peers={"deb2": peer})
-    assert holding_rule(state, state.instances["svc1"], NOW + 9.0).id == NOBODY
+    assert matching_rule(state, state.instances["svc1"], NOW + 9.0).id == NOBODY
     known = replace(state, peers={"deb2": replace(peer, incarnation=3)})
-    assert holding_rule(known, state.instances["svc1"], NOW + 9.0).id != NOBODY
+    assert matching_rule(known, state.instances["svc1"], NOW + 9.0).id != NOBODY
 
 
 # -- a service that comes to a second node ---------------------------------------------------------
@@ -170,51 +170,53 @@ def test_a_lease_proves_nothing_of_a_node_that_runs_it_without_one():
     """It does not know that another node has its service, and goes on when all paths are lost."""
     state = copied_here()
     instance = replace(state.instances["svc1"], verified=True, action=None, state=State.STOPPED, freeze=None)
-    assert holding_rule(state, instance, NOW).id == "U20"
-    assert stored(state).instances["svc1"].unaware == ("deb2",)
+    assert matching_rule(state, instance, NOW).id == "U20"
+    assert make_record(state).instances["svc1"].uninformed_peers == ("deb2",)
     dead = replace(state, peers={"deb2": replace(state.peers["deb2"], confirmed_dead=True)})
-    assert step(dead, Ticked(), NOW)[0].instances["svc1"].unaware == frozenset({"deb2"}), "not verified yet"
+    assert step(dead, Ticked(), NOW)[0].instances["svc1"].uninformed == frozenset({"deb2"}), (
+        "not verified yet"
+    )
 
 
-def test_so_does_one_of_a_node_that_was_not_heard_since_the_daemon_began():
+def test_lease_proves_nothing_of_node_unheard_since_daemon_start():
     """It may have the service alone, and nobody here remembers that: no earlier daemon had it."""
     config = alone(make_config(links=LEASED))
     state, _ = step(new_node(config), DaemonStarted(config, Stored(6, {}), False), NOW)
-    assert state.instances["svc1"].unaware == frozenset({"deb2"})
-    assert begun()[0].instances["svc1"].unaware == frozenset(), "an earlier daemon had it"
+    assert state.instances["svc1"].uninformed == frozenset({"deb2"})
+    assert begun()[0].instances["svc1"].uninformed == frozenset(), "an earlier daemon had it"
 
 
-def test_that_outlives_the_daemon_and_ends_when_the_other_node_has_heard_of_it():
+def test_unleased_owner_is_remembered_until_it_learns_of_second_node():
     """From then on that one has it under its lease."""
-    state, _ = begun(record=StoredInstance(State.STOPPED, 3, 2, 2, unaware=("deb2",)))
-    assert state.instances["svc1"].unaware == frozenset({"deb2"})
+    state, _ = begun(record=StoredInstance(State.STOPPED, 3, 2, 2, uninformed_peers=("deb2",)))
+    assert state.instances["svc1"].uninformed == frozenset({"deb2"})
     entries = [make_entry(State.STARTED, 2)]
     holds = summary_of(state).digest
     beat = make_beat(state.config, entries, us=state.incarnation, acked=state.sequence, holds=holds)
     state, effects = receive(state, beat, NOW + 0.2)
-    assert state.instances["svc1"].unaware == frozenset()
-    assert only(effects, fx.Persist)[0].stored.instances["svc1"].unaware == ()
+    assert state.instances["svc1"].uninformed == frozenset()
+    assert only(effects, fx.Persist)[0].stored.instances["svc1"].uninformed_peers == ()
 
 
-def test_a_node_whose_file_names_both_has_it_under_its_lease():
+def test_node_whose_file_names_both_nodes_runs_service_under_lease():
     """A file that comes late to the second of its nodes holds nobody up."""
     config = make_config(links=LEASED)
     peer = make_peer(config, [make_entry(State.STARTED, 4)], Liveness.UNKNOWN, config_digest=config.digest)
     state = make_node(replace(config, services={}), (), peer)
     state, _ = step(state, ConfigurationChanged(config), NOW)
-    assert state.instances["svc1"].unaware == frozenset()
+    assert state.instances["svc1"].uninformed == frozenset()
 
 
 # -- a service whose file is gone as the daemon begins ---------------------------------------------
 
 
 @pytest.mark.parametrize("is_final", [False, True])
-def test_what_ran_here_stays_in_care_though_the_file_is_gone_as_the_daemon_begins(is_final):
+def test_running_service_stays_managed_if_file_is_gone_at_daemon_start(is_final):
     """Else nobody would tell the other node that it may run here still, which would start it."""
     config = make_config(services=("svc2",))
     records = {"svc1": StoredInstance(State.STARTED, 3, 2, 2), "svc2": StoredInstance(State.STOPPED, 3, 2, 2)}
     event = DaemonStarted(
-        config, Stored(6, records), False, lease_services=(("svc1", "web"),), is_whole=False
+        config, Stored(6, records), False, lease_services=(("svc1", "web"),), is_complete=False
     )
     state, _ = step(new_node(config), event, NOW)
     assert set(state.instances) == {"svc2"}, "its file may only be late"
@@ -224,7 +226,7 @@ def test_what_ran_here_stays_in_care_though_the_file_is_gone_as_the_daemon_begin
     assert ("svc1" in state.instances) is not is_final
 
 
-def test_what_did_not_run_is_forgotten_with_its_file():
+def test_stopped_service_is_forgotten_with_its_file():
     """Nor is anything kept that a boot has ended."""
     config = make_config(services=("svc2",))
     for record, booted in ((State.STOPPED, False), (State.STARTED, True)):
@@ -233,9 +235,9 @@ def test_what_did_not_run_is_forgotten_with_its_file():
         assert set(state.instances) == {"svc2"}
 
 
-def test_what_an_operator_had_forgotten_while_it_ran_is_not_said_to_be_elsewhere():
+def test_service_forgotten_while_running_is_not_announced_as_elsewhere():
     """The other node, whose file may name it alone, does not start it for that."""
     config = make_config(services=("svc2",))
     state = make_node(config, [make_instance(State.STOPPED, "svc2")], make_peer(config))
-    assert not make_our_beat(state).looks
-    assert make_our_beat(replace(state, abandoned={"svc1": State.STARTED})).looks
+    assert not make_our_beat(state).partial
+    assert make_our_beat(replace(state, abandoned={"svc1": State.STARTED})).partial

@@ -20,7 +20,7 @@ from core_builders import (
 from opensvc_hb.core import effects as fx
 from opensvc_hb.core.events import ActionFinished, ActionResult
 from opensvc_hb.core.instance import Freeze
-from opensvc_hb.core.messages import LOOKED_AT
+from opensvc_hb.core.messages import PROBING
 from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
@@ -31,7 +31,7 @@ DEAD = "app#1 is down (exit 1)"
 def node(own, theirs=State.STOPPED, **rest):
     """A node with one instance, whose peer has no wish to acknowledge."""
     config = make_config()
-    peer = make_peer(config, [make_entry(theirs)], knows_wishes=theirs is not State.STOPPED)
+    peer = make_peer(config, [make_entry(theirs)], knows_targets=theirs is not State.STOPPED)
     return make_node(config, [make_instance(own, epoch=3, **rest)], peer)
 
 
@@ -53,7 +53,7 @@ def begun(effects):
 
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.RETRY, Verb.START])
-def test_what_is_down_is_started_before_the_answer(verb):
+def test_on_starts_failed_resources_before_replying(verb):
     """An application may have died since anybody looked."""
     state, effects = command(node(State.STARTED), verb)
     assert (begun(effects), reply_code(effects)) == ([ActionVerb.VERIFY], None)
@@ -63,7 +63,7 @@ def test_what_is_down_is_started_before_the_answer(verb):
     assert (state.instances["svc1"].state, reply_code(effects)) == (State.STARTED, ExitCode.DONE)
 
 
-def test_what_stays_down_is_said():
+def test_on_reports_resources_that_stay_down():
     """The rest of it runs on."""
     state, _ = command(node(State.STARTED), Verb.ON)
     state, _ = ends(state, Avail.MIXED, DEAD)
@@ -83,7 +83,7 @@ def test_a_service_of_which_nothing_can_be_started_is_tried_elsewhere():
 
 
 @pytest.mark.parametrize(("verb", "code"), [(Verb.ON, ExitCode.FAILED), (Verb.FREEZE_START, ExitCode.DONE)])
-def test_somebody_s_work_is_left_alone(verb, code):
+def test_on_leaves_service_in_maintenance_alone(verb, code):
     """Who froze it started may have stopped it by hand."""
     frozen = node(State.FROZEN_START, freeze=Freeze("root", "work", "today"))
     state, _ = command(frozen, verb)
@@ -93,14 +93,14 @@ def test_somebody_s_work_is_left_alone(verb, code):
     assert DEAD in text_of(effects)
 
 
-def test_the_node_that_was_asked_waits_for_the_look_of_the_one_that_runs_it():
+def test_on_waits_for_probe_by_peer_that_runs_service():
     """It says what is found there."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.ON)
-    config, wish = state.config, state.instances["svc1"].wish
-    looks = make_entry(State.STARTED, wish=wish, unable=LOOKED_AT)
+    config, wish = state.config, state.instances["svc1"].target
+    looks = make_entry(State.STARTED, target=wish, problem=PROBING)
     state, effects = receive(state, make_beat(config, [looks]))
     assert reply_code(effects) is None
-    dead = make_entry(State.STARTED, wish=wish, unable=DEAD)
+    dead = make_entry(State.STARTED, target=wish, problem=DEAD)
     _, effects = receive(state, make_beat(config, [dead], sequence=61))
     assert reply_code(effects) is ExitCode.FAILED
     assert f"STARTED on deb2, but {DEAD}" in text_of(effects)

@@ -33,10 +33,17 @@ from opensvc_hb.core.events import (
     StoredPeer,
     Ticked,
 )
-from opensvc_hb.core.guardian import END_SHARE, GuardianMemory, GuardOrder, KillInstance, next_deeds, ordered
+from opensvc_hb.core.guardian import (
+    END_SHARE,
+    GuardianMemory,
+    GuardOrder,
+    KillInstance,
+    apply_order,
+    next_actions,
+)
 from opensvc_hb.core.instance import InstanceHealth
-from opensvc_hb.core.messages import repeated
-from opensvc_hb.core.node_state import AcquiredLease, Lease, Liveness, Written, new_node
+from opensvc_hb.core.messages import repeat_beat
+from opensvc_hb.core.node_state import AcquiredLease, Lease, Liveness, SlotWrite, new_node
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -58,19 +65,19 @@ def config(**policies):
 def node(state=State.STARTED, lease=FRESH, taken=None, policies=None, **instance):
     """A node with svc1, to whose clock all is well; its peer was silent for as long as it knows."""
     made = config(**(policies or {}))
-    peer = make_peer(made, [make_entry(State.STOPPED)], taken=taken)
+    peer = make_peer(made, [make_entry(State.STOPPED)], acquired=taken)
     return make_node(made, [make_instance(state, epoch=3, highest_epoch=3, **instance)], peer, lease=lease)
 
 
 def word(state, taken=True, theirs=State.STARTED, **beat):
     """The peer's next beat, which says that it has had our lease."""
     made = make_beat(state.config, [make_entry(theirs, 4)], **beat)
-    return replace(made, hearings=(replace(made.hearings[0], taken=taken),))
+    return replace(made, acks=(replace(made.acks[0], lease_acquired=taken),))
 
 
 def says_so(effects):
     """What the beats in these effects say of the peer's lease."""
-    return [hearing.taken for sent in only(effects, fx.SendNow) for hearing in sent.beat.hearings]
+    return [hearing.lease_acquired for sent in only(effects, fx.SendNow) for hearing in sent.beat.acks]
 
 
 # -- who takes over ------------------------------------------------------------------------------
@@ -82,16 +89,16 @@ def taking_over(problem="", life=THEIR_LIFE):
     slot = SlotView(NOW, NOW - 100 * TIMEOUT_S, b"same", "", TIMEOUT_S, life)
     peer = make_peer(made, [make_entry(State.STARTED, 3)], Liveness.UNKNOWN, slot=slot)
     lease = Lease(NOW - 0.2 + END_SHARE * TIMEOUT_S, NOW - 0.2, "its slot")
-    written = Written(200, NOW - 0.2, NOW - 0.1)
-    state = make_node(made, [make_instance(State.STOPPED)], peer, written=written, lease=lease)
+    written = SlotWrite(200, NOW - 0.2, NOW - 0.1)
+    state = make_node(made, [make_instance(State.STOPPED)], peer, last_write=written, lease=lease)
     state, effects = step(
         state, LinkDrained(PEER_SLOT, 0, replace(slot, read_at=NOW + 0.1, problem=problem)), NOW + 0.1
     )
     for _ in range(3):
-        asked = only(effects, fx.AskLinks)
+        asked = only(effects, fx.DrainLinks)
         if not asked:
             break
-        at = state.last_at + 0.01
+        at = state.step_at + 0.01
         answers = (
             LinkDrained(PEER_NET, asked[-1].token),
             LinkDrained(PEER_SLOT, asked[-1].token, replace(slot, read_at=at, problem=problem)),
@@ -100,7 +107,7 @@ def taking_over(problem="", life=THEIR_LIFE):
     return state, effects
 
 
-def test_who_has_had_a_lease_says_so_until_it_is_acknowledged():
+def test_pill_is_sent_until_acknowledged():
     """From the beat on that announces the start; an acknowledgement of an earlier one is none."""
     state, effects = taking_over()
     assert state.instances["svc1"].state is State.STARTING
@@ -109,65 +116,65 @@ def test_who_has_had_a_lease_says_so_until_it_is_acknowledged():
     state, _ = receive(
         state, make_beat(state.config, [make_entry(State.STOPPED)], acked=since - 1), NOW + 1.0
     )
-    assert state.peers["deb2"].taken is not None
+    assert state.peers["deb2"].acquired is not None
     state, effects = receive(
         state, make_beat(state.config, [make_entry(State.STOPPED)], sequence=61, acked=since), NOW + 1.1
     )
-    assert state.peers["deb2"].taken is None
+    assert state.peers["deb2"].acquired is None
     assert only(effects, fx.Persist), "not said again after a restart"
     assert True not in says_so(effects)
 
 
-def test_a_lease_that_was_not_had_ends_nothing():
+def test_unacquired_lease_sends_no_pill():
     """Asking for it is no word that it was had."""
     state, effects = taking_over(problem="torn")
     assert state.instances["svc1"].state is State.STOPPED
-    assert state.peers["deb2"].taken is None
+    assert state.peers["deb2"].acquired is None
     assert True not in says_so(effects)
 
 
-def test_the_life_in_the_slot_counts_although_no_beat_of_it_was_read():
+def test_pill_targets_incarnation_in_slot_even_if_no_beat_was_read():
     """A daemon that began after the other node had fallen silent knows it from the slot alone."""
     state, _ = taking_over(life=THEIR_LIFE + 2)
-    assert state.peers["deb2"].taken.life == THEIR_LIFE + 2
+    assert state.peers["deb2"].acquired.incarnation == THEIR_LIFE + 2
 
 
-def test_a_beat_that_is_said_again_tells_it_too():
+def test_repeated_beat_also_carries_pill():
     """While the store is slow, old states go out with new numbers: who acknowledges them has read it."""
     made = make_beat(config(), sequence=70)
-    newest = replace(made, sequence=71, hearings=(replace(made.hearings[0], taken=True),))
-    assert repeated(made, newest).hearings[0].taken
+    newest = replace(made, sequence=71, acks=(replace(made.acks[0], lease_acquired=True),))
+    assert repeat_beat(made, newest).acks[0].lease_acquired
 
 
 @pytest.mark.parametrize("is_read", [True, False])
-def test_a_restarted_daemon_tells_it_once_the_other_node_has_been_silent(is_read):
+def test_restarted_daemon_sends_pill_once_peer_has_been_silent(is_read):
     """One that lives is heard by then, and the record was old. After a boot nothing of what ran then runs.
 
     A slot that cannot be read shows no silence: the other node may have lived, and taken over, meanwhile.
     """
-    stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, taken_life=THEIR_LIFE)})
+    stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE)})
     made = config()
     booted, _ = step(new_node(made), DaemonStarted(made, stored, booted=True), NOW)
-    assert booted.peers["deb2"].taken is None
+    assert booted.peers["deb2"].acquired is None
     state, effects = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
     said = says_so(effects)
-    while state.last_at < NOW + 2 * TIMEOUT_S:
-        state, effects = step(state, Ticked(), state.last_at + 0.25)
-        asked = only(effects, fx.AskLinks)
+    while state.step_at < NOW + 2 * TIMEOUT_S:
+        state, effects = step(state, Ticked(), state.step_at + 0.25)
+        asked = only(effects, fx.DrainLinks)
         said += says_so(effects)
         if asked:
-            seen = SlotView(state.last_at, NOW, b"same", incarnation=THEIR_LIFE) if is_read else None
+            seen = SlotView(state.step_at, NOW, b"same", incarnation=THEIR_LIFE) if is_read else None
             token = asked[-1].token
             answers = [LinkDrained(PEER_NET, token), LinkDrained(PEER_SLOT, token, seen)]
-            state, effects = steps(state, answers, state.last_at)
+            state, effects = steps(state, answers, state.step_at)
             said += says_so(effects)
     assert said == sorted(said)
     assert {*said} == {False, is_read}
 
 
-def test_a_record_that_is_old_is_never_told():
+def test_outdated_stored_pill_is_never_sent():
     """The store had failed since: the other node lives, and is heard before it has been silent for long."""
-    stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, taken_life=THEIR_LIFE)})
+    stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE)})
     made = config()
     state, effects = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
     said = says_so(effects)
@@ -175,25 +182,25 @@ def test_a_record_that_is_old_is_never_told():
         beat = make_beat(made, [], sequence=60 + place, acked=state.sequence, us=state.incarnation)
         state, effects = receive(state, beat, NOW + 0.5 * place)
         said += says_so(effects)
-    assert state.peers["deb2"].taken is None
+    assert state.peers["deb2"].acquired is None
     assert True not in said
 
 
-def test_a_node_that_goes_on_where_it_stood_is_told_by_a_restarted_daemon():
+def test_resumed_node_gets_pill_from_restarted_daemon():
     """It wakes before it has been silent for the timeout since: its numbers say that it has not lived."""
-    stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, taken_life=THEIR_LIFE, sequence=60)})
+    stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE, sequence=60)})
     made = config()
     for sequence, is_told in ((61, True), (90, False)):
         state, _ = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
         beat = make_beat(made, [make_entry(State.STARTED)], sequence=sequence, us=5)
         state, _ = receive(state, beat, NOW + 0.5)
-        assert state.peers["deb2"].taken.is_said is is_told
+        assert state.peers["deb2"].acquired.announced is is_told
 
 
 @pytest.mark.parametrize("ours", [State.STARTED, State.STARTING, State.STOPPING])
 @pytest.mark.parametrize("is_long", [False, True])
 @pytest.mark.parametrize("theirs", [State.STARTED, State.STOPPING])
-def test_a_machine_of_before_its_last_boot_is_told_by_its_first_table(is_long, ours, theirs):
+def test_machine_restored_from_before_last_boot_gets_pill_at_first_table(is_long, ours, theirs):
     """A long table comes behind the first beat of that life; and what stops here still writes for a while."""
     state = node(ours)
     beat = make_beat(state.config, [make_entry(theirs, 2)], incarnation=THEIR_LIFE + 1)
@@ -204,7 +211,7 @@ def test_a_machine_of_before_its_last_boot_is_told_by_its_first_table(is_long, o
     assert says_so(effects) == [True]
 
 
-def test_a_service_that_an_operator_only_declared_to_run_here_ends_nothing_there():
+def test_force_start_sends_no_pill():
     """After `force-start` this node has the higher epoch, and had nobody's lease: else both would stop."""
     state = node(health=InstanceHealth(force_started=True), resources=Avail.DOWN)
     beat = make_beat(state.config, [make_entry(State.STARTED, 2)], incarnation=THEIR_LIFE + 1)
@@ -216,52 +223,52 @@ def test_a_service_that_an_operator_only_declared_to_run_here_ends_nothing_there
 # -- who was taken over from ---------------------------------------------------------------------
 
 
-def test_what_runs_ends_at_once_although_the_lease_is_young():
+def test_pill_stops_services_at_once_despite_fresh_lease():
     """The stop begins, and the guardian's deadlines are all over: it kills in the same moment."""
     state, effects = receive(node(), word(node()))
     assert state.instances["svc1"].state is State.STOPPING
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
     guard = only(effects, fx.ArmGuardian)[0]
     order = GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
-    _, deeds, _ = next_deeds(ordered(GuardianMemory(), order), {}, NOW)
+    _, deeds, _ = next_actions(apply_order(GuardianMemory(), order), {}, NOW)
     assert KillInstance("svc1", "svc1") in deeds
     assert not only(effects, fx.ResetNode)
 
 
-def test_nothing_renews_the_lease_before_all_has_ended():
+def test_lease_is_not_renewed_until_all_services_stopped():
     """Then it is as any other: what the other node stops may be started here."""
     state, _ = receive(node(), word(node()))
     state, _ = receive(state, word(state, taken=False, sequence=61, acked=200), NOW + 0.5)
-    assert state.lease.is_broken
+    assert state.lease.is_expired
     ended = replace(state, instances={"svc1": make_instance(State.STOPPED)}, summary=None)
     state, _ = receive(ended, word(ended, taken=False, sequence=62, acked=200), NOW + 0.6)
-    assert not state.lease.is_broken
-    assert not state.lease.had_by
+    assert not state.lease.is_expired
+    assert not state.lease.taken_over_by
 
 
 @pytest.mark.parametrize(
     ("state", "instance"),
-    [(State.STOPPED, {}), (State.FROZEN_STOP, {}), (State.FROZEN_START, {"excused": True})],
+    [(State.STOPPED, {}), (State.FROZEN_STOP, {}), (State.FROZEN_START, {"lease_exempt": True})],
     ids=["stopped", "frozen stopped", "maintenance that the other node leaves alone"],
 )
-def test_what_needs_no_lease_is_left_alone(state, instance):
+def test_pill_spares_services_that_need_no_lease(state, instance):
     """A node that crashed, or was cut off and ended all in time, hears the word, too."""
     before = node(state, policies={"resets_at_once": True}, **instance)
     after, effects = receive(before, word(before, theirs=State.STOPPED))
     assert after.instances["svc1"].state is not State.STOPPING
-    assert not after.lease.is_broken
+    assert not after.lease.is_expired
     assert not only(effects, fx.ResetNode)
 
 
-def test_maintenance_that_the_other_node_has_ended_since_is_none():
+def test_pill_stops_outdated_maintenance_instance():
     """It was handed over, and this machine put back to a snapshot of before: both write."""
-    before = node(State.FROZEN_START, excused=True)
+    before = node(State.FROZEN_START, lease_exempt=True)
     after, effects = receive(before, word(before))
     assert after.instances["svc1"].state is State.STOPPING
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_a_node_with_a_watchdog_is_reset_before_it_says_or_stops_anything():
+def test_pill_resets_node_with_watchdog_before_any_beat_or_stop():
     """Whoever comes after the boot reads why in what was stored."""
     before = node(policies={"resets_at_once": True})
     state, effects = receive(before, word(before))
@@ -285,30 +292,30 @@ def test_a_reset_that_is_refused_is_forgotten():
     assert state.instances["svc1"].state is State.STOPPING
 
 
-def test_a_node_that_noticed_by_itself_is_not_reset_for_it():
+def test_node_that_noticed_lease_loss_itself_is_not_reset():
     """Its lease had run out by its own clock: what was begun then is ended, now without delay."""
     before = node(
         State.STOPPING,
-        Lease(NOW - 1.0, NOW - 4.0, "its slot", is_broken=True),
+        Lease(NOW - 1.0, NOW - 4.0, "its slot", is_expired=True),
         policies={"resets_at_once": True},
     )
     state, effects = receive(before, word(before))
     assert not only(effects, fx.ResetNode)
-    assert state.had is None
+    assert state.takeover is None
     assert only(effects, fx.ArmGuardian)[0].until < NOW - 1.0
 
 
 # -- words that are old --------------------------------------------------------------------------
 
 
-def test_a_beat_that_comes_late_says_nothing():
+def test_pill_in_late_beat_is_ignored():
     """A slot may show what a network has overtaken."""
     state, _ = receive(node(), word(node(), taken=False, theirs=State.STOPPED, sequence=62))
     state, _ = receive(state, word(node(), sequence=61), NOW + 0.1, link=1)
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_of_two_that_had_each_others_lease_the_later_one_is_right():
+def test_later_of_two_mutual_takeovers_wins():
     """Its peer woke, and has not read yet that it was taken over from: what that one says is of before."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, _ = receive(before, word(before, theirs=State.STOPPED, acked=199))
@@ -321,17 +328,17 @@ def test_of_two_that_had_each_others_lease_the_later_one_is_right():
     assert state.instances["svc1"].state is State.STOPPING, "it knows all of that, and took over later"
 
 
-def test_who_was_heard_without_that_word_has_had_our_lease_later():
+def test_own_pill_is_dropped_when_peer_took_our_lease_later():
     """Our own word is older, and is not said any more: the peer would end what it has started since."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, _ = receive(before, word(before, taken=False, theirs=State.STOPPED, acked=199))
-    assert state.peers["deb2"].taken is not None, "it has not heard us"
+    assert state.peers["deb2"].acquired is not None, "it has not heard us"
     state, effects = receive(state, word(state, sequence=61, acked=199), NOW + 0.1)
     assert state.instances["svc1"].state is State.STOPPING
     assert says_so(effects) == [False]
 
 
-def test_a_word_that_is_said_again_ends_nothing_that_was_started_since():
+def test_repeated_pill_spares_services_started_since():
     """The other node has had our lease, and leaves: its last word is leave to start, and is repeated."""
     before = node(State.STOPPED)
     leaves = replace(word(before, theirs=State.STOPPED, acked=200), left=True)
@@ -340,11 +347,11 @@ def test_a_word_that_is_said_again_ends_nothing_that_was_started_since():
     state, _ = receive(state, replace(leaves, sequence=61), NOW + 0.1)
     assert state.instances["svc1"].state is State.STARTING
     state, _ = receive(state, word(state, sequence=62, acked=state.sequence), NOW + 0.2)
-    assert state.lease.had_by == "deb2", "it has heard us since, and says it anew"
+    assert state.lease.taken_over_by == "deb2", "it has heard us since, and says it anew"
 
 
 @pytest.mark.parametrize("was_guarded", [False, True])
-def test_what_an_operator_has_started_before_the_daemon_is_not_meant(was_guarded):
+def test_pill_spares_service_started_manually_before_daemon(was_guarded):
     """The node had crashed, and was booted without its daemon; the other one has not heard it since."""
     made = config()
     record = StoredInstance(State.STARTED, 4, 3, 3, "", "", "")
@@ -361,10 +368,10 @@ def test_what_an_operator_has_started_before_the_daemon_is_not_meant(was_guarded
     assert state.instances["svc1"].state is (State.STOPPING if was_guarded else State.STARTED)
     later = word(state, theirs=State.STARTED, us=6, sequence=62, acked=state.sequence)
     state, _ = receive(state, later, NOW + 0.3)
-    assert state.lease.had_by == "deb2", "it has heard us since, and says it anew"
+    assert state.lease.taken_over_by == "deb2", "it has heard us since, and says it anew"
 
 
-def test_a_later_life_has_spoken_since():
+def test_pill_from_later_peer_incarnation_overrides_ours():
     """The peer was dead when its lease was had, has booted, and has had ours while we stood still."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, effects = receive(before, word(before, incarnation=THEIR_LIFE + 1, sequence=5))
@@ -375,7 +382,7 @@ def test_a_later_life_has_spoken_since():
 # -- what people and files say -------------------------------------------------------------------
 
 
-def test_both_nodes_show_it_for_an_hour():
+def test_both_nodes_show_pill_for_an_hour():
     """Whoever is called for it finds who took over, and when."""
     woken, _ = receive(node(), word(node()))
     (alarm,) = takeovers(AlarmInput(woken, NOW + 60.0))
@@ -389,10 +396,10 @@ def test_both_nodes_show_it_for_an_hour():
     assert "paused" not in alarm.line, "it may have been cut off"
 
 
-def test_the_word_travels_in_a_flag_that_older_releases_read_over():
+def test_pill_is_flag_that_older_releases_ignore():
     """The head has the same bytes but for one bit."""
     beat = replace(make_beat(config()), table=None)
-    told = replace(beat, hearings=(replace(beat.hearings[0], taken=True),))
+    told = replace(beat, acks=(replace(beat.acks[0], lease_acquired=True),))
     plain, marked = encode_head(beat), encode_head(told)
     assert len(plain) == len(marked)
     assert sum(bin(a ^ b).count("1") for a, b in zip(plain, marked)) == 1
@@ -401,15 +408,15 @@ def test_the_word_travels_in_a_flag_that_older_releases_read_over():
 
 
 @pytest.mark.parametrize(
-    "peer", [StoredPeer(4, taken_life=4), StoredPeer(4, has_reset_us=True), StoredPeer(4)]
+    "peer", [StoredPeer(4, acquired_incarnation=4), StoredPeer(4, has_reset_us=True), StoredPeer(4)]
 )
-def test_it_is_stored(peer):
+def test_pill_is_stored(peer):
     """In the store that every release reads."""
     stored = Stored(5, {}, {"deb2": peer})
     assert decode_copy(encode_copy(stored, 1, copy_bytes_for(1))).stored == stored
 
 
-def test_the_row_that_holds_it_is_shown():
+def test_pill_rule_is_shown_until_service_has_stopped():
     """Until it has ended."""
     state, _ = receive(node(), word(node()))
     assert rule_ids(state, NOW) == {"O3"}

@@ -45,7 +45,7 @@ def wait(state, until, now=NOW):
     while now < until:
         now = min(now + 0.5, until)
         state, effects = step(state, Ticked(), now)
-        for asked in only(effects, fx.AskLinks):
+        for asked in only(effects, fx.DrainLinks):
             for link in state.config.links_from("deb2"):
                 view = SlotView(now, NOW, b"same") if link.id == slot else None
                 state, _ = step(state, LinkDrained(link.id, asked.token, view), now)
@@ -65,7 +65,7 @@ def test_a_promise_in_a_slot_counts_from_when_it_was_found():
     assert liveness(wait(state, NOW + 1.0 + WITHIN_S)) is Liveness.UNKNOWN
 
 
-def test_the_operator_is_told_what_is_waited_for_and_how_to_end_that():
+def test_operator_sees_awaited_promise_and_how_to_end_wait():
     """A node may have died long ago, behind that word."""
     _, effects = found(booted())
     [entry] = [e for e in only(effects, fx.Journal) if e.kind == "peer" and "promised" in e.text]
@@ -82,13 +82,13 @@ def test_a_promise_is_counted_once_however_often_it_is_found():
 
 
 @pytest.mark.parametrize("sequence", [SEQUENCE, SEQUENCE + 1])
-def test_a_promise_that_an_earlier_daemon_saw_ended_is_none(sequence):
+def test_promise_that_earlier_daemon_saw_end_is_ignored(sequence):
     """That path to the disk failed, and the slot was left behind."""
     state, _ = found(booted(StoredPeer(LIFE, sequence=sequence)))
     assert liveness(wait(state, NOW + TIMEOUT_S)) is Liveness.UNKNOWN
 
 
-def test_confirm_dead_ends_the_wait_and_nothing_in_a_slot_begins_it_again():
+def test_confirm_dead_ends_wait_for_promise_for_good():
     """Somebody has seen the node."""
     state, _ = found(booted())
     state, _ = step(state, PeerConfirmedDead(1, "deb2", "root", "its plug is in my hand"), NOW + 7.0)
@@ -97,7 +97,7 @@ def test_confirm_dead_ends_the_wait_and_nothing_in_a_slot_begins_it_again():
     assert liveness(state) is Liveness.UNKNOWN
 
 
-def test_a_promise_found_during_a_claim_ends_that():
+def test_promise_found_during_claim_cancels_claim():
     """The disk answered late."""
     state = wait(booted(), NOW + 2 * TIMEOUT_S)
     assert liveness(state) is Liveness.UNKNOWN

@@ -39,7 +39,7 @@ def told(effects):
 
 
 def asks(effects):
-    return [entry.asks for sent in only(effects, fx.SendNow) for entry in sent.beat.table][-1]
+    return [entry.switch_request for sent in only(effects, fx.SendNow) for entry in sent.beat.table][-1]
 
 
 def stops(effects):
@@ -57,7 +57,7 @@ def stops(effects):
         (State.FROZEN_STOP, State.FROZEN_STOP, "deb1", ExitCode.REFUSED, "STARTED on no node"),
     ],
 )
-def test_what_is_answered_at_once(here, there, to, code, text):
+def test_remote_switch_is_answered_at_once_when_peer_is_not_needed(here, there, to, code, text):
     """Nothing is asked of the peer, and nothing stops."""
     state, effects = command(node(here, there), Verb.SWITCH, to=to)
     [(got, said)] = told(effects)
@@ -73,7 +73,7 @@ def test_the_request_names_the_run_and_is_withdrawn_when_that_ends():
     assert (asks(effects), told(effects)) == ("", [])
     state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOP_FAILED, 4, sequence=3)], 61))
     assert told(effects)[0][0] is ExitCode.FAILED
-    assert (state.instances["svc1"].switchover.request, state.instances["svc1"].waiting) == (None, ())
+    assert (state.instances["svc1"].switchover.request, state.instances["svc1"].pending) == (None, ())
 
 
 def test_a_request_that_is_ignored_is_withdrawn():
@@ -95,16 +95,16 @@ def test_a_request_that_is_ignored_is_withdrawn():
         pytest.param(State.STOPPED, "4", False, id="cut"),
     ],
 )
-def test_the_node_that_runs_it_checks_the_request(there, request_text, is_obeyed):
+def test_owner_validates_remote_switch_request(there, request_text, is_obeyed):
     """As it checks a switch that is typed there."""
-    beat = make_beat(CONFIG, [make_entry(there, sequence=2, asks=request_text)])
+    beat = make_beat(CONFIG, [make_entry(there, sequence=2, switch_request=request_text)])
     assert stops(receive(node(State.STARTED, State.STOPPED), beat)[1]) is is_obeyed
 
 
 def test_a_request_that_was_refused_is_not_obeyed_later():
     """Nobody expects a switch at the moment of a thaw."""
     frozen = node(State.STARTED, State.STOPPED, frozen_in_agent=frozenset({"svc1"}))
-    entry = make_entry(State.STOPPED, sequence=2, asks="4 deb2 root")
+    entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")
     state, effects = receive(frozen, make_beat(CONFIG, [entry]))
     assert not stops(effects)
     state, effects = step(state, AgentFlagsSeen(frozenset()), NOW)

@@ -7,7 +7,7 @@ from core_builders import NOW, make_config, make_entry, make_instance, make_node
 
 from opensvc_hb.core.events import ResourcesReported, Ticked
 from opensvc_hb.core.instance import InstanceHealth, Purpose, RunningAction
-from opensvc_hb.core.outcome import is_news
+from opensvc_hb.core.outcome import needs_processing
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 
@@ -40,22 +40,24 @@ def node(state, **fields):
     ],
     ids=str,
 )
-def test_what_is_no_news_changes_nothing(state, flag):
+def test_redundant_report_changes_nothing(state, flag):
     """A turn with it is one in which time alone passed."""
     kept_back = 0
     for known, told in itertools.product(Avail, Avail):
         before = node(state, resources=known, **flag)
         event = ResourcesReported("svc1", told)
-        if not is_news(before, event):
+        if not needs_processing(before, event):
             kept_back += 1
             assert step(before, event, NOW) == step(before, Ticked(), NOW)
     assert (kept_back > 0) == (not flag and state is not State.UNKNOWN)
 
 
-def test_a_change_is_news_and_so_is_whatever_comes_during_an_action():
+def test_changed_report_or_report_during_action_is_never_dropped():
     """Only a repetition in quiet times may be dropped."""
     up = ResourcesReported("svc1", Avail.UP)
-    assert not is_news(node(State.STARTED, resources=Avail.UP), up)
-    assert is_news(node(State.STARTED, resources=Avail.DOWN), up)
-    assert is_news(node(State.STARTED, resources=Avail.UP, action=VERIFY), up)
-    assert is_news(node(State.STARTED), ResourcesReported("another", Avail.UP)), "the board may be behind"
+    assert not needs_processing(node(State.STARTED, resources=Avail.UP), up)
+    assert needs_processing(node(State.STARTED, resources=Avail.DOWN), up)
+    assert needs_processing(node(State.STARTED, resources=Avail.UP, action=VERIFY), up)
+    assert needs_processing(node(State.STARTED), ResourcesReported("another", Avail.UP)), (
+        "the board may be behind"
+    )

@@ -22,19 +22,19 @@ from core_builders import (
 )
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core.disk_loss import STRANGER_WITHIN_S
+from opensvc_hb.core.disk_loss import PREEMPTION_WINDOW_S
 from opensvc_hb.core.events import (
     ActionFinished,
     ActionResult,
     AgentFlagsSeen,
-    DisksGivenBack,
+    DisksReleased,
     DisksTaken,
     PeerConfirmedDead,
     Ticked,
 )
 from opensvc_hb.core.instance import DiskLoss, Freeze, Purpose, RunningAction
 from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.reservations_lost import WATCH
+from opensvc_hb.core.reservations_lost import BY_WATCH
 from opensvc_hb.core.states import HAS_DISKS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
@@ -57,7 +57,7 @@ def ended(state, effects, verb=ActionVerb.STOP, outcome=ActionResult.DONE):
     return step(state, ActionFinished("svc1", action.action_id, verb, outcome, Avail.DOWN, 0, ""), NOW + 1)
 
 
-def test_it_ends_at_once_and_takes_nothing_back():
+def test_lost_reservation_stops_service_and_is_not_retaken():
     """By row K1; then it stays away, the alarm says why, and an operator who knows better has to insist."""
     state, effects = step(node(), TAKEN, NOW)
     assert announced(effects) is State.STOPPING
@@ -65,13 +65,13 @@ def test_it_ends_at_once_and_takes_nothing_back():
     state, effects = ended(state, effects)
     assert state.instances["svc1"].state is State.FROZEN_STOP
     (alarm,) = [alarm for alarm in alarms(AlarmInput(state, NOW + 1)) if alarm.service == "svc1"]
-    assert TAKEN.what in alarm.line
+    assert TAKEN.detail in alarm.line
     assert "hbmgr confirm-dead deb2" in alarm.line
     state, _ = command(state, Verb.UNFREEZE, NOW + 2, force=True)
     assert state.instances["svc1"].state in (State.STOPPED, State.STARTING)
 
 
-def test_a_node_that_is_merely_not_missed_yet_is_not_heard_again():
+def test_peer_not_yet_timed_out_does_not_count_as_heard_again():
     """It took the disks after its own timeout, a moment before this node's: nothing came from it since."""
     state = node()
     state = replace(state, peers={"deb2": make_peer(state.config, liveness=Liveness.ALIVE)})
@@ -82,13 +82,13 @@ def test_a_node_that_is_merely_not_missed_yet_is_not_heard_again():
         assert state.instances["svc1"].state is State.FROZEN_STOP
 
 
-def test_what_an_operator_froze_stays_frozen_for_him():
+def test_operator_freeze_outlasts_return_of_disks():
     """Its disks bring it back no more than anything else does."""
     freeze = Freeze("joe", "work on it", "")
     state, effects = step(node(State.FROZEN_START, freeze=freeze), TAKEN, NOW)
     assert announced(effects) is State.STOPPING
     state, _ = ended(state, effects)
-    kept = replace(freeze, taken=TAKEN.what)
+    kept = replace(freeze, disks_lost=TAKEN.detail)
     assert (state.instances["svc1"].state, state.instances["svc1"].freeze) == (State.FROZEN_STOP, kept)
     assert rule_ids(state, NOW) == {"O4"}
 
@@ -96,12 +96,12 @@ def test_what_an_operator_froze_stays_frozen_for_him():
 def away(liveness=Liveness.UNKNOWN, entries=(), **rest):
     """A node from which svc1 stays away, since deb2 took its disks."""
     made = make_config()
-    freeze = Freeze(WATCH, TAKEN.what, "")
+    freeze = Freeze(BY_WATCH, TAKEN.detail, "")
     instance = make_instance(State.FROZEN_STOP, epoch=3, highest_epoch=3, freeze=freeze, **rest)
     return make_node(made, [instance], make_peer(made, entries, liveness=liveness))
 
 
-def test_what_an_operator_freezes_while_it_stays_away_stays_frozen():
+def test_operator_freeze_of_blocked_service_stays_frozen():
     """It is FROZEN_STOP already; but it must not start here once the other node is heard."""
     state, effects = command(away(), Verb.FREEZE_STOP)
     assert reply_code(effects) is ExitCode.DONE
@@ -122,15 +122,15 @@ def freeze_and_thaw_in_the_agent(state):
 
 
 @pytest.mark.parametrize("freeze_and_lift", [freeze_and_unfreeze, freeze_and_thaw_in_the_agent])
-def test_whoever_lifts_a_freeze_finds_the_disks_taken_as_before(freeze_and_lift):
+def test_unfreeze_keeps_service_blocked_while_disks_are_taken(freeze_and_lift):
     """No freeze gives them back; it starts once nobody has them."""
     state, _ = freeze_and_lift(away())
     assert rule_ids(state, NOW) == {"K4"}
-    state, _ = step(state, DisksGivenBack("svc1", 3), NOW + 1)
+    state, _ = step(state, DisksReleased("svc1", 3), NOW + 1)
     assert state.instances["svc1"].state is State.STARTING
 
 
-def test_what_was_off_while_its_disks_were_taken_stays_away_when_it_is_on():
+def test_disks_taken_while_off_keep_service_blocked_after_on():
     """The wish ended it in a cut of all networks, in which the other node may have started it."""
     before = node()
     reserving = replace(before.config.services["svc1"], reserves=True)
@@ -141,7 +141,7 @@ def test_what_was_off_while_its_disks_were_taken_stays_away_when_it_is_on():
     assert (state.instances["svc1"].state, rule_ids(state, NOW + 2)) == (State.FROZEN_STOP, {"K4"})
 
 
-def test_an_unfreeze_says_that_the_disks_are_another_nodes():
+def test_unfreeze_reports_that_peer_has_the_disks():
     """Who insists has it started."""
     frozen, _ = command(away(), Verb.FREEZE_STOP)
     _, effects = command(frozen, Verb.UNFREEZE)
@@ -150,7 +150,7 @@ def test_an_unfreeze_says_that_the_disks_are_another_nodes():
     assert state.instances["svc1"].state in (State.STOPPED, State.STARTING)
 
 
-def test_a_node_confirmed_dead_has_no_disks_behind_a_freeze_either():
+def test_confirm_dead_clears_lost_reservation_of_frozen_service():
     """The freeze is the operator's, and all that keeps the service."""
     state, _ = command(away(), Verb.FREEZE_STOP)
     state, _ = step(state, PeerConfirmedDead(7, "deb2", "joe", "its plug is pulled"), NOW + 1)
@@ -160,13 +160,13 @@ def test_a_node_confirmed_dead_has_no_disks_behind_a_freeze_either():
 
 
 @pytest.mark.parametrize("liveness", Liveness)
-def test_it_stays_away_until_the_other_node_is_heard_or_gives_the_disks_back(liveness):
+def test_service_is_blocked_until_peer_is_heard_or_releases_disks(liveness):
     """Whoever has the disks may live unheard."""
     assert rule_ids(away(liveness), NOW) == {"K2" if liveness is Liveness.ALIVE else "K4"}
     assert rule_ids(away(liveness, disk_loss=DiskLoss(released=True)), NOW) == {"K3"}
 
 
-def test_it_starts_here_once_an_operator_knows_that_the_other_node_is_dead():
+def test_service_starts_after_peer_is_confirmed_dead():
     """Every takeover waits for that word. One that was given before the disks were taken does not count."""
     made = away()
     made = replace(made, peers={"deb2": replace(made.peers["deb2"], confirmed_dead=True)})
@@ -177,7 +177,7 @@ def test_it_starts_here_once_an_operator_knows_that_the_other_node_is_dead():
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_of_two_silent_nodes_each_must_be_called_dead():
+def test_each_of_two_silent_nodes_must_be_confirmed_dead():
     """Either may have taken the disks; the alarm names who is left, and a command for that one alone."""
     made = make_config(nodes=("deb1", "deb2", "deb3"))
     instance = away().instances["svc1"]
@@ -191,10 +191,10 @@ def test_of_two_silent_nodes_each_must_be_called_dead():
     assert state.instances["svc1"].state is State.STARTING
 
 
-def test_a_node_that_was_heard_since_it_was_called_dead_may_have_the_disks_again():
+def test_node_heard_after_confirm_dead_may_hold_disks_again():
     """Behind an operator's freeze, too: what he unfreezes stays away until that node is called dead anew."""
     made = make_config(nodes=("deb1", "deb2", "deb3"))
-    frozen = replace(away().instances["svc1"], freeze=Freeze("joe", "", "", taken=TAKEN.what))
+    frozen = replace(away().instances["svc1"], freeze=Freeze("joe", "", "", disks_lost=TAKEN.detail))
     peers = {name: make_peer(made, liveness=Liveness.UNKNOWN, node=name) for name in made.peers}
     state, _ = step(make_node(made, [frozen], peers=peers), PeerConfirmedDead(7, "deb2", "joe", ""), NOW)
     heard = replace(state.peers["deb2"], confirmed_dead=False)
@@ -204,7 +204,7 @@ def test_a_node_that_was_heard_since_it_was_called_dead_may_have_the_disks_again
     assert (state.instances["svc1"].state, rule_ids(state, NOW + 2)) == (State.FROZEN_STOP, {"K4"})
 
 
-def test_nobody_is_told_to_confirm_a_node_dead_that_is_heard():
+def test_confirm_dead_is_not_suggested_for_node_that_is_heard():
     """It does not hear this one, and would be taken for dead."""
     for liveness, is_told in ((Liveness.ONE_WAY, False), (Liveness.UNKNOWN, True)):
         texts = [alarm.line for alarm in alarms(AlarmInput(away(liveness), NOW)) if alarm.service == "svc1"]
@@ -212,7 +212,7 @@ def test_nobody_is_told_to_confirm_a_node_dead_that_is_heard():
 
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.START, Verb.UNFREEZE])
-def test_who_wants_it_to_start_is_told_of_the_disks(verb):
+def test_refused_start_names_the_lost_disks(verb):
     """Not to unfreeze it: the other node may live, and would lose it."""
     state, effects = command(away(), verb, NOW)
     assert state.instances["svc1"].state is State.FROZEN_STOP
@@ -222,11 +222,11 @@ def test_who_wants_it_to_start_is_told_of_the_disks(verb):
     assert "unfreeze it" not in reply.text
 
 
-def test_disks_that_are_given_back_are_taken_as_after_any_silence():
+def test_released_disks_are_taken_as_in_ordinary_takeover():
     """The start has failed on the node that nobody hears here; old news are not meant."""
-    state, _ = step(away(), DisksGivenBack("svc1", 2), NOW)
+    state, _ = step(away(), DisksReleased("svc1", 2), NOW)
     assert state.instances["svc1"].state is State.FROZEN_STOP
-    state, effects = step(state, DisksGivenBack("svc1", 3), NOW)
+    state, effects = step(state, DisksReleased("svc1", 3), NOW)
     assert state.instances["svc1"].state is State.STARTING
     assert [entry.rule for entry in only(effects, fx.Journal)] == ["K3", "U8"]
 
@@ -240,7 +240,7 @@ def test_disks_that_are_given_back_are_taken_as_after_any_silence():
         (State.STARTED, True, State.STOPPED),
     ],
 )
-def test_it_comes_back_from_a_node_where_its_start_failed(failed, held, own):
+def test_service_returns_from_node_where_its_start_failed(failed, held, own):
     """By agreement, and where nothing of it is left there; else somebody has to look."""
     state = away(Liveness.ALIVE)
     beat = make_beat(state.config, [make_entry(failed, epoch=5, resources_up=held)])
@@ -249,12 +249,12 @@ def test_it_comes_back_from_a_node_where_its_start_failed(failed, held, own):
 
 
 @pytest.mark.parametrize(("reserves", "end"), [(True, State.FROZEN_STOP), (False, State.STARTING)])
-def test_a_node_that_stood_still_asks_the_disks_before_it_takes_them_back(reserves, end):
+def test_stalled_node_checks_reservations_before_retaking_disks(reserves, end):
     """It may have lost them before it looked: the order of the two changes nothing."""
     state = node()
     service = replace(state.config.services["svc1"], reserves=reserves)
     state = replace(state, config=replace(state.config, services={"svc1": service}))
-    state = replace(state, lease=Lease(until=NOW - 1, counts_from=NOW - 9, renewed_by="this daemon sends"))
+    state = replace(state, lease=Lease(until=NOW - 1, renewed_at=NOW - 9, renewed_by="this daemon sends"))
     state, effects = step(state, Ticked(), NOW)
     assert "L2" in [entry.rule for entry in only(effects, fx.Journal)]
     state, _ = ended(state, effects)
@@ -263,15 +263,15 @@ def test_a_node_that_stood_still_asks_the_disks_before_it_takes_them_back(reserv
 
 STOPS = [
     (Purpose.OPERATOR, ActionVerb.STOP),
-    (Purpose.HAND_OVER, ActionVerb.STOP),
-    (Purpose.WISH, ActionVerb.STOP),
+    (Purpose.SWITCHOVER, ActionVerb.STOP),
+    (Purpose.TARGET, ActionVerb.STOP),
     (Purpose.FORCE_STOP, ActionVerb.VERIFY),
 ]
 
 
 @pytest.mark.parametrize(("purpose", "verb"), STOPS, ids=lambda value: value.value)
 @pytest.mark.parametrize("is_heard", [True, False])
-def test_whatever_ended_it_the_disks_are_asked_where_the_other_node_may_have_them(purpose, verb, is_heard):
+def test_reservations_are_checked_after_any_stop_if_peer_may_hold_them(purpose, verb, is_heard):
     """It took this node for dead while the stop ran here, and nobody has told."""
     action = RunningAction(41, verb, purpose, State.STOPPED, NOW - 1)
     made = make_config()
@@ -282,27 +282,27 @@ def test_whatever_ended_it_the_disks_are_asked_where_the_other_node_may_have_the
     if is_heard:
         assert state.instances["svc1"].state is not State.FROZEN_STOP
         return
-    assert state.instances["svc1"].freeze.who == WATCH
-    state, effects = step(state, DisksGivenBack("svc1", 3), NOW + 1.5)
+    assert state.instances["svc1"].freeze.who == BY_WATCH
+    state, effects = step(state, DisksReleased("svc1", 3), NOW + 1.5)
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_a_node_that_takes_disks_is_not_dead_whatever_an_operator_said():
+def test_node_that_takes_disks_is_no_longer_confirmed_dead():
     """Nobody asks for its lease then: two nodes that are called dead by each other would go on for ever."""
     made = make_config(links=("net", "dio"))
     peer = make_peer(made, liveness=Liveness.UNKNOWN, confirmed_dead=True)
     instance = make_instance(State.STARTED, epoch=3, highest_epoch=3)
-    lease = Lease(until=NOW + 1, counts_from=NOW, renewed_by="")
+    lease = Lease(until=NOW + 1, renewed_at=NOW, renewed_by="")
     state, effects = step(make_node(made, [instance], peer, lease=lease), TAKEN, NOW)
     state, _ = ended(state, effects)
     assert rule_ids(state, NOW + 1) == {"K4"}
 
 
 @pytest.mark.parametrize("first", [TAKEN, None])
-def test_with_a_lease_nothing_stays_away(first):
+def test_with_lease_lost_reservation_does_not_block_service(first):
     """The other node is asked for its lease before anything starts here, whichever rule ended it."""
     made = make_config(links=("net", "dio"))
-    lease = Lease(until=NOW + 1, counts_from=NOW, renewed_by="")
+    lease = Lease(until=NOW + 1, renewed_at=NOW, renewed_by="")
     instance = make_instance(State.STARTED, epoch=3, highest_epoch=3)
     state = make_node(made, [instance], make_peer(made), lease=lease)
     if first is None:
@@ -320,34 +320,34 @@ def lost_to(entry, links, lost_before):
     instance = make_instance(
         State.STARTED, epoch=3, highest_epoch=3, disk_loss=DiskLoss(foreign_preemptions=lost_before)
     )
-    lease = Lease(until=NOW + 3, counts_from=NOW, renewed_by="")
+    lease = Lease(until=NOW + 3, renewed_at=NOW, renewed_by="")
     state, effects = step(make_node(made, [instance], peer, lease=lease), TAKEN, NOW)
     return ended(state, effects)[0]
 
 
 @pytest.mark.parametrize("links", [("net",), ("net", "dio")], ids=["networks", "lease"])
-def test_a_stranger_that_takes_the_disks_again_and_again_is_fought_three_times(links):
+def test_disks_are_retaken_from_foreign_host_three_times(links):
     """A person has to find that host; what is long ago does not count."""
     stopped = make_entry(State.STOPPED)
-    for before in ((), (NOW - 60,), (NOW - STRANGER_WITHIN_S, NOW - 60)):
+    for before in ((), (NOW - 60,), (NOW - PREEMPTION_WINDOW_S, NOW - 60)):
         freeze = lost_to(stopped, links, before).instances["svc1"].freeze
-        assert freeze is None or freeze.who == WATCH
+        assert freeze is None or freeze.who == BY_WATCH
     state = lost_to(stopped, links, (NOW - 120, NOW - 60))
     assert rule_ids(state, NOW + 1) == {"O4"}
     (alarm,) = [alarm for alarm in alarms(AlarmInput(state, NOW + 1)) if alarm.service == "svc1"]
-    assert TAKEN.what in alarm.line
+    assert TAKEN.detail in alarm.line
     assert "hbmgr unfreeze svc1" in alarm.line
     state, _ = command(state, Verb.UNFREEZE, NOW + 1.1)
     assert state.instances["svc1"].disk_loss.foreign_preemptions == ()
 
 
-def test_the_other_node_is_no_stranger():
+def test_peer_does_not_count_as_foreign_host():
     """It has taken the service over, however often the networks are cut."""
     state = lost_to(make_entry(State.STARTING, epoch=5), ("net",), (NOW - 120, NOW - 60))
-    assert state.instances["svc1"].freeze.who == WATCH
+    assert state.instances["svc1"].freeze.who == BY_WATCH
 
 
-def test_a_start_under_way_is_cancelled_and_what_it_began_ends():
+def test_lost_reservation_cancels_start_in_flight_and_stops_service():
     """The disks went while its programs were still starting."""
     action = RunningAction(41, ActionVerb.START, Purpose.RULE, State.STARTED, NOW - 1)
     state, effects = step(node(State.STARTING, action=action), TAKEN, NOW)
@@ -358,7 +358,7 @@ def test_a_start_under_way_is_cancelled_and_what_it_began_ends():
     assert state.instances["svc1"].state is State.FROZEN_STOP
 
 
-def test_what_was_started_anew_is_not_meant():
+def test_stale_loss_report_does_not_stop_restarted_service():
     """Old news, and news of what does not run here, change nothing."""
     state, _ = step(node(), replace(TAKEN, epoch=2), NOW)
     assert state.instances["svc1"].state is State.STARTED
@@ -368,7 +368,7 @@ def test_what_was_started_anew_is_not_meant():
         assert "K1" not in rule_ids(state, NOW)
 
 
-def test_told_again_it_is_said_once():
+def test_repeated_loss_report_is_journaled_once():
     """As long as the stop runs, the disks are another node's at every look."""
     state, _ = step(node(), TAKEN, NOW)
     again, effects = step(state, TAKEN, NOW + 0.5)
@@ -376,7 +376,7 @@ def test_told_again_it_is_said_once():
     assert again.instances == state.instances
 
 
-def test_a_wish_that_takes_a_freeze_over_remembers_the_disks():
+def test_target_that_replaces_freeze_remembers_lost_disks():
     """Frozen by an operator, then off, unfrozen and on: it has not been given the disks back meanwhile."""
     state = away()
     for verb in (Verb.FREEZE_STOP, Verb.OFF, Verb.UNFREEZE, Verb.ON):
@@ -384,7 +384,7 @@ def test_a_wish_that_takes_a_freeze_over_remembers_the_disks():
     assert (state.instances["svc1"].state, rule_ids(state, NOW)) == (State.FROZEN_STOP, {"K4"})
 
 
-def test_what_failed_to_stop_and_is_frozen_then_stays_away_when_it_is_unfrozen():
+def test_service_frozen_after_failed_stop_stays_blocked_on_unfreeze():
     """The other node may have taken its disks meanwhile, as behind any other end."""
     state = node(State.STOP_FAILED)
     service = replace(state.config.services["svc1"], reserves=True)
@@ -407,7 +407,7 @@ def test_an_unfreeze_does_not_name_the_disks_of_a_node_that_is_heard_again():
     ]
 
 
-def test_nobody_has_the_disks_where_no_other_node_is_left():
+def test_disks_count_as_free_when_no_other_node_is_left():
     """The one that took them is out of the service's nodes: it can neither be heard nor called dead."""
     state = away()
     service = replace(state.config.services["svc1"], nodes=("deb1",))
@@ -418,9 +418,9 @@ def test_nobody_has_the_disks_where_no_other_node_is_left():
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_what_runs_here_again_is_not_kept_away():
+def test_manually_restarted_service_is_not_blocked():
     """Somebody started it by hand beside a daemon that was down, which found it so, and frozen."""
-    freeze = Freeze("joe", "work on it", "", taken=TAKEN.what)
+    freeze = Freeze("joe", "work on it", "", disks_lost=TAKEN.detail)
     state, effects = command(node(State.FROZEN_START, freeze=freeze), Verb.UNFREEZE)
     assert state.instances["svc1"].state is State.STARTED
     assert reply_code(effects) is ExitCode.DONE

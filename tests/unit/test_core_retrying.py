@@ -11,7 +11,7 @@ from opensvc_hb.core.events import ActionFinished, ActionResult, ResourcesReport
 from opensvc_hb.core.instance import Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.records import replace
-from opensvc_hb.core.retrying import RESTS_S
+from opensvc_hb.core.retrying import BACKOFF_S
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 from opensvc_hb.core.target import TargetOrder, TargetState
@@ -36,14 +36,14 @@ def fails(state, now=NOW, avail=Avail.DOWN, exit_status=1):
 
 def is_tried(state, now):
     """Whether the service is started, or about to be, in a turn at this moment, without a stall."""
-    state = replace(state, last_at=now - BEFORE)
+    state = replace(state, step_at=now - BEFORE)
     return step(state, Ticked(), now)[0].instances["svc1"].state is not State.START_FAILED
 
 
-def test_it_is_tried_after_seconds_then_after_growing_rests_of_some_minutes():
+def test_failed_start_is_retried_with_growing_backoff():
     """Whoever mends something within ten minutes waits for a minute at most."""
     state, now, rests = starting(), NOW, []
-    for _ in range(len(RESTS_S) + 2):
+    for _ in range(len(BACKOFF_S) + 2):
         state = fails(state, now)
         (timer,) = only(step(state, Ticked(), now + BEFORE)[1], fx.ArmTimer)
         assert timer.at > now
@@ -53,18 +53,18 @@ def test_it_is_tried_after_seconds_then_after_growing_rests_of_some_minutes():
         now = until
         state = step(state, Ticked(), now)[0]
         assert state.instances["svc1"].state is State.STARTING
-    assert rests == [*RESTS_S, RESTS_S[-1], RESTS_S[-1]]
+    assert rests == [*BACKOFF_S, BACKOFF_S[-1], BACKOFF_S[-1]]
     assert max(rests[:13]) <= 60.0
     assert sum(rests[:13]) >= 600.0
 
 
-def test_after_a_success_it_begins_with_seconds_again():
+def test_backoff_is_reset_after_success():
     """What failed last week says nothing."""
     state = fails(starting())
-    state = step(state, Ticked(), NOW + RESTS_S[0])[0]
+    state = step(state, Ticked(), NOW + BACKOFF_S[0])[0]
     action_id = state.instances["svc1"].action.action_id
     done = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.DONE, Avail.UP)
-    assert step(state, done, NOW + RESTS_S[0])[0].instances["svc1"].next_start.failure is None
+    assert step(state, done, NOW + BACKOFF_S[0])[0].instances["svc1"].next_start.failure is None
 
 
 @pytest.mark.parametrize(
@@ -76,10 +76,10 @@ def test_after_a_success_it_begins_with_seconds_again():
         (Avail.DOWN, 1, TargetState.HELD),
     ],
 )
-def test_what_is_held_or_wants_a_person_or_is_not_wanted_waits(avail, exit_status, wish):
+def test_no_retry_if_held_or_needing_operator_or_unwanted(avail, exit_status, wish):
     """Something of it is there, e2fsck wants somebody to look, or an operator has it left as it is."""
     given = None if wish is None else TargetOrder(wish, 1, "deb1")
-    state = fails(starting(wish=given), avail=avail, exit_status=exit_status)
+    state = fails(starting(target=given), avail=avail, exit_status=exit_status)
     assert state.instances["svc1"].state is State.START_FAILED
     assert not is_tried(state, NOW + 10_000.0)
 
@@ -92,47 +92,47 @@ def failed_often(config, peer):
     return replace(state, instances={"svc1": next_start.with_failure(instance, rests)})
 
 
-def test_it_is_tried_soon_when_the_other_node_is_gone_or_its_file_was_mended():
+def test_retry_comes_soon_after_peer_dies_or_file_is_fixed():
     """The failure may have named just that."""
     config = make_config(timeout_s=1000.0)
     heard = make_peer(config, [make_entry(State.START_FAILED)])
     gone = replace(heard, liveness=Liveness.UNKNOWN, confirmed_dead=True, links={}, silent_from=-1e6)
     state = failed_often(config, heard)
-    assert not is_tried(state, NOW + RESTS_S[0])
-    assert is_tried(replace(state, peers={"deb2": gone}), NOW + RESTS_S[0])
+    assert not is_tried(state, NOW + BACKOFF_S[0])
+    assert is_tried(replace(state, peers={"deb2": gone}), NOW + BACKOFF_S[0])
     alone = failed_often(ALONE, None)
     mended = replace(ALONE.services["svc1"], file="new")
     mended = replace(alone, config=replace(ALONE, services={"svc1": mended}))
-    assert is_tried(mended, NOW + RESTS_S[0])
-    assert not is_tried(alone, NOW + RESTS_S[0])
+    assert is_tried(mended, NOW + BACKOFF_S[0])
+    assert not is_tried(alone, NOW + BACKOFF_S[0])
 
 
-def test_it_is_tried_soon_when_what_was_missing_is_back():
+def test_retry_comes_soon_after_missing_device_returns():
     """An interface came up, a disk was connected."""
     state = failed_often(ALONE, None)
-    report = ResourcesReported("svc1", Avail.DOWN, ailing=(), lacks="ip#1: interface eth9 not found")
+    report = ResourcesReported("svc1", Avail.DOWN, failed=(), missing="ip#1: interface eth9 not found")
     state = step(state, report, NOW + 1.0)[0]
-    assert not is_tried(state, NOW + RESTS_S[0])
-    state = step(state, replace(report, lacks=""), NOW + 2.0)[0]
-    assert is_tried(state, NOW + RESTS_S[0])
+    assert not is_tried(state, NOW + BACKOFF_S[0])
+    state = step(state, replace(report, missing=""), NOW + 2.0)[0]
+    assert is_tried(state, NOW + BACKOFF_S[0])
 
 
 @pytest.mark.parametrize("theirs", [State.STARTED, State.STARTING, State.STOPPING, State.STOP_FAILED])
-def test_it_is_not_tried_while_another_node_has_it(theirs):
+def test_no_retry_while_peer_runs_service(theirs):
     """It stays failed, and says so: no state in between that would hide it."""
     config = make_config(timeout_s=1000.0)
     state = fails(starting(config, make_peer(config, [make_entry(theirs, epoch=9)])))
-    after = step(state, Ticked(), NOW + RESTS_S[0])[0]
+    after = step(state, Ticked(), NOW + BACKOFF_S[0])[0]
     assert after.instances["svc1"].state is State.START_FAILED
 
 
 @pytest.mark.parametrize(("reserves", "is_again"), [(False, True), (True, False)])
-def test_no_try_takes_the_disks_from_a_silent_node_again_and_again(reserves, is_again):
+def test_retries_do_not_keep_taking_disks_from_silent_node(reserves, is_again):
     """It may live, and run the service: each try would end that."""
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], reserves=reserves)})
     silent = make_peer(config, [make_entry(State.STARTED)], Liveness.UNKNOWN)
     state = fails(starting(config, silent))
-    assert is_tried(state, NOW + RESTS_S[0]) is is_again
+    assert is_tried(state, NOW + BACKOFF_S[0]) is is_again
     dead = replace(state.peers["deb2"], confirmed_dead=True)
-    assert is_tried(replace(state, peers={"deb2": dead}), NOW + RESTS_S[0])
+    assert is_tried(replace(state, peers={"deb2": dead}), NOW + BACKOFF_S[0])

@@ -9,10 +9,10 @@ import itertools
 
 import pytest
 
-from opensvc_hb.core.node_state import GIVEN_UP, Liveness
+from opensvc_hb.core.node_state import OVERDUE, Liveness
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.rules import RULES, decide, strictest
-from opensvc_hb.core.situation import Ails, LeaseLoss, Precedence, ProofState, Situation, Verdict
+from opensvc_hb.core.situation import LeaseLoss, Precedence, ProofState, ResourceHealth, Situation, Verdict
 from opensvc_hb.core.states import FROZEN, PERMISSIVE, Role, State
 
 BOOLEANS = (False, True)
@@ -91,7 +91,7 @@ def whole_product():
         BOOLEANS,
         (ProofState.NONE,),
         no,
-        tuple(Ails),
+        tuple(ResourceHealth),
         BOOLEANS,
     )
     product = itertools.chain(without, leased, legacy, ailing)
@@ -111,7 +111,7 @@ def test_the_table_has_a_row_for_every_situation():
     """Nothing that can happen is left without an answer."""
     leased = 11 * 10 * 11 * 2 * 2 * 2 * len(LeaseLoss) * 2 * 9
     legacy = 11 * 2 * 10 * 11 * 4 * 2 * 2
-    ailing = 2 * 10 * 11 * 4 * 2 * 2 * 2 * len(Ails) * 2
+    ailing = 2 * 10 * 11 * 4 * 2 * 2 * 2 * len(ResourceHealth) * 2
     assert len(whole_product()) == 11 * 2 * 10 * 11 * 2 * 4 * 2 * 2 * 2 * 2 + leased + legacy + ailing
 
 
@@ -133,10 +133,10 @@ def test_every_row_is_reached():
     assert {rule.id for _, rule in whole_product()} == {rule.id for rule in RULES} - others
 
 
-def test_what_the_table_starts_it_goes_on_holding():
+def test_table_holds_service_that_it_just_started():
     """So a service that was just started needs no second look in the same turn."""
     for situation in situations(Verdict.START):
-        if situation.lapse is LeaseLoss.NONE:  # else a start does not begin
+        if situation.lease_loss is LeaseLoss.NONE:  # else a start does not begin
             assert decide(replace(situation, own=State.STARTING)).verdict is Verdict.HOLD
 
 
@@ -148,7 +148,7 @@ def test_ids_are_unique_and_every_row_has_a_sentence():
         assert not rule.sentence.endswith(".")
 
 
-def test_what_is_obstructed_is_never_started_and_stops_for_nothing_else():
+def test_obstruction_blocks_every_start_and_changes_nothing_else():
     """Whatever would begin to start it holds it, or takes the offer back; what runs is as ever."""
     begins = (Verdict.START, Verdict.OFFER, Verdict.CLAIM, Verdict.WAIT)
     seen = set()
@@ -173,19 +173,19 @@ def test_only_an_idle_or_offering_instance_begins_to_start():
 def test_a_start_needs_an_acknowledgement_or_a_peer_that_is_gone():
     """Each way to a start asks for all of its conditions; a service of one node alone has no peer."""
     for s in situations(Verdict.START):
-        answered = s.settled or s.aged
+        answered = s.settled or s.offer_matured
         acknowledged = (
             s.liveness is Liveness.ALIVE and s.peer in PERMISSIVE and answered and s.own is State.START_READY
         )
         left = s.liveness is Liveness.LEFT and s.peer in PERMISSIVE
-        unguarded = s.guard is ProofState.NONE and s.liveness is Liveness.UNKNOWN
-        claimed = s.guard is ProofState.PASSED and s.liveness in GIVEN_UP
-        silent = (unguarded or claimed) and not s.maintenance and not s.ask
+        unguarded = s.proof is ProofState.NONE and s.liveness is Liveness.UNKNOWN
+        claimed = s.proof is ProofState.PASSED and s.liveness in OVERDUE
+        silent = (unguarded or claimed) and not s.maintenance and not s.manual
         alone = s.liveness is Liveness.NOBODY
         assert acknowledged or left or silent or alone, s
 
 
-def test_an_offer_needs_a_peer_that_is_heard_and_stopped_or_a_secondary_that_offers():
+def test_offer_needs_live_peer_that_is_stopped_or_offering_secondary():
     """An offer is no more than a question, but it is not asked in vain."""
     for s in situations(Verdict.OFFER):
         assert s.liveness is Liveness.ALIVE, s
@@ -200,14 +200,14 @@ def test_nothing_begins_while_the_peer_may_live(liveness):
     """A peer neither heard in both directions nor known to be gone permits nothing."""
     found = [s for s in situations(Verdict.START, Verdict.OFFER) if s.liveness is liveness]
     # A lease that has run out settles it for a peer that never came.
-    assert all(liveness is Liveness.WAITING and s.guard is ProofState.PASSED for s in found)
+    assert all(liveness is Liveness.WAITING and s.proof is ProofState.PASSED for s in found)
 
 
-def test_a_daemon_that_goes_starts_nothing():
+def test_stopping_daemon_starts_nothing():
     """Stopping or leaving: no start, no offer, and an offer that is out is taken back."""
-    assert not [s for s in situations(Verdict.START, Verdict.OFFER, Verdict.WAIT) if s.going]
+    assert not [s for s in situations(Verdict.START, Verdict.OFFER, Verdict.WAIT) if s.stopping]
     for situation, rule in whole_product():
-        if situation.going and situation.own is State.START_READY:
+        if situation.stopping and situation.own is State.START_READY:
             assert rule.verdict is Verdict.WITHDRAW
 
 
@@ -215,32 +215,32 @@ def test_a_service_switched_away_is_left_to_the_peer_while_it_is_heard():
     """The side that was switched does not offer; a peer that is gone is taken over from as ever."""
     for s in situations(Verdict.START, Verdict.OFFER):
         own_offer = s.own is State.START_READY
-        assert not s.handing or s.liveness is not Liveness.ALIVE or own_offer, s
+        assert not s.switching_over or s.liveness is not Liveness.ALIVE or own_offer, s
 
 
-def test_a_lease_that_ran_out_ends_what_runs_and_starts_nothing():
+def test_expired_lease_stops_services_and_starts_nothing():
     """Whatever the peer says: what runs ends, and nothing is started before it has ended."""
     for situation, rule in whole_product():
-        if situation.lapse is not LeaseLoss.NONE and situation.own in ACTIVE:
+        if situation.lease_loss is not LeaseLoss.NONE and situation.own in ACTIVE:
             assert rule.verdict is Verdict.END, situation
-        if situation.broken and situation.liveness is not Liveness.NOBODY:
+        if situation.lease_expired and situation.liveness is not Liveness.NOBODY:
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
-def test_only_a_lapse_ends():
+def test_only_lease_loss_triggers_self_fence():
     """Nothing but a lease that ran out, or standing still, ends a service by itself."""
     for s in situations(Verdict.END):
-        assert s.lapse is not LeaseLoss.NONE
+        assert s.lease_loss is not LeaseLoss.NONE
         assert s.own in ACTIVE
 
 
-def test_a_claim_is_begun_against_silence_only():
+def test_claim_starts_only_against_silent_peer():
     """A peer that is heard is asked by an offer."""
     for s in situations(Verdict.CLAIM):
-        assert s.liveness in GIVEN_UP
-        assert s.guard in (ProofState.WANTED, ProofState.FENCE)
+        assert s.liveness in OVERDUE
+        assert s.proof in (ProofState.WANTED, ProofState.FENCE)
         assert not s.maintenance
-        assert not s.ask
+        assert not s.manual
 
 
 def test_only_a_double_start_yields():
@@ -248,7 +248,7 @@ def test_only_a_double_start_yields():
     for s in situations(Verdict.YIELD):
         assert s.own in ACTIVE
         assert s.peer in ACTIVE
-        assert s.order is Precedence.LOWER
+        assert s.precedence is Precedence.LOWER
         assert s.liveness in (Liveness.ALIVE, Liveness.ONE_WAY), "a record of the dead yields nothing"
 
 
@@ -256,32 +256,32 @@ def test_exactly_one_side_of_a_double_start_yields():
     """The order is total: whatever the two states and roles, one stops and one stays."""
     for own, peer, role in itertools.product(ACTIVE, ACTIVE, Role):
         other = Role.SECONDARY if role is Role.PRIMARY else Role.PRIMARY
-        here = decide(Situation(own, role, Liveness.ALIVE, peer, order=Precedence.LOWER))
-        there = decide(Situation(peer, other, Liveness.ALIVE, own, order=Precedence.HIGHER))
+        here = decide(Situation(own, role, Liveness.ALIVE, peer, precedence=Precedence.LOWER))
+        there = decide(Situation(peer, other, Liveness.ALIVE, own, precedence=Precedence.HIGHER))
         assert [here.verdict, there.verdict] == [Verdict.YIELD, Verdict.HOLD]
 
 
-CLAIMED = (ProofState.ASKED, ProofState.FENCING)
+CLAIMED = (ProofState.PENDING, ProofState.FENCING)
 """What a service waits for against silence: a claim that is out, or a node that is being powered off."""
 
 
-def test_an_offer_that_nobody_may_answer_is_taken_back():
+def test_unanswerable_offer_is_withdrawn():
     """START_READY is transient: it starts, waits for a peer that is heard, or is withdrawn."""
     for situation, rule in whole_product():
         if situation.own is State.START_READY:
             assert rule.verdict in (Verdict.START, Verdict.CLAIM, Verdict.WAIT, Verdict.WITHDRAW)
             if rule.verdict is Verdict.WAIT:
-                assert situation.liveness is Liveness.ALIVE or situation.guard in CLAIMED
+                assert situation.liveness is Liveness.ALIVE or situation.proof in CLAIMED
 
 
 def test_only_an_offer_waits_or_is_withdrawn():
     """WITHDRAW speaks of an offer that is out, WAIT of that or of a claim."""
     assert {s.own for s in situations(Verdict.WITHDRAW)} == {State.START_READY}
-    unclaimed = {s.own for s in situations(Verdict.WAIT) if s.guard not in CLAIMED}
+    unclaimed = {s.own for s in situations(Verdict.WAIT) if s.proof not in CLAIMED}
     assert unclaimed == {State.START_READY}
 
 
-def test_frozen_instances_are_held_unless_a_double_start_heals_or_the_lease_runs_out():
+def test_frozen_instance_is_held_except_for_double_start_or_lease_loss():
     """Only an operator moves them; what the peer has, or may start, is the exception."""
     for situation, rule in whole_product():
         if situation.own in FROZEN and rule.verdict is not Verdict.HOLD:
@@ -289,20 +289,20 @@ def test_frozen_instances_are_held_unless_a_double_start_heals_or_the_lease_runs
             assert situation.own is State.FROZEN_START
 
 
-def test_only_a_failed_start_that_is_whole_is_recognised():
+def test_failed_start_is_cleared_only_when_all_up():
     """And only while no other node runs it, or is about to."""
     for s in situations(Verdict.RECOGNISE):
         assert s.own is State.START_FAILED
-        assert s.whole
-        assert not s.going
-        assert not s.broken
+        assert s.all_up
+        assert not s.stopping
+        assert not s.lease_expired
         assert s.peer not in ACTIVE | {State.STOPPING, State.START_READY}
 
 
-def test_what_ails_is_an_alarm_and_moves_nothing():
+def test_failed_resource_raises_alarm_and_moves_nothing():
     """A double start, and a lease that runs out, come first."""
     for situation, rule in whole_product():
-        if situation.own is State.STARTED and situation.ails is not Ails.NOTHING:
+        if situation.own is State.STARTED and situation.app_health is not ResourceHealth.FINE:
             assert rule.alarm
             assert rule.verdict in (Verdict.HOLD, Verdict.YIELD, Verdict.END)
 

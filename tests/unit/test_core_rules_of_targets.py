@@ -27,7 +27,13 @@ def wished():
     )
     made = []
     for own, liveness, peer, order, settled, word, bound, leased, again, going in facts:
-        more = {"wish": word, "bound": bound, "leased": leased, "again": again, "going": going}
+        more = {
+            "target": word,
+            "by_target": bound,
+            "leased": leased,
+            "retry_requested": again,
+            "stopping": going,
+        }
         situation = Situation(own, Role.PRIMARY, liveness, peer, settled, order, **more)
         made.append((situation, decide(situation)))
     return tuple(made)
@@ -38,7 +44,7 @@ def returning():
     """Every situation of a service of which the peer holds nothing."""
     facts = itertools.product(State, Role, Liveness, State, BOOLEANS, BOOLEANS)
     situations = [
-        Situation(own, role, liveness, peer, settled, going=going, released=True)
+        Situation(own, role, liveness, peer, settled, stopping=going, released=True)
         for own, role, liveness, peer, settled, going in facts
     ]
     return tuple((situation, decide(situation)) for situation in situations)
@@ -46,28 +52,32 @@ def returning():
 
 def test_every_row_is_reached():
     """No row is hidden behind those above it."""
-    about = {r.id for r in RULES if (r.when.wish or r.when.again or r.when.released) and not r.when.refused}
+    about = {
+        r.id
+        for r in RULES
+        if (r.when.target or r.when.retry_requested or r.when.released) and not r.when.refused
+    }
     assert about <= {rule.id for _, rule in (*wished(), *returning())}
 
 
-def test_what_is_to_be_off_or_held_is_neither_started_nor_offered():
+def test_service_with_target_off_or_held_is_neither_started_nor_offered():
     """Whatever the peer is, and whatever this node is in."""
     for situation, rule in wished():
-        if situation.wish is not TargetState.ON:
+        if situation.target is not TargetState.ON:
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
-def test_what_is_to_be_off_ends_wherever_it_runs_unless_an_operator_froze_it():
+def test_target_off_stops_service_everywhere_unless_operator_froze_it():
     """A daemon that goes leaves that to the next one."""
     for situation, rule in wished():
         runs = situation.own in (State.STARTED, State.STARTING, State.FROZEN_START)
-        if situation.wish is TargetState.OFF and runs and not situation.going:
-            is_operators = situation.own is State.FROZEN_START and not situation.bound
+        if situation.target is TargetState.OFF and runs and not situation.stopping:
+            is_operators = situation.own is State.FROZEN_START and not situation.by_target
             ends = rule.verdict in (Verdict.STOP, Verdict.YIELD)
             assert ends != is_operators or rule.verdict is Verdict.YIELD, situation
 
 
-def test_what_the_agent_refuses_to_stop_is_held_until_it_does_and_says_so():
+def test_stop_that_agent_refuses_is_deferred_and_reported():
     """A stop that is refused would only be a failure, and its retry one more."""
     seen = set()
     for situation, rule in wished():
@@ -79,21 +89,21 @@ def test_what_the_agent_refuses_to_stop_is_held_until_it_does_and_says_so():
     assert {"D12", "D13"} <= seen
 
 
-def test_a_wish_moves_no_instance_that_an_operator_froze():
+def test_target_moves_no_instance_that_operator_froze():
     """Only the freeze that a wish has made, and that of a new service, is lifted by one."""
     for situation, rule in wished():
-        if situation.own in FROZEN and not situation.bound:
+        if situation.own in FROZEN and not situation.by_target:
             assert rule.verdict in (Verdict.HOLD, Verdict.YIELD), situation
         if rule.verdict is Verdict.LIFT:
-            assert situation.wish is TargetState.ON
+            assert situation.target is TargetState.ON
             assert situation.leased or situation.own is State.FROZEN_STOP
 
 
-def test_only_what_is_to_be_on_is_tried_again_or_what_is_to_be_off_is_ended():
+def test_failed_instance_is_retried_only_for_on_and_stopped_only_for_off():
     """A word that is older than the failure, or holds it as it is, moves nothing that failed."""
     for situation, rule in wished():
         if situation.own in FAILED:
-            assert (rule.verdict is Verdict.STOP) == (situation.again and not situation.going)
+            assert (rule.verdict is Verdict.STOP) == (situation.retry_requested and not situation.stopping)
 
 
 def test_a_service_comes_back_by_an_offer_that_the_peer_acknowledged():

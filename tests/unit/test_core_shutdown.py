@@ -33,7 +33,7 @@ from opensvc_hb.core.events import (
     Ticked,
 )
 from opensvc_hb.core.instance import Purpose, RunningAction
-from opensvc_hb.core.node_state import Liveness, Phase, Written, new_node
+from opensvc_hb.core.node_state import Liveness, Phase, SlotWrite, new_node
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step
 from opensvc_hb.core.summarise import summary_of
@@ -95,7 +95,7 @@ def test_a_restart_exits_when_a_beat_acknowledges_the_announcement():
     state, effects = acknowledge(state, farewell, number=61)
     assert len(only(effects, fx.Exit)) == 1
     assert reply_code(effects) is ExitCode.DONE
-    assert state.phase is Phase.GONE
+    assert state.phase is Phase.EXITED
 
 
 def test_a_restart_that_is_not_acknowledged_exits_after_the_timeout():
@@ -115,8 +115,8 @@ def test_a_restart_exits_when_its_promise_stands_in_the_slot(writes, waits):
     """Whoever acknowledged it may lose its store; a slot that takes no writes holds nobody up."""
     state = node(make_instance(State.STARTED), links=("net", "dio"))
     known_at = {"before": NOW - 0.5, "long ago": NOW - 2.0}.get(writes)
-    written = None if known_at is None else Written(199, known_at, known_at)
-    state, effects = ask(replace(state, written=written), StopKind.RESTART)
+    written = None if known_at is None else SlotWrite(199, known_at, known_at)
+    state, effects = ask(replace(state, last_write=written), StopKind.RESTART)
     farewell = sent(effects).sequence
     state, effects = acknowledge(state, farewell)
     assert len(only(effects, fx.Exit)) == (not waits)
@@ -147,7 +147,7 @@ def test_a_restart_before_the_peer_was_judged_waits_for_it():
     assert len(only(effects, fx.Exit)) == 1
 
 
-def test_an_offer_that_is_out_is_taken_back_by_a_restart():
+def test_restart_withdraws_pending_offer():
     """This daemon starts nothing any more, and says so."""
     state, effects = ask(node(make_instance(State.START_READY)), StopKind.RESTART)
     assert state.instances["svc1"].state is State.STOPPED
@@ -172,7 +172,7 @@ def test_every_beat_of_a_restart_repeats_the_promise():
 # -- leave -----------------------------------------------------------------------------------
 
 
-def test_a_node_that_leaves_ends_its_instances_before_its_last_word():
+def test_leaving_node_stops_instances_before_final_heartbeat():
     """All at once, each with its own limit."""
     state = node(make_instance(State.STARTED, "svc1"), make_instance(State.STARTED, "svc2"))
     state, effects = ask(state, StopKind.LEAVE)
@@ -192,14 +192,14 @@ def test_a_node_without_instances_leaves_at_once():
     assert sent(effects).left
 
 
-def test_a_last_word_was_not_heard_by_whoever_holds_another_table():
+def test_ack_of_older_table_does_not_confirm_final_heartbeat():
     """While the store takes long, beats repeat older states: the other node still waits for the word."""
     state, effects = ask(node(make_instance(State.FROZEN_STOP)), StopKind.LEAVE)
     state, effects = acknowledge(state, sent(effects).sequence, digest=b"older   ")
     assert only(effects, fx.Exit) == []
 
 
-def test_a_last_word_is_waited_for_until_it_is_acknowledged():
+def test_daemon_waits_for_ack_of_final_heartbeat():
     """Then the daemon exits; a beat of before is none."""
     state, effects = ask(node(make_instance(State.FROZEN_STOP)), StopKind.LEAVE)
     farewell = sent(effects).sequence
@@ -230,7 +230,7 @@ def test_an_instance_whose_stop_failed_is_announced_as_such():
         ),
     ],
 )
-def test_who_asked_a_node_to_leave_is_told_what_stayed_behind(outcome, avail, code, end_text):
+def test_leave_reply_names_services_that_did_not_stop(outcome, avail, code, end_text):
     """A package is not removed below a service that would not stop."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.LEAVE)
     state, effects = end(state, effects, outcome, avail)
@@ -239,14 +239,14 @@ def test_who_asked_a_node_to_leave_is_told_what_stayed_behind(outcome, avail, co
     assert [entry.reason for entry in only(effects, fx.Journal)][-1] == end_text
 
 
-def test_an_instance_frozen_started_is_ended_and_stays_frozen():
+def test_leave_stops_frozen_started_instance_and_keeps_freeze():
     """The node goes, and with it what runs on it; the freeze is its operator's."""
     state, effects = ask(node(make_instance(State.FROZEN_START)), StopKind.LEAVE)
     state, effects = end(state, effects)
     assert [entry.state for entry in sent(effects).table] == [State.FROZEN_STOP]
 
 
-def test_a_start_under_way_is_cancelled_and_what_it_began_is_stopped():
+def test_leave_cancels_start_in_flight_and_stops_service():
     """Leaving does not wait for a start that takes five minutes."""
     action = RunningAction(5, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)
     state, effects = ask(node(make_instance(State.STARTING, action=action)), StopKind.LEAVE)
@@ -271,7 +271,7 @@ def test_leaving_is_bounded():
     assert [entry.state for entry in sent(effects).table] == [State.STOPPING]
 
 
-def test_nothing_is_started_after_the_last_word():
+def test_nothing_starts_after_final_heartbeat():
     """It is the last of this incarnation, whatever the peer then says or does not say."""
     state, _ = ask(node(make_instance(State.STOPPED)), StopKind.LEAVE)
     now, ran = NOW, []
@@ -280,14 +280,14 @@ def test_nothing_is_started_after_the_last_word():
         state, effects = step(state, Ticked(), now)
         ran.extend(only(effects, fx.RunAction))
     assert ran == []
-    assert state.phase is Phase.GONE
+    assert state.phase is Phase.EXITED
 
 
 # -- before the daemon knows what runs here --------------------------------------------------
 
 
 @pytest.mark.parametrize("kind", StopKind)
-def test_nothing_is_said_before_every_service_was_verified(kind):
+def test_no_beat_is_sent_before_every_service_is_verified(kind):
     """A last word with half a table, or none, would be a lie or a riddle."""
     config = make_config()
     kept = Stored(3, {"svc1": StoredInstance(State.STOPPED, 1, 1, 1)})

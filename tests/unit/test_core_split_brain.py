@@ -26,7 +26,7 @@ from opensvc_hb.core.events import ActionFinished, ActionResult, CommandGiven, R
 from opensvc_hb.core.instance import Freeze, Purpose, RunningAction
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.situation import Precedence
-from opensvc_hb.core.split_brain import CONTENDING, goes_first, order
+from opensvc_hb.core.split_brain import CONTENDING, goes_first, precedence
 from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.summarise import resources_up
@@ -82,7 +82,7 @@ def test_exactly_one_side_of_every_double_start_is_higher():
             own = make_instance(state, epoch=epoch, resources=avail)
             peer = make_instance(other, epoch=other_epoch, resources=other_avail)
             entry = make_entry(other, other_epoch, resources_up=resources_up(peer))
-            sides.append(order(service, me, own, them, entry))
+            sides.append(precedence(service, me, own, them, entry))
         assert set(sides) == {Precedence.HIGHER, Precedence.LOWER}, (here, there)
 
 
@@ -98,10 +98,10 @@ def test_exactly_one_side_goes_first_where_the_lists_of_nodes_differ():
 
 
 @pytest.mark.parametrize(("own", "peer"), list(itertools.product(State, State)))
-def test_only_two_that_run_it_are_ordered(own, peer):
+def test_only_two_running_instances_are_ranked(own, peer):
     """One side is enough for no contest."""
     service = make_config().services["svc1"]
-    found = order(service, "deb1", make_instance(own), "deb2", make_entry(peer))
+    found = precedence(service, "deb1", make_instance(own), "deb2", make_entry(peer))
     assert (found is not Precedence.NONE) == (own in CONTENDING and peer in CONTENDING)
 
 
@@ -127,7 +127,7 @@ def test_an_instance_whose_resources_are_down_yields_whatever_its_epoch():
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN, Avail.NOT_EVALUATED])
-def test_only_a_plain_down_speaks_against_an_instance(avail):
+def test_only_definite_down_status_lowers_rank_of_instance(avail):
     """A probe that hangs or cannot tell never moves a service."""
     assert own_state(look(node(epoch=5, peer_epoch=4, resources=avail))[0]) is State.STARTED
 
@@ -164,7 +164,7 @@ def test_the_lower_side_yields_to_a_peer_that_does_not_hear_it():
 
 
 @pytest.mark.parametrize("heal", HealPolicy)
-def test_a_side_that_yielded_to_a_peer_still_heard_is_frozen_or_stopped(heal):
+def test_heal_setting_freezes_or_stops_side_that_yielded(heal):
     """`heal` chooses."""
     state, effects = look(node(heal=heal))
     state, effects = end(state, effects)
@@ -208,14 +208,14 @@ def test_a_side_whose_higher_peer_fell_silent_meanwhile_is_not_frozen():
     assert State.FROZEN_STOP not in [e.state for s in only(effects, fx.SendNow) for e in s.beat.table]
 
 
-def test_a_side_whose_stop_fails_says_so():
+def test_failed_stop_of_yielding_side_is_announced():
     """It may still run here."""
     state, effects = look(node())
     state, _ = end(state, effects, ActionResult.FAILED, Avail.UP)
     assert own_state(state) is State.STOP_FAILED
 
 
-def test_a_start_under_way_is_cancelled_and_what_it_began_is_stopped():
+def test_yielding_cancels_start_in_flight_and_stops_service():
     """Yielding does not wait for a start that takes five minutes."""
     state, effects = look(node(State.STARTING))
     assert [cancel.action_id for cancel in only(effects, fx.CancelAction)] == [5]
@@ -236,7 +236,7 @@ def test_a_frozen_started_side_yields_like_a_started_one(own):
     assert own_state(look(node(own))[0]) is State.STOPPING
 
 
-def test_what_an_operator_froze_stays_frozen_as_it_yields():
+def test_operator_freeze_is_kept_when_instance_yields():
     """Where `heal` freezes nothing it would be started anew in the middle of his work."""
     freeze = Freeze("joe", "work on it", "")
     state, effects = look(node(State.FROZEN_START, heal=HealPolicy.STOP, freeze=freeze))
@@ -245,7 +245,7 @@ def test_what_an_operator_froze_stays_frozen_as_it_yields():
 
 
 @pytest.mark.parametrize(("epoch", "until_on"), [(0, True), (3, False)])
-def test_what_ran_twice_before_the_cluster_had_it_is_given_back_by_its_first_on(epoch, until_on):
+def test_double_start_before_adoption_is_cleared_by_first_on(epoch, until_on):
     """A package starts its unit on each node as it is installed: nobody has to look at data for that."""
     freeze = Freeze("", "new", "", until_on=True)
     state, effects = look(node(State.FROZEN_START, epoch, peer_state=State.FROZEN_START, freeze=freeze))
@@ -254,7 +254,7 @@ def test_what_ran_twice_before_the_cluster_had_it_is_given_back_by_its_first_on(
     assert (after.state, after.freeze.until_on) == (State.FROZEN_STOP, until_on)
 
 
-def test_addresses_are_not_announced_behind_a_stop():
+def test_address_announcement_does_not_delay_yielding():
     """An announcement under way does not hold the yielding."""
     announcing = RunningAction(5, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, State.STARTED, NOW)
     state, _ = look(node(action=announcing))
@@ -311,7 +311,7 @@ def test_a_service_that_ran_while_the_peer_was_unheard_announces_its_addresses()
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.ANNOUNCE]
 
 
-def test_an_announcement_that_runs_gives_way_to_an_operators_stop():
+def test_operator_stop_cancels_running_address_announcement():
     """It is ended: addresses that are going down must not be announced."""
     running = RunningAction(5, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, State.STARTED, NOW)
     state = node(peer_state=State.STOPPED, action=running)

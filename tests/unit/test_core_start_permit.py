@@ -6,7 +6,7 @@ import pytest
 from core_builders import NOW, make_config, make_node, make_peer
 
 from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.start_permit import StartPermit, may_begin, renewed
+from opensvc_hb.core.start_permit import StartPermit, may_begin, renew_permit
 
 UNTIL = NOW + 6.0
 FIRST_ID = 8
@@ -17,7 +17,7 @@ def leave(before, liveness, until=UNTIL, is_broken=False, **peer):
     """The leave behind another turn of a node whose peer is like this, and whose own lease lasts so long."""
     config = make_config(links=("net", "disk"))
     state = make_node(config, [], replace(make_peer(config, [], liveness), **peer))
-    return renewed(before, replace(state, lease=Lease(until, is_broken=is_broken)), FIRST_ID)
+    return renew_permit(before, replace(state, lease=Lease(until, is_expired=is_broken)), FIRST_ID)
 
 
 def may(given, now, action_id=7, begin_by=NOW + 1.0):
@@ -33,7 +33,7 @@ def test_a_start_against_a_silent_peer_may_begin_as_long_as_our_lease_is_good():
 
 
 @pytest.mark.parametrize("now", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT])
-def test_nothing_that_waits_begins_when_a_silent_peer_is_back(now):
+def test_queued_starts_lose_permit_when_silent_peer_returns(now):
     """It may have the service, or think so; with it alive the start is decided anew."""
     before = StartPermit(UNTIL, silent=frozenset({"deb2"}))
     given = leave(before, now, trusted_until=UNTIL, left_until=UNTIL)
@@ -42,7 +42,7 @@ def test_nothing_that_waits_begins_when_a_silent_peer_is_back(now):
     assert may(given, NOW, begin_by=None), "it rests on nobody"
 
 
-def test_a_start_that_the_peer_permitted_may_begin_as_long_as_that_holds():
+def test_permit_from_peer_lasts_as_long_as_its_ack_is_valid():
     """Until then it cannot have taken us for dead; a peer that leaves in order permits as much."""
     before = leave(StartPermit(), Liveness.ALIVE, trusted_until=NOW + 1.0)
     assert not may(before, NOW + 1.5)
@@ -51,9 +51,9 @@ def test_a_start_that_the_peer_permitted_may_begin_as_long_as_that_holds():
     assert not may(leave(before, Liveness.UNKNOWN), NOW)
 
 
-def test_silence_is_no_leave_for_long_where_nothing_proves_it():
+def test_permit_from_unproven_silence_is_short_lived():
     """A daemon that hangs does not hear that the peer is back: each turn gives the leave anew."""
     config = make_config()
-    state = replace(make_node(config, [], make_peer(config, [], Liveness.UNKNOWN)), last_at=NOW)
-    given = renewed(StartPermit(silent=frozenset({"deb2"})), state, FIRST_ID)
+    state = replace(make_node(config, [], make_peer(config, [], Liveness.UNKNOWN)), step_at=NOW)
+    given = renew_permit(StartPermit(silent=frozenset({"deb2"})), state, FIRST_ID)
     assert (may(given, NOW + 0.5), may(given, NOW + config.longest_timeout_s)) == (True, False)

@@ -32,10 +32,10 @@ from opensvc_hb.core.events import (
     StoredPeer,
     Ticked,
 )
-from opensvc_hb.core.forgetting import GONE
+from opensvc_hb.core.forgetting import FILE_GONE
 from opensvc_hb.core.instance import Freeze, Purpose
 from opensvc_hb.core.node_state import Liveness, Phase, new_node
-from opensvc_hb.core.outcome import QUESTION_GRACE_S
+from opensvc_hb.core.outcome import PROBE_GRACE_S
 from opensvc_hb.core.snapshot import make_beat as make_our_beat
 from opensvc_hb.core.startup import VERIFY_LIMIT_S, _after_boot, adopted_state
 from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, State, Verb
@@ -99,7 +99,7 @@ def test_a_frozen_instance_stays_frozen():
             assert adopted(before, booted, avail) in FROZEN
 
 
-def test_nothing_is_frozen_that_was_not():
+def test_startup_freezes_no_unfrozen_instance():
     """Only an operator freezes."""
     for before, booted, avail in EVERY:
         if before not in FROZEN:
@@ -110,7 +110,7 @@ def test_nothing_is_frozen_that_was_not():
     ("before", "after"),
     [(State.STARTED, State.STOPPED), (State.STOPPED, State.STOPPED), (State.FROZEN_START, State.FROZEN_STOP)],
 )
-def test_what_a_boot_left_or_brought_up_is_stopped_by_itself(before, after):
+def test_resources_left_by_boot_are_stopped_automatically(before, after):
     """A reserved disk outlives a power cut, and a boot may activate a volume group: nobody need be called."""
     state, effects = begin(stored(before, frozen_reason="repair"), booted=True)
     state, effects = answer(state, effects, Avail.MIXED)
@@ -124,7 +124,7 @@ def test_what_a_boot_left_or_brought_up_is_stopped_by_itself(before, after):
     assert after is State.STOPPED or instance.freeze.reason == "repair", "an operator froze it"
 
 
-def test_the_guardian_lets_what_a_boot_brought_up_be_stopped():
+def test_guardian_allows_stop_of_resources_left_by_boot():
     """This node has no lease yet: the guardian would reset it for a volume group, and the next boot, too."""
     config = make_config(links=("net", "dio"))
     known = Stored(6, {"svc1": stored(State.STARTED)})
@@ -140,7 +140,7 @@ def test_the_guardian_lets_what_a_boot_brought_up_be_stopped():
     )
 
 
-def test_what_a_boot_left_and_no_stop_ends_is_an_operators_matter():
+def test_boot_leftovers_that_fail_to_stop_are_left_to_operator():
     """It is tried once; when nothing of it is held any more it is stopped, and its freeze is kept."""
     state, effects = begin(stored(State.FROZEN_START, frozen_reason="repair"), booted=True)
     state, effects = answer(state, effects, Avail.MIXED)
@@ -149,36 +149,39 @@ def test_what_a_boot_left_and_no_stop_ends_is_an_operators_matter():
     state, effects = step(state, failed, NOW + 1)
     assert state.instances["svc1"].state is State.STOP_FAILED
     assert not only(effects, fx.RunAction)
-    assert state.instances["svc1"].held_by == "O7"
+    assert state.instances["svc1"].holding_rule_id == "O7"
     state, effects = step(state, ResourcesReported("svc1", Avail.DOWN), NOW + 2)
     state, _ = answer(state, effects, Avail.DOWN, NOW + 3)
     assert state.instances["svc1"].state is State.FROZEN_STOP
     assert state.instances["svc1"].freeze.reason == "repair"
 
 
-def test_a_machine_that_may_be_a_copy_stops_nothing_before_it_knows():
+def test_possible_clone_stops_nothing_before_duplicate_check_ends():
     """The disks that it finds reserved in its name may be its original's."""
     config = make_config()
     known = Stored(6, {"svc1": stored(State.STARTED)})
-    state, effects = step(new_node(config), DaemonStarted(config, known, True, was_off=True), NOW)
+    state, effects = step(new_node(config), DaemonStarted(config, known, True, first_start=True), NOW)
     state, effects = answer(state, effects, Avail.MIXED)
-    assert state.look is not None
-    assert (state.instances["svc1"].state, state.instances["svc1"].held_by) == (State.STOP_FAILED, "O13")
+    assert state.dup_check is not None
+    assert (state.instances["svc1"].state, state.instances["svc1"].holding_rule_id) == (
+        State.STOP_FAILED,
+        "O13",
+    )
 
 
 @pytest.mark.parametrize("before", ALIVE_BEFORE)
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.NOT_EVALUATED, Avail.UNKNOWN])
-def test_what_ran_counts_as_running_unless_the_agent_says_down(before, avail):
+def test_stored_running_state_is_kept_unless_agent_reports_down(before, avail):
     """STARTING counts as running; unknown never moves a service."""
     assert adopted(before, False, avail) is State.STARTED
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])
-def test_a_switch_whose_stop_died_with_the_daemon_goes_on(avail):
+def test_switch_interrupted_by_daemon_death_continues(avail):
     """Half of it may be down, and a unit that systemd is stopping is up for moments only."""
     state, effects = answer(*begin(stored(State.STOPPING)), avail)
     assert state.instances["svc1"].state is State.STOPPING
-    assert state.instances["svc1"].action.purpose is Purpose.HAND_OVER
+    assert state.instances["svc1"].action.purpose is Purpose.SWITCHOVER
     (action,) = only(effects, fx.RunAction)
     ended = ActionFinished("svc1", action.action_id, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     state, _ = step(state, ended, NOW + 1)
@@ -186,7 +189,7 @@ def test_a_switch_whose_stop_died_with_the_daemon_goes_on(avail):
 
 
 @pytest.mark.parametrize("booted", [False, True])
-def test_a_freeze_that_was_asked_for_outlives_a_stop_that_was_broken_off(booted):
+def test_requested_freeze_survives_interrupted_stop(booted):
     """Who repairs something must not find it started, here or on the other node."""
     state, effects = step(running(), CommandGiven(1, "svc1", Verb.FREEZE_STOP, reason="repair"), NOW)
     record = only(effects, fx.Persist)[-1].stored.instances["svc1"]
@@ -196,7 +199,7 @@ def test_a_freeze_that_was_asked_for_outlives_a_stop_that_was_broken_off(booted)
 
 
 @pytest.mark.parametrize("before", ALIVE_BEFORE)
-def test_what_ran_and_is_down_is_stopped(before):
+def test_stored_running_service_found_down_becomes_stopped(before):
     """The services did not run on."""
     assert adopted(before, False, Avail.DOWN) is State.STOPPED
 
@@ -209,7 +212,7 @@ def test_a_boot_resets_every_state_but_frozen(before):
 
 
 @pytest.mark.parametrize("before", [State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP])
-def test_what_an_operator_must_clear_survives_a_restart_of_the_daemon(before):
+def test_failed_states_survive_daemon_restart(before):
     """A restart is no repair."""
     assert adopted(before, False, Avail.DOWN) is before
 
@@ -224,7 +227,7 @@ def test_what_an_operator_must_clear_survives_a_restart_of_the_daemon(before):
         (State.STOP_FAILED, Avail.DOWN, True),
     ],
 )
-def test_what_nobody_asked_to_stop_is_over_when_nothing_of_it_is_held(before, avail, booted, ends_as):
+def test_interrupted_automatic_stop_is_complete_when_nothing_is_held(before, avail, booted, ends_as):
     """The lease had run out, or the node left: no person has to clear that, and a freeze stays."""
     record = stored(before, ends_as=ends_as, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record, booted), avail)
@@ -234,7 +237,7 @@ def test_what_nobody_asked_to_stop_is_over_when_nothing_of_it_is_held(before, av
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN])
-def test_what_nobody_asked_to_stop_and_is_still_held_is_looked_at_again(avail):
+def test_interrupted_automatic_stop_is_reverified_while_resources_are_held(avail):
     """Also behind a second restart."""
     record = stored(State.STOP_FAILED, ends_as=State.FROZEN_STOP, frozen_by="root", frozen_wall="today")
     state, effects = answer(*begin(record), avail)
@@ -244,7 +247,7 @@ def test_what_nobody_asked_to_stop_and_is_still_held_is_looked_at_again(avail):
     assert (kept.ends_as, kept.frozen_by) == (State.FROZEN_STOP, "root")
 
 
-def test_what_was_frozen_started_stays_so_where_its_stop_was_broken_off():
+def test_freeze_start_survives_interrupted_stop():
     """The daemon that was ending it died: if it may run on, it is its operator's as before."""
     record = stored(State.STOPPING, ends_as=State.FROZEN_STOP, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record), Avail.MIXED)
@@ -253,7 +256,7 @@ def test_what_was_frozen_started_stays_so_where_its_stop_was_broken_off():
 
 
 @pytest.mark.parametrize("booted", [False, True])
-def test_a_stored_confirmation_of_death_permits_nothing_before_this_daemon_has_listened(booted):
+def test_stored_confirm_dead_permits_nothing_before_daemon_has_listened(booted):
     """The node may have come back while no daemon listened here; a boot forgets it altogether."""
     config = make_config()
     known = Stored(6, {"svc1": stored(State.STOPPED)}, {"deb2": StoredPeer(4, 0.0, (), True)})
@@ -284,7 +287,7 @@ def test_a_stopped_service_found_half_up_is_a_failed_stop(before):
 # -- the daemon's first moments --------------------------------------------------------------
 
 
-def test_a_daemon_begins_with_a_new_incarnation_and_asks_the_agent_about_every_service():
+def test_daemon_starts_new_incarnation_and_verifies_every_service():
     """Stored first; no beat before the last answer."""
     state, effects = begin(services=("svc1", "svc2"))
     assert (state.incarnation, effects[0].stored.incarnation) == (7, 7)
@@ -339,14 +342,14 @@ def test_an_adopted_instance_keeps_its_epochs():
 @pytest.mark.parametrize(
     ("booted", "avail", "grows"), [(False, Avail.UP, 0), (False, Avail.DOWN, 1), (True, Avail.DOWN, 1)]
 )
-def test_the_state_sequence_grows_with_each_change_across_lives(booted, avail, grows):
+def test_state_sequence_grows_across_incarnations(booted, avail, grows):
     """A peer that remembers an earlier life sees that the state changed."""
     state, effects = begin(stored(State.STARTED), booted)
     state, _ = answer(state, effects, avail)
     assert state.instances["svc1"].state_sequence == 5 + grows
 
 
-def test_who_froze_an_instance_and_why_survives_a_restart():
+def test_freeze_user_and_reason_survive_restart():
     """It is shown as long as the freeze lasts."""
     record = stored(State.FROZEN_STOP, frozen_by="root", frozen_reason="a disk", frozen_wall="today")
     state, effects = begin(record)
@@ -354,7 +357,7 @@ def test_who_froze_an_instance_and_why_survives_a_restart():
     assert state.instances["svc1"].freeze == Freeze("root", "a disk", "today")
 
 
-def test_an_agent_that_does_not_answer_in_time_is_an_unknown():
+def test_verify_timeout_gives_unknown_status():
     """The verify action's end comes in any case."""
     state, effects = begin(stored(State.STARTED))
     (action,) = only(effects, fx.RunAction)
@@ -364,7 +367,7 @@ def test_an_agent_that_does_not_answer_in_time_is_an_unknown():
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_nothing_is_started_before_the_agent_was_asked():
+def test_nothing_starts_before_service_is_verified():
     """Neither by a rule nor by a verb."""
     state, _ = begin(stored(State.STOPPED))
     state, effects = step(state, Ticked(), NOW + 50.0)
@@ -374,7 +377,7 @@ def test_nothing_is_started_before_the_agent_was_asked():
     assert only(effects, fx.RunAction) == []
 
 
-def test_a_command_given_while_the_agent_was_asked_is_answered_then():
+def test_command_during_verify_is_answered_afterwards():
     """A script that unfreezes right after the daemon's start need not try again."""
     state, verifying = begin(stored(State.FROZEN_STOP))
     state, effects = step(state, CommandGiven(99, "svc1", Verb.UNFREEZE), NOW + 0.05)
@@ -382,7 +385,7 @@ def test_a_command_given_while_the_agent_was_asked_is_answered_then():
     state, effects = answer(state, verifying, Avail.DOWN)
     assert reply_code(effects) is ExitCode.DONE
     assert state.instances["svc1"].state is State.STOPPED
-    assert state.held == ()
+    assert state.deferred_orders == ()
 
 
 # -- configuration changes -------------------------------------------------------------------
@@ -400,7 +403,7 @@ def changed(state, *names, is_final=False):
     return step(state, ConfigurationChanged(replace(state.config, services=made), True, is_final), NOW)
 
 
-def test_a_service_added_is_announced_when_the_agent_was_asked_about_it():
+def test_added_service_is_announced_after_verify():
     """The others go on meanwhile."""
     state, effects = changed(running(), "svc1", "svc2")
     assert [entry.service for entry in only(effects, fx.SendNow)[0].beat.table] == ["svc1"]
@@ -416,7 +419,7 @@ def test_a_service_is_forgotten_with_its_file_only_when_nothing_of_it_runs(here)
     state, _ = changed(before, "svc2")
     assert ("svc1" in state.instances) == (here not in (State.STOPPED, State.FROZEN_STOP))
     if "svc1" in state.instances:
-        assert state.config.services["svc1"].obstacle == GONE
+        assert state.config.services["svc1"].obstacle == FILE_GONE
         state, _ = changed(state, "svc1", "svc2")
         assert state.instances["svc1"].freeze == before.instances["svc1"].freeze
         assert state.config.services["svc1"].obstacle == ""
@@ -440,7 +443,7 @@ def test_a_service_that_ran_when_it_was_removed_is_an_alarm_until_it_is_back():
     assert state.abandoned == {}
 
 
-def test_a_service_that_was_renamed_while_it_ran_is_an_alarm_until_an_operator_forgets_it_again():
+def test_service_renamed_while_running_raises_alarm_until_forgotten_again():
     """Its file is not to come back, and other changes of the files are no word on it."""
     state, _ = changed(running(), "svc2", is_final=True)
     state, _ = changed(state, "svc2")
@@ -450,7 +453,7 @@ def test_a_service_that_was_renamed_while_it_ran_is_an_alarm_until_an_operator_f
     assert state.abandoned == {}
 
 
-def test_who_waits_for_a_service_that_is_removed_is_answered():
+def test_pending_request_for_removed_service_gets_reply():
     """Nothing more will ever be known of it here."""
     state, _ = step(running(), CommandGiven(7, "svc1", Verb.STOP), NOW)
     _, effects = changed(state, is_final=True)
@@ -458,7 +461,7 @@ def test_who_waits_for_a_service_that_is_removed_is_answered():
     assert (reply.command_id, reply.code) == (7, ExitCode.FAILED)
 
 
-def test_a_service_added_knows_the_epochs_that_the_peer_announced_before():
+def test_added_service_knows_epochs_that_peer_announced_earlier():
     """A start takes one above all seen, and a table that does not change is read once."""
     state = running()
     peer = state.peers["deb2"]
@@ -468,7 +471,7 @@ def test_a_service_added_knows_the_epochs_that_the_peer_announced_before():
     assert state.instances["svc2"].highest_epoch == 9
 
 
-def test_the_end_of_an_action_of_a_service_removed_is_ignored():
+def test_action_result_of_removed_service_is_ignored():
     """It may come back under the same name before that."""
     state, _ = changed(running(), is_final=True)
     event = ActionFinished("svc1", 1, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
@@ -477,7 +480,7 @@ def test_the_end_of_an_action_of_a_service_removed_is_ignored():
     assert only(effects, fx.Journal) == []
 
 
-def test_what_was_heard_of_a_peer_survives_a_configuration_change():
+def test_peer_state_survives_configuration_change():
     """Its table, its incarnation and the links that stay; silence begins again where links are new."""
     state = running()
     before = state.peers["deb2"]
@@ -487,7 +490,7 @@ def test_what_was_heard_of_a_peer_survives_a_configuration_change():
     assert peer.silent_from == NOW
 
 
-def test_an_edited_service_proves_no_life():
+def test_service_edit_does_not_revive_dead_peer():
     """A dead peer stays dead, and what of it is under way goes on: nobody is told that it is heard again."""
     state = running()
     dead = make_peer(state.config, liveness=Liveness.UNKNOWN)
@@ -522,7 +525,7 @@ def test_links_follow_the_configuration():
         (Avail.UNKNOWN, State.UNKNOWN),
     ],
 )
-def test_an_unknown_instance_is_adopted_when_the_agent_can_tell(avail, expected):
+def test_unknown_instance_is_adopted_once_agent_has_status(avail, expected):
     """Two nodes whose checks hung at boot would wait for each other for ever."""
     state, effects = begin(stored(State.STOPPED))
     state, _ = answer(state, effects, Avail.UNKNOWN)
@@ -551,7 +554,7 @@ def test_a_frozen_service_that_the_agent_cannot_see_is_announced_unknown():
         (Avail.MIXED, State.FROZEN_START),
     ],
 )
-def test_a_frozen_service_is_announced_as_it_is_when_the_agent_can_tell(avail, expected):
+def test_frozen_state_is_announced_once_agent_has_status(avail, expected):
     """Once, when it is verified after a background evaluation, which alone is not believed.
 
     That one may have looked in the middle of a start that an earlier daemon, or an operator, began.
@@ -577,7 +580,7 @@ def test_a_frozen_service_is_announced_as_it_is_when_the_agent_can_tell(avail, e
         (True, Avail.DOWN, State.STOPPED),
     ],
 )
-def test_a_daemon_that_was_told_no_services_at_first_forgets_none_of_their_records(booted, avail, expected):
+def test_empty_first_service_list_deletes_no_stored_records(booted, avail, expected):
     """Its agent could not say which there are; else all would be frozen from then on."""
     state, effects = begin(stored(State.STARTED), booted, services=())
     assert effects[0].stored.instances["svc1"].epoch == 3
@@ -595,8 +598,8 @@ def test_a_verify_that_hangs_in_the_kernel_does_not_keep_the_daemon_from_decidin
     hanging, other = only(effects, fx.RunAction)
     event = ActionFinished(other.service, other.action_id, other.verb, ActionResult.DONE, Avail.DOWN)
     state, effects = step(state, event, NOW + 1.0)
-    late = NOW + VERIFY_LIMIT_S + QUESTION_GRACE_S
-    for second in range(2, int(VERIFY_LIMIT_S + QUESTION_GRACE_S) - 1):
+    late = NOW + VERIFY_LIMIT_S + PROBE_GRACE_S
+    for second in range(2, int(VERIFY_LIMIT_S + PROBE_GRACE_S) - 1):
         state, _ = step(state, Ticked(), NOW + second)  # a daemon that does not stand still
     state, effects = step(state, Ticked(), late - 1.0)
     assert [e.service for e in only(effects, fx.SendNow)[0].beat.table] == ["svc2"]

@@ -1,9 +1,9 @@
 """Does every event have a handler?"""
 
 from opensvc_hb.core.events import Event
-from opensvc_hb.core.step import HEARD_BY
+from opensvc_hb.core.step import HANDLERS
 
 
-def test_every_event_is_heard():
+def test_every_event_type_has_handler():
     """An event that is missing in the table would end the daemon when it comes."""
-    assert set(HEARD_BY) == set(Event.__subclasses__())
+    assert set(HANDLERS) == set(Event.__subclasses__())

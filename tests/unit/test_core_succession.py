@@ -60,17 +60,17 @@ STOPPED, FROZEN = State.STOPPED, State.FROZEN_STOP
         ("deb3", {"deb1": FROZEN, "deb2": STOPPED}, STOPPED),
         (
             "deb3",
-            {"deb1": FROZEN, "deb2": make_entry(STOPPED, file=CANNOT_START)},
+            {"deb1": FROZEN, "deb2": make_entry(STOPPED, file_digest=CANNOT_START)},
             State.START_READY,
         ),
-        ("deb2", {"deb1": make_entry(STOPPED, handed_to="deb3"), "deb3": STOPPED}, STOPPED),
-        ("deb3", {"deb1": make_entry(STOPPED, handed_to="deb3"), "deb2": STOPPED}, State.START_READY),
+        ("deb2", {"deb1": make_entry(STOPPED, switchover_to="deb3"), "deb3": STOPPED}, STOPPED),
+        ("deb3", {"deb1": make_entry(STOPPED, switchover_to="deb3"), "deb2": STOPPED}, State.START_READY),
         (
             "deb2",
-            {"deb1": make_entry(STOPPED, handed_to="deb3"), "deb3": FROZEN},
+            {"deb1": make_entry(STOPPED, switchover_to="deb3"), "deb3": FROZEN},
             State.START_READY,
         ),
-        ("deb1", {"deb2": make_entry(STOPPED, handed_to="deb3"), "deb3": State.START_READY}, STOPPED),
+        ("deb1", {"deb2": make_entry(STOPPED, switchover_to="deb3"), "deb3": State.START_READY}, STOPPED),
     ],
 )
 def test_one_of_several_nodes_offers_to_start(own, others, after):
@@ -86,7 +86,7 @@ def test_a_node_that_does_not_begin_within_the_timeout_is_passed_over():
     waits = state.instances["svc1"].next_start.waits_for
     assert waits == (("deb1", NOW + TIMEOUT_S),)
     peers = {name: replace(peer, trusted_until=NOW + 100) for name, peer in state.peers.items()}
-    later = replace(state, peers=peers, last_at=NOW + TIMEOUT_S)
+    later = replace(state, peers=peers, step_at=NOW + TIMEOUT_S)
     assert "Q1" not in rule_ids(later, NOW + TIMEOUT_S)
 
 
@@ -112,7 +112,7 @@ def test_takeover_by_hand_outlives_the_offer_to_a_third_node():
         ("other", {"deb1": STOPPED, "deb3": STOPPED}, ExitCode.REFUSED, ""),
     ],
 )
-def test_a_switch_goes_to_the_next_node_that_can_or_to_the_one_named(to, others, code, taker):
+def test_switch_goes_to_next_eligible_node_or_named_node(to, others, code, taker):
     """The next one stands behind this node in the list, round it."""
     state = node_of("deb2", make_instance(State.STARTED), **others)
     state, effects = command(state, Verb.SWITCH, to=to)
@@ -122,10 +122,10 @@ def test_a_switch_goes_to_the_next_node_that_can_or_to_the_one_named(to, others,
         ended = ActionFinished("svc1", action.action_id, action.verb, ActionResult.DONE, Avail.DOWN, 0, "")
         state, _ = step(state, ended, NOW)
         assert state.instances["svc1"].switchover.to == taker
-        assert summary_of(state).table[0].handed_to == taker
+        assert summary_of(state).table[0].switchover_to == taker
 
 
-def test_a_silent_node_with_other_files_may_not_know_of_this_one():
+def test_silent_node_with_different_files_needs_confirm_dead():
     """Back again it would start what runs here: it is taken over from when somebody knows that it is dead."""
     state = node_of("deb3", make_instance(STOPPED), deb1=GONE, deb2=STOPPED)
     assert rule_ids(state, NOW) != {"U20"}
@@ -135,7 +135,7 @@ def test_a_silent_node_with_other_files_may_not_know_of_this_one():
     assert rule_ids(replace(state, peers=peers), NOW) != {"U20"}
 
 
-def test_who_tells_of_a_service_is_asked_though_the_list_here_lacks_it():
+def test_node_that_announces_service_is_consulted_even_if_unlisted():
     """Somebody gave a third node the service, and has not told this one yet."""
     state = node_of("deb1", make_instance(STOPPED), deb2=STOPPED, deb3=State.STARTED)
     service = replace(state.config.services["svc1"], nodes=THREE[:2])

@@ -33,11 +33,11 @@ from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.summarise import summary_of
-from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, cannot_start
+from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, start_obstacles
 from opensvc_hb.errors import ExitCode
 
 STOPPED = make_entry(State.STOPPED)
-WRONG = replace(STOPPED, file=CANNOT_START)
+WRONG = replace(STOPPED, file_digest=CANNOT_START)
 SCRIPT = "app#1: script /srv/web does not exist on this node"
 HELD_OFF = "its lease expired, and not all that ran there has ended"
 FROZEN = make_entry(State.FROZEN_STOP)
@@ -51,18 +51,18 @@ BLOCKED = [
     ),
     (
         Liveness.ALIVE,
-        replace(WRONG, unable=SCRIPT),
+        replace(WRONG, problem=SCRIPT),
         f"deb2 cannot start it: {SCRIPT}; there: hbmgr check",
     ),
     (
         Liveness.ALIVE,
-        replace(STOPPED, unable=HELD_OFF),
+        replace(STOPPED, problem=HELD_OFF),
         f"deb2 cannot start it: {HELD_OFF}; there: hbmgr status svc1",
     ),
     (Liveness.ALIVE, FROZEN, "it is frozen on deb2; there: hbmgr unfreeze svc1"),
     (
         Liveness.ALIVE,
-        replace(FROZEN, unable="it is frozen in the agent"),
+        replace(FROZEN, problem="it is frozen in the agent"),
         "deb2: it is frozen in the agent; there: svcmgr -s svc1 thaw",
     ),
     (
@@ -100,7 +100,7 @@ def ended(state):
 
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
-def test_a_switch_that_cannot_succeed_stops_nothing_and_says_why(liveness, entry, why):
+def test_impossible_switch_stops_nothing_and_gives_reason(liveness, entry, why):
     """Stopped first, it would run nowhere."""
     state, effects = command(runs_here(liveness, entry), Verb.SWITCH)
     if entry is None:  # its file may be on its way there
@@ -113,7 +113,7 @@ def test_a_switch_that_cannot_succeed_stops_nothing_and_says_why(liveness, entry
 
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
-def test_a_freeze_stop_does_as_it_is_told_and_says_that_nobody_takes_it(liveness, entry, why):
+def test_freeze_stop_proceeds_and_warns_that_no_node_takes_over(liveness, entry, why):
     """Scripts rely on it."""
     state, effects = command(runs_here(liveness, entry), Verb.FREEZE_STOP)
     assert stops(effects)
@@ -123,7 +123,7 @@ def test_a_freeze_stop_does_as_it_is_told_and_says_that_nobody_takes_it(liveness
 
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
-def test_a_node_that_leaves_says_first_what_will_be_down(liveness, entry, why):
+def test_leave_first_reports_services_that_will_be_down(liveness, entry, why):
     """A halt as well: it is in the journal, and told, before anything is stopped."""
     _state, effects = step(runs_here(liveness, entry), DaemonStopping(StopKind.LEAVE), NOW)
     assert stops(effects)
@@ -134,7 +134,7 @@ def test_a_node_that_leaves_says_first_what_will_be_down(liveness, entry, why):
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
 @pytest.mark.parametrize("action", [MonitorAction.FREEZE_STOP, MonitorAction.SWITCH, MonitorAction.REBOOT])
-def test_the_resource_monitor_stops_nothing_that_nobody_takes(liveness, entry, why, action):
+def test_resource_monitor_stops_nothing_without_takeover_candidate(liveness, entry, why, action):
     """A part of the service is better than none."""
     state = runs_here(liveness, entry)
     service = state.config.services["svc1"]
@@ -147,35 +147,35 @@ def test_the_resource_monitor_stops_nothing_that_nobody_takes(liveness, entry, w
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_a_node_that_has_it_stopped_and_knows_nothing_against_it_could_take_it():
+def test_unobstructed_node_with_stopped_instance_is_candidate():
     """Then nothing is said."""
     state = runs_here(Liveness.ALIVE, STOPPED)
-    assert [each.taker for each in candidates(state, "svc1")] == [TakeoverReadiness.READY]
-    assert cannot_start(state, state.instances["svc1"]) == {"deb1": "", "deb2": ""}
+    assert [each.readiness for each in candidates(state, "svc1")] == [TakeoverReadiness.READY]
+    assert start_obstacles(state, state.instances["svc1"]) == {"deb1": "", "deb2": ""}
     assert stops(command(state, Verb.SWITCH)[1])
 
 
-def test_what_is_missing_on_a_machine_is_told_and_keeps_it_from_no_start():
+def test_missing_prerequisite_is_announced_but_blocks_no_start():
     """The other node must know it before it relies on this one; if that is dead, a start is tried."""
     state = make_node(make_config(), [make_instance(State.STOPPED)], make_peer(make_config(), [STOPPED]))
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], state=State.FROZEN_STOP)})
-    report = ResourcesReported("svc1", Avail.DOWN, ailing=(), lacks=SCRIPT)
+    report = ResourcesReported("svc1", Avail.DOWN, failed=(), missing=SCRIPT)
     state, effects = step(state, report, NOW)
     (sent,) = only(effects, fx.SendNow)
-    assert (sent.beat.table[0].file, sent.beat.table[0].unable) == (CANNOT_START, SCRIPT)
-    state, _ = step(state, replace(report, lacks=""), NOW)
+    assert (sent.beat.table[0].file_digest, sent.beat.table[0].problem) == (CANNOT_START, SCRIPT)
+    state, _ = step(state, replace(report, missing=""), NOW)
     assert state.instances["svc1"].health.missing_prerequisite == ""
 
 
-def test_a_node_that_starts_nothing_until_something_has_ended_says_so_of_each_service():
+def test_node_blocked_by_pending_stop_announces_that_for_each_service():
     """Its lease expired, and one service did not stop: a switch there would end in no service at all."""
     config = make_config(services=("svc1", "svc2"))
     failed = make_instance(State.STOP_FAILED, resources=Avail.UP)
     state = make_node(config, [failed, make_instance(State.STOPPED, "svc2")], make_peer(config))
-    assert [entry.unable for entry in summary_of(state).table] == ["", ""]
-    state = replace(state, lease=Lease(NOW - 1.0, is_broken=True), summary=summary_of(state))
-    assert [entry.unable for entry in summary_of(state).table] == ["", HELD_OFF]
-    assert cannot_start(state, state.instances["svc2"])["deb1"] == HELD_OFF
+    assert [entry.problem for entry in summary_of(state).table] == ["", ""]
+    state = replace(state, lease=Lease(NOW - 1.0, is_expired=True), summary=summary_of(state))
+    assert [entry.problem for entry in summary_of(state).table] == ["", HELD_OFF]
+    assert start_obstacles(state, state.instances["svc2"])["deb1"] == HELD_OFF
     ended = {**state.instances, "svc1": make_instance(State.STOPPED)}
     state, _effects = step(replace(state, instances=ended), Ticked(), NOW)
-    assert [entry.unable for entry in summary_of(state).table] == ["", ""]
+    assert [entry.problem for entry in summary_of(state).table] == ["", ""]

@@ -22,7 +22,7 @@ from core_builders import (
 )
 
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core.agent_freeze import FROZEN_THERE
+from opensvc_hb.core.agent_freeze import AGENT_FREEZE
 from opensvc_hb.core.events import ActionFinished, ActionResult, CommandGiven, StoredInstance
 from opensvc_hb.core.instance import Freeze
 from opensvc_hb.core.node_state import Liveness
@@ -44,8 +44,8 @@ BY_ROOT = Freeze("root", "mine", "today")
 def node(own, wish=None, freeze=None, peer_state=State.FROZEN_STOP, liveness=Liveness.ALIVE, **of_peer):
     """A node whose peer knows the same wish."""
     config = make_config()
-    peer = make_peer(config, [make_entry(peer_state, wish=wish)], liveness, **of_peer)
-    return make_node(config, [make_instance(own, wish=wish, freeze=freeze)], peer)
+    peer = make_peer(config, [make_entry(peer_state, target=wish)], liveness, **of_peer)
+    return make_node(config, [make_instance(own, target=wish, freeze=freeze)], peer)
 
 
 def text_of(effects):
@@ -57,7 +57,7 @@ def text_of(effects):
 @pytest.mark.parametrize(
     "verb", [Verb.START, Verb.UNFREEZE, Verb.FORCE_START, Verb.FREEZE_START, Verb.SWITCH]
 )
-def test_a_verb_that_goes_against_the_wish_is_refused_and_names_the_word(verb):
+def test_verb_against_target_is_refused_with_command_to_use(verb):
     """Nothing changes, and nothing is stored."""
     state, effects = command(node(State.FROZEN_STOP, OFF, BY_WISH), verb)
     assert reply_code(effects) is ExitCode.REFUSED
@@ -66,7 +66,7 @@ def test_a_verb_that_goes_against_the_wish_is_refused_and_names_the_word(verb):
 
 
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_STOP, Verb.SWITCH, Verb.UNFREEZE])
-def test_what_is_held_running_names_the_word_that_gives_it_back(verb):
+def test_refusal_for_held_service_names_command_that_releases_it(verb):
     """Not to unfreeze it, which would be refused as well."""
     _, effects = command(node(State.FROZEN_START, HELD, BY_WISH), verb)
     assert reply_code(effects) is ExitCode.REFUSED
@@ -77,14 +77,14 @@ def test_what_is_held_running_names_the_word_that_gives_it_back(verb):
     ("own", "verb", "wish"),
     [(State.FROZEN_STOP, Verb.FREEZE_STOP, OFF), (State.FROZEN_START, Verb.FREEZE_START, HELD)],
 )
-def test_what_an_operator_freezes_as_well_stays_when_the_wish_is_over(own, verb, wish):
+def test_operator_freeze_outlasts_target(own, verb, wish):
     """The freeze becomes that operator's, and on lifts it no more."""
     state, _ = command(node(own, wish, BY_WISH), verb)
     after, _ = command(state, Verb.ON)
     assert after.instances["svc1"].state is own
 
 
-def test_an_unfreeze_of_what_is_to_be_off_leaves_it_to_the_wish():
+def test_unfreeze_of_service_with_target_off_does_not_start_it():
     """The operator's own freeze is gone, and on alone gives the service back."""
     state, effects = command(node(State.FROZEN_STOP, OFF, BY_ROOT), Verb.UNFREEZE)
     assert reply_code(effects) is ExitCode.DONE
@@ -94,15 +94,15 @@ def test_an_unfreeze_of_what_is_to_be_off_leaves_it_to_the_wish():
 
 
 @pytest.mark.parametrize("verb", [Verb.OFF, Verb.STOP, Verb.SWITCH])
-def test_whoever_does_not_wait_is_answered_when_it_has_begun(verb):
+def test_no_wait_command_is_answered_when_action_starts(verb):
     """An agent's own action must not wait for one that the daemon asks of the same agent."""
     before = node(State.STARTED, peer_state=State.STOPPED)
     state, effects = step(before, CommandGiven(99, "svc1", verb, waits=False), NOW)
     assert reply_code(effects) is ExitCode.DONE
-    assert (state.instances["svc1"].state, state.instances["svc1"].waiting) == (State.STOPPING, ())
+    assert (state.instances["svc1"].state, state.instances["svc1"].pending) == (State.STOPPING, ())
 
 
-def test_a_service_that_the_release_has_stored_as_new_is_started_by_on():
+def test_on_starts_service_stored_as_new_by_last_release():
     """Its record says that nobody froze it, in words."""
     turn = Turn(node(State.STOPPED), NOW)
     record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", "a new service is frozen", "")
@@ -111,9 +111,9 @@ def test_a_service_that_the_release_has_stored_as_new_is_started_by_on():
 
 
 @pytest.mark.parametrize(("knows", "said"), [(True, State.FROZEN_STOP), (False, State.FORCE_STOP)])
-def test_a_node_that_knows_no_wishes_is_told_force_stop_of_what_is_off(knows, said):
+def test_peer_without_target_support_sees_off_as_force_stop(knows, said):
     """It starts what is frozen here, and nothing that is FORCE_STOP."""
-    _, effects = command(node(State.STOPPED, peer_state=State.STOPPED, knows_wishes=knows), Verb.OFF)
+    _, effects = command(node(State.STOPPED, peer_state=State.STOPPED, knows_targets=knows), Verb.OFF)
     assert announced(effects) is said
 
 
@@ -121,27 +121,27 @@ def test_retry_has_nothing_to_do_where_nothing_has_failed():
     """No new word is given for that."""
     state, effects = command(node(State.STOPPED, peer_state=State.STOPPED), Verb.RETRY)
     assert reply_code(effects) is ExitCode.DONE
-    assert state.instances["svc1"].wish is None
+    assert state.instances["svc1"].target is None
 
 
 def test_retry_of_a_stop_that_failed_keeps_the_service_off():
     """What is to be off is stopped again, for the same reason, and is not started behind that."""
     state, effects = step(node(State.STOP_FAILED, OFF), CommandGiven(99, "svc1", Verb.RETRY), NOW)
     assert announced(effects) is State.STOPPING
-    wish = state.instances["svc1"].wish
-    assert (wish.word, wish.reason) == (TargetState.OFF, OFF.reason)
+    wish = state.instances["svc1"].target
+    assert (wish.state, wish.reason) == (TargetState.OFF, OFF.reason)
 
 
-def test_on_names_the_word_that_thaws_what_the_agents_of_all_nodes_have_frozen():
+def test_on_names_thaw_command_when_agents_froze_service_on_all_nodes():
     """`hbmgr unfreeze` would not: it is the agent that refuses."""
-    frozen = node(State.FROZEN_STOP, freeze=FROZEN_THERE, liveness=Liveness.UNKNOWN)
+    frozen = node(State.FROZEN_STOP, freeze=AGENT_FREEZE, liveness=Liveness.UNKNOWN)
     _, effects = command(frozen, Verb.ON)
     assert (reply_code(effects), "(svcmgr -s svc1 thaw)" in text_of(effects)) == (ExitCode.REFUSED, True)
 
 
 @pytest.mark.parametrize("wish", [None, OFF, HELD])
 @pytest.mark.parametrize("own", [State.START_FAILED, State.STOP_FAILED])
-def test_the_word_that_the_alarm_of_a_failure_names_is_taken(own, wish):
+def test_command_suggested_by_failure_alarm_is_accepted(own, wish):
     """It is typed at night, as it stands there."""
     before = node(own, wish)
     [alarm] = [alarm.line for alarm in alarms(AlarmInput(before, NOW)) if alarm.service]
@@ -151,10 +151,10 @@ def test_the_word_that_the_alarm_of_a_failure_names_is_taken(own, wish):
 
 
 @pytest.mark.parametrize(("highest", "code"), [(3, ExitCode.DONE), (5, ExitCode.UNKNOWN)])
-def test_off_is_no_success_where_a_peer_does_not_say_yet_whether_it_runs_it(highest, code):
+def test_off_is_not_success_while_peer_state_is_unknown(highest, code):
     """Its daemon has just begun, and is asking its agent; who started the service last tells."""
     config = make_config()
-    instance = make_instance(State.FROZEN_STOP, wish=OFF, freeze=BY_WISH, epoch=3, highest_epoch=highest)
+    instance = make_instance(State.FROZEN_STOP, target=OFF, freeze=BY_WISH, epoch=3, highest_epoch=highest)
     _, effects = command(make_node(config, [instance], make_peer(config)), Verb.OFF)
     assert reply_code(effects) is code
 
@@ -166,18 +166,18 @@ def test_off_is_no_success_where_a_peer_does_not_say_yet_whether_it_runs_it(high
         (Verb.OFF, State.FROZEN_STOP, State.FROZEN_STOP, "off: FROZEN_STOP on deb1, FROZEN_STOP on deb2"),
     ],
 )
-def test_a_peer_that_has_just_read_the_service_in_is_waited_for(verb, own, theirs, answer):
+def test_command_waits_for_peer_that_just_loaded_service(verb, own, theirs, answer):
     """It asks its agent what runs there, and tells a moment later: no reason to refuse or to doubt."""
     config = make_config()
     peer = make_peer(config, config_digest=config.digest)
     state, effects = command(make_node(config, [make_instance(own)], peer), verb)
     assert only(effects, fx.Reply) == []
-    entry = make_entry(theirs, wish=state.instances["svc1"].wish)
+    entry = make_entry(theirs, target=state.instances["svc1"].target)
     _, effects = receive(state, make_beat(config, [entry]))
     assert text_of(effects) == f"svc1: {answer}"
 
 
-def test_on_says_what_is_wrong_with_the_file_of_a_service_that_is_not_started():
+def test_on_reports_file_errors_of_service_that_cannot_start():
     """As `start` does: whoever typed it has file and line at once."""
     state = node(State.STOPPED, liveness=Liveness.UNKNOWN)
     wrong = "/etc/opensvc/svc1.env:7: app#1.script: must be set"
@@ -198,9 +198,9 @@ def test_on_says_what_is_wrong_with_the_file_of_a_service_that_is_not_started():
         (Verb.ON, State.STARTED, ExitCode.DONE, "on: STARTED on deb2"),
     ],
 )
-def test_a_node_that_knows_no_such_word_is_told_by_hand(verb, there, code, told):
+def test_reply_names_manual_command_for_node_without_target_support(verb, there, code, told):
     """One of the first release, in the middle of an upgrade: the answer says what to type there."""
-    _, effects = command(node(State.STOPPED, peer_state=there, knows_wishes=False), verb)
+    _, effects = command(node(State.STOPPED, peer_state=there, knows_targets=False), verb)
     assert reply_code(effects) is code
     assert told in text_of(effects)
 
@@ -213,9 +213,9 @@ def test_a_node_that_knows_no_such_word_is_told_by_hand(verb, there, code, told)
         (State.STARTED, State.START_FAILED, Verb.ON),
     ],
 )
-def test_a_failure_on_a_node_of_the_first_release_is_mended_by_a_word_that_it_knows(own, there, verb):
+def test_failure_on_first_release_node_suggests_command_it_supports(own, there, verb):
     """It knows no retry, and none that is typed here reaches it: answer and alarm name what works there."""
-    state, effects = command(node(own, peer_state=there, knows_wishes=False), verb)
+    state, effects = command(node(own, peer_state=there, knows_targets=False), verb)
     look = state.instances["svc1"].action
     if look is not None:
         is_up = ActionFinished("svc1", look.action_id, look.verb, ActionResult.DONE, Avail.UP, 0)
@@ -225,14 +225,14 @@ def test_a_failure_on_a_node_of_the_first_release_is_mended_by_a_word_that_it_kn
     assert alarm.endswith(": hbmgr force-stop svc1")
 
 
-def test_on_ends_though_nodes_try_to_start_it_in_turn_without_end():
+def test_on_returns_even_if_nodes_keep_retrying_in_turn():
     """Whoever typed it is told where to look."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTING)]))
     state, effects = command(state, Verb.ON)
-    wish = state.instances["svc1"].wish
+    wish = state.instances["svc1"].target
     for sequence, after_s in ((60, 2000.0), (61, 3000.0)):
         assert only(effects, fx.Reply) == []
-        there = make_entry(State.STOPPING, wish=wish, sequence=sequence)
+        there = make_entry(State.STOPPING, target=wish, sequence=sequence)
         state, effects = receive(state, make_beat(config, [there], sequence=sequence), NOW + after_s)
     assert reply_code(effects) is ExitCode.TIMED_OUT

@@ -10,7 +10,7 @@ from opensvc_hb.core.events import StopKind
 from opensvc_hb.core.states import ActionVerb, Avail, Verb
 from opensvc_hb.sim import reloads
 from opensvc_hb.sim.hosts import Crash, CrashKind
-from opensvc_hb.sim.stage import Nature
+from opensvc_hb.sim.stage import SimSettings
 from opensvc_hb.sim.world import World
 
 
@@ -27,7 +27,7 @@ def two_nodes(links=("net",)):
     return world
 
 
-def test_a_takeover_with_a_lease_waits_for_one_question():
+def test_takeover_with_lease_waits_for_one_slot_query():
     """Its answer says that nothing came, and that nothing was written; and each of our beats is a claim."""
     world = two_nodes(("net", "unicast", "dio"))
     for _ in range(20):
@@ -35,20 +35,20 @@ def test_a_takeover_with_a_lease_waits_for_one_question():
 
         def watch(node, effects, performed, asked=asked, claimed=claimed):
             if node == "deb2" and performed:
-                asked.extend(e for e in effects if isinstance(e, fx.AskLinks))
-                claimed.extend(e for e in effects if isinstance(e, fx.SendNow) and e.beat.claims)
+                asked.extend(e for e in effects if isinstance(e, fx.DrainLinks))
+                claimed.extend(e for e in effects if isinstance(e, fx.SendNow) and e.beat.claimed_node)
 
         world.on_step = watch
         world.kill("deb1")
         world.run(1.1 * TIMEOUT_S)
-        assert world.where("svc1") == ["deb2"]
+        assert world.nodes_running("svc1") == ["deb2"]
         assert (len(asked), claimed) == (1, [])
         world.on_step = lambda *_told: None
         world.boot("deb1")
         world.run(2.0 * TIMEOUT_S)
         world.command("deb2", "svc1", Verb.SWITCH)
         world.run(3.17)
-        assert world.where("svc1") == ["deb1"]
+        assert world.nodes_running("svc1") == ["deb1"]
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_a_takeover_with_a_lease_waits_for_one_question():
     [("deb1", 0.5, 10.0), ("deb2", 10.0, 0.5)],
     ids=["longer where it runs", "shorter on the other"],
 )
-def test_another_timeout_on_one_node_first_is_no_silence(first, before_s, after_s):
+def test_changing_timeout_on_one_node_first_causes_no_false_silence(first, before_s, after_s):
     """Who waits for less than the sender's own timeout is sent beats often enough for that."""
     world = World(tuple(make_config(node, timeout_s=before_s) for node in ("deb1", "deb2")))
     for node in world.hosts:
@@ -65,11 +65,11 @@ def test_another_timeout_on_one_node_first_is_no_silence(first, before_s, after_
     for node in world.hosts:
         world.command(node, "svc1", Verb.UNFREEZE)
         world.run(2.13)
-    assert world.where("svc1") == ["deb1"]
-    reloads.changed(world, first, make_config(first, timeout_s=after_s))
+    assert world.nodes_running("svc1") == ["deb1"]
+    reloads.change_config(world, first, make_config(first, timeout_s=after_s))
     for _ in range(100):
         world.run(0.05)
-        assert world.where("svc1") == ["deb1"]
+        assert world.nodes_running("svc1") == ["deb1"]
 
 
 def heard(world, node):
@@ -104,7 +104,7 @@ def test_an_outage_of_four_fifths_of_the_timeout_is_no_death():
         for path in paths:
             world.cuts.discard(path)
         world.run(0.25 * timeout_s)
-        assert world.where("svc1") == ["deb1"]
+        assert world.nodes_running("svc1") == ["deb1"]
         world.run(0.513 * timeout_s)
 
 
@@ -131,7 +131,7 @@ def test_overtaken_beats_are_not_handed_over():
         newest = heard(world, "deb1")
 
 
-def test_what_is_lost_does_not_arrive():
+def test_lost_beat_does_not_arrive():
     """No delay means no copy."""
     world = two_nodes()
     world.on_deliver = lambda link_id, listener, beat: frozenset()
@@ -141,10 +141,10 @@ def test_what_is_lost_does_not_arrive():
     assert heard(world, "deb1") == before
 
 
-def test_a_kill_ends_what_runs_and_what_is_under_way():
+def test_kill_removes_resources_actions_and_beats_in_flight():
     """Power off: no resource, no action, no beat in flight is left; the store is."""
     world = two_nodes()
-    world.manners.action_s["deb1", "svc1", ActionVerb.STOP] = 3.0
+    world.faults.action_s["deb1", "svc1", ActionVerb.STOP] = 3.0
     world.command("deb1", "svc1", Verb.FREEZE_STOP)
     world.kill("deb1")
     assert world.hosts["deb1"].running == set()
@@ -163,21 +163,21 @@ def test_a_killed_daemon_leaves_its_services_running():
     assert world.state("deb1", "svc1") == "-"
 
 
-def test_a_paused_node_does_nothing_and_gets_everything_when_it_goes_on():
+def test_paused_node_receives_queued_events_on_resume():
     """Its timer first, then what waited."""
     world = two_nodes()
     sent = [node for _, node, _ in world.beats].count("deb2")
     world.pause("deb2")
     world.run(4.0)
     assert [node for _, node, _ in world.beats].count("deb2") == sent
-    waiting = len(world.hosts["deb2"].waiting)
+    waiting = len(world.hosts["deb2"].queued_events)
     assert waiting >= 3
     world.resume("deb2")
     assert heard(world, "deb2") == world.hosts["deb1"].core.sequence
-    assert world.hosts["deb2"].waiting == []
+    assert world.hosts["deb2"].queued_events == []
 
 
-def test_two_at_once_are_seen_whatever_the_cores_believe():
+def test_world_detects_double_start_independently_of_cores():
     """The world knows what runs; a node may not."""
     world = two_nodes()
     for link in world.hosts["deb1"].config.links:
@@ -187,17 +187,17 @@ def test_two_at_once_are_seen_whatever_the_cores_believe():
     assert world.hosts["deb1"].running == world.hosts["deb2"].running == {"svc1"}
 
 
-def test_an_action_that_fails_changes_nothing_and_says_what_the_agent_sees():
+def test_failed_action_changes_nothing_and_reports_real_status():
     """A stop that fails leaves the resources up."""
     world = two_nodes()
-    world.manners.failing.add(("deb1", "svc1", ActionVerb.STOP))
+    world.faults.failing.add(("deb1", "svc1", ActionVerb.STOP))
     number = world.command("deb1", "svc1", Verb.STOP)
     world.run(2.0)
     assert world.hosts["deb1"].running == {"svc1"}
     assert "it fails here" in world.replies[number].text
 
 
-def test_resources_change_only_by_actions_and_by_whoever_drives_the_world():
+def test_resources_change_only_by_actions_or_test_script():
     """A service that dies by itself is reported, and is down."""
     world = two_nodes()
     world.resources("deb1", "svc1", Avail.DOWN)
@@ -214,7 +214,7 @@ def test_a_daemon_that_exits_is_gone():
     assert (host.core, host.timer) == (None, None)
 
 
-def test_whoever_watches_sees_every_step_twice():
+def test_observer_sees_each_step_before_and_after_its_effects():
     """What a step asks for, before and after it is performed."""
     world = two_nodes()
     seen = []
@@ -236,11 +236,11 @@ def leased(nature=None):
     for node in ("deb1", "deb2"):
         world.command(node, "svc1", Verb.UNFREEZE)
         world.run(2.0)
-    assert world.where("svc1") == ["deb1"]
+    assert world.nodes_running("svc1") == ["deb1"]
     return world
 
 
-def test_a_guardian_outlives_its_daemon_and_ends_what_it_left():
+def test_guardian_outlives_daemon_and_stops_its_services():
     """The daemon alone stands still: the instance ends before the peer has it, and the guardian says so."""
     world = leased()
     acts = []
@@ -251,11 +251,11 @@ def test_a_guardian_outlives_its_daemon_and_ends_what_it_left():
     assert acts
     assert {(node, service) for _, node, service in acts} == {("deb1", "svc1")}
     assert acts[0][0] < began + 5.0
-    assert world.where("svc1") == ["deb2"]
+    assert world.nodes_running("svc1") == ["deb2"]
     assert world.overlaps == []
 
 
-def test_a_node_may_end_between_any_two_effects():
+def test_node_can_die_between_any_two_effects():
     """What was performed before is so, what stood behind it is not."""
     for effects in range(6):
         world = leased()
@@ -267,7 +267,7 @@ def test_a_node_may_end_between_any_two_effects():
         assert (host.stored is not stored) is (effects > 0)
 
 
-def test_what_cannot_be_stored_is_not_announced():
+def test_unstored_state_is_not_announced():
     """Until the store works again the last word is repeated, with new sequences."""
     world = leased()
     world.hosts["deb1"].store.fails = True
@@ -283,14 +283,14 @@ def test_what_cannot_be_stored_is_not_announced():
 
 def test_every_node_sees_its_own_clock():
     """Rates differ, and each boot counts from another number; timers are due by the node's own seconds."""
-    world = leased(Nature(seed=1, rates={"deb1": 1.02, "deb2": 0.98}))
-    before = world.local("deb1"), world.local("deb2")
+    world = leased(SimSettings(seed=1, rates={"deb1": 1.02, "deb2": 0.98}))
+    before = world.local_time("deb1"), world.local_time("deb2")
     world.run(10.0)
-    passed = world.local("deb1") - before[0], world.local("deb2") - before[1]
+    passed = world.local_time("deb1") - before[0], world.local_time("deb2") - before[1]
     assert [round(seconds, 3) for seconds in passed] == [10.2, 9.8]
     world.kill("deb2")
     world.boot("deb2")
-    assert abs(world.local("deb2") - before[1] - passed[1]) > 0.5
+    assert abs(world.local_time("deb2") - before[1] - passed[1]) > 0.5
 
 
 def test_a_guardian_that_does_not_answer_lets_nothing_start():

@@ -4,8 +4,8 @@ import pytest
 from core_builders import make_config
 
 from opensvc_hb.core.config import Policies, TakeoverPolicy
-from opensvc_hb.daemon.advice import crowd_notes, guard_notes, lasting_notes, waiting_notes
-from opensvc_hb.daemon.failure_forecast import grade
+from opensvc_hb.daemon.advice import boot_wait_notes, guard_notes, service_count_notes, standing_notes
+from opensvc_hb.daemon.failure_forecast import forecast
 
 
 def many(count, timeout_s, nodes=("deb1", "deb2")):
@@ -14,43 +14,43 @@ def many(count, timeout_s, nodes=("deb1", "deb2")):
     return make_config(timeout_s=timeout_s, services=names, nodes=nodes)
 
 
-def test_a_timeout_that_is_short_for_the_services_is_told_with_one_that_is_not():
+def test_too_short_timeout_gets_advice_with_sufficient_value():
     """The note names a timeout, and with that one it is gone."""
-    [note] = crowd_notes(many(1001, 0.3))
+    [note] = service_count_notes(many(1001, 0.3))
     assert note.startswith("1001 services are many for a timeout of 0.3 s: ")
     assert note.endswith("; set 1.1 s or more in /etc/opensvc/hb/monitor")
-    assert crowd_notes(many(1001, 1.1)) == []
-    assert note in lasting_notes(many(1001, 0.3))
+    assert service_count_notes(many(1001, 1.1)) == []
+    assert note in standing_notes(many(1001, 0.3))
 
 
 @pytest.mark.parametrize(
     ("count", "timeout_s"), [(1000, 1.0), (300, 0.3), (1100, 1.1), (2300, 2.3), (5000, 10.0)]
 )
-def test_services_that_fit_their_timeout_are_no_crowd(count, timeout_s):
+def test_services_that_fit_timeout_get_no_advice(count, timeout_s):
     """A second for a thousand, and less for fewer."""
-    assert crowd_notes(many(count, timeout_s)) == []
+    assert service_count_notes(many(count, timeout_s)) == []
 
 
-def test_a_node_alone_has_nobody_who_takes_it_for_dead():
+def test_single_node_gets_no_timeout_advice():
     """Its beats may be late."""
-    assert crowd_notes(many(1000, 0.3, nodes=("deb1",))) == []
+    assert service_count_notes(many(1000, 0.3, nodes=("deb1",))) == []
 
 
-def test_a_node_that_boots_waits_as_long_as_the_other_ones_daemon_may_be_away():
+def test_boot_wait_must_cover_restart_time_of_peer_daemon():
     """Without a disk nothing else tells it that services run there; the defaults are well."""
     short = Policies(wait_for_peer_s=30.0, restart_within_s=60.0)
-    [note] = waiting_notes(make_config(policies=short))
+    [note] = boot_wait_notes(make_config(policies=short))
     assert note.startswith("wait_for_peer = 30 is shorter than restart_within = 60: ")
     assert note.endswith("; set it to 60 or more in hb.conf")
     asks = Policies(wait_for_peer_s=30.0, restart_within_s=60.0, takeover=TakeoverPolicy.ASK)
-    assert waiting_notes(make_config(policies=short, links=("net", "dio"))) == []
-    assert waiting_notes(make_config(policies=asks)) == []
-    assert waiting_notes(make_config(policies=Policies())) == []
+    assert boot_wait_notes(make_config(policies=short, links=("net", "dio"))) == []
+    assert boot_wait_notes(make_config(policies=asks)) == []
+    assert boot_wait_notes(make_config(policies=Policies())) == []
 
 
-def test_of_more_than_two_nodes_the_notes_speak_of_all():
+def test_advice_covers_all_nodes_of_larger_cluster():
     """Where one of them is dead, the others need the disk, unless somebody has said that it is."""
     three = make_config(links=("net", "dio"), nodes=("deb1", "deb2", "deb3"))
     assert "a node that not all others hear" in guard_notes(three)[0]
     assert "hbmgr confirm-dead" in guard_notes(three)[0]
-    assert any("all lose power" in line for line in grade(three).table())
+    assert any("all lose power" in line for line in forecast(three).table())

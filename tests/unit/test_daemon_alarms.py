@@ -17,14 +17,14 @@ from core_builders import (
 from opensvc_hb.agent.resource import UNREACHED
 from opensvc_hb.core.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.messages import CANNOT_START
-from opensvc_hb.core.node_state import Claim, Fence, Liveness
-from opensvc_hb.core.reservations_lost import WATCH
+from opensvc_hb.core.node_state import Attempt, Claim, Liveness
+from opensvc_hb.core.reservations_lost import BY_WATCH
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED, RULES
 from opensvc_hb.core.states import ActionVerb, Avail, State
 from opensvc_hb.core.target import TargetOrder, TargetState
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
-from opensvc_hb.daemon.alarms.commands import advised
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.commands import rule_advice
 from opensvc_hb.daemon.alarms.service_files import newer_copies
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.link_thread import LinkCounters
@@ -35,13 +35,13 @@ OTHER = b"another!"
 
 def told(state, notices=None):
     """What is told of the service."""
-    found = alarms(AlarmInput(state, NOW, notices or Notices()))
+    found = alarms(AlarmInput(state, NOW, notices or DaemonProblems()))
     return [alarm.line for alarm in found if alarm.service == "svc1"]
 
 
 def test_the_alarm_of_a_damaged_store_ends_after_an_hour():
     """The damage is a past event: no repair could end its alarm."""
-    state, notices = pair(State.STARTED), Notices(damaged="no copy can be read")
+    state, notices = pair(State.STARTED), DaemonProblems(store_damage="no copy can be read")
     for age_s, is_shown in [(3599, True), (3600, False)]:
         found = alarms(AlarmInput(replace(state, started_at=NOW - age_s), NOW, notices))
         assert ("store-damaged" in [alarm.id for alarm in found]) is is_shown
@@ -50,14 +50,14 @@ def test_the_alarm_of_a_damaged_store_ends_after_an_hour():
 def test_a_configuration_error_has_its_service_or_file_as_subject():
     """A line number is no part of the subject, so an edit above the error sends no new notification."""
     errors = ("/etc/opensvc/web.env:3: x", "db: its file is gone", "/etc/opensvc/hb/hb.conf:7: x")
-    found = alarms(AlarmInput(pair(State.STARTED), NOW, Notices(services=errors)))
+    found = alarms(AlarmInput(pair(State.STARTED), NOW, DaemonProblems(services=errors)))
     subjects = [alarm.subject for alarm in found if alarm.id == "configuration-error"]
     assert subjects == ["web", "db", "/etc/opensvc/hb/hb.conf"]
 
 
 def advice(*arguments):
     """The text of a rule's alarm, with its command."""
-    return " ".join(advised(*arguments)).rstrip()
+    return " ".join(rule_advice(*arguments)).rstrip()
 
 
 def pair(own, *entries, ours="abc", digest=b"same    ", liveness=Liveness.ALIVE, links=("net",)):
@@ -82,16 +82,16 @@ def test_a_node_that_lacks_the_file_is_named_with_the_command_that_sends_it(own,
     assert text == f"{what}: send it with: {send}"
 
 
-def test_a_file_is_named_as_it_is_called():
+def test_alarm_uses_actual_name_of_service_file():
     """`SVC.conf` is a service, too: there is no `SVC.env` to be sent."""
     state = pair(State.FROZEN_STOP, digest=OTHER)
-    [text] = told(state, Notices(conf_files=frozenset({"node", "svc1"})))
+    [text] = told(state, DaemonProblems(conf_files=frozenset({"node", "svc1"})))
     assert "does not have svc1.conf" in text
     assert text.endswith(f"scp -p /etc/opensvc/svc1.conf {THERE}:/etc/opensvc/")
 
 
 @pytest.mark.parametrize("state", [State.STOPPED, State.FROZEN_STOP])
-def test_what_somebody_brought_up_by_hand_is_told_while_the_service_is_stopped(state):
+def test_manually_started_resource_of_stopped_service_raises_alarm(state):
     """A file system that is mounted for a look, and which the other node mounts, too, is lost."""
     whole = pair(state)
     mounted = replace(whole.instances["svc1"], resources=Avail.MIXED, since=NOW - 60.0)
@@ -102,32 +102,32 @@ def test_what_somebody_brought_up_by_hand_is_told_while_the_service_is_stopped(s
         assert not [text for text in told(replace(whole, instances={"svc1": other})) if "is up" in text]
 
 
-def test_a_reset_by_the_guardian_is_told_for_an_hour_after_the_boot():
+def test_guardian_reset_is_reported_for_an_hour_after_boot():
     """Nothing else says why the node was off."""
     state = replace(pair(State.STOPPED), started_at=NOW - 3000.0)
-    notices = Notices(reset="this node was reset by its guardian: /srv/web was held")
+    notices = DaemonProblems(reset="this node was reset by its guardian: /srv/web was held")
     for now, texts in [(NOW, [f"{notices.reset}; what happened before: hbmgr events"]), (NOW + 700.0, [])]:
         found = [alarm.line for alarm in alarms(AlarmInput(state, now, notices))]
         assert [text for text in found if "reset" in text] == texts
 
 
-def test_a_daemon_that_has_not_looked_yet_lacks_nothing():
+def test_peer_still_verifying_is_not_reported_as_lacking_services():
     """It tells of no service before it knows whether that runs, but its configuration is ours."""
     assert told(pair(State.STARTED)) == []
 
 
 @pytest.mark.parametrize("theirs", ["", "abc"])
-def test_the_same_file_and_a_node_that_tells_of_none_are_no_alarm(theirs):
+def test_equal_or_unreported_file_raises_no_alarm(theirs):
     """Release 0.1.0 says nothing of files."""
-    assert told(pair(State.STARTED, make_entry(State.STOPPED, file=theirs))) == []
+    assert told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=theirs))) == []
 
 
-def test_another_version_of_the_file_is_sent_from_where_the_right_one_is():
+def test_alarm_suggests_sending_file_from_node_with_right_version():
     """Where it runs is the better guess."""
-    (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file="xyz")))
+    (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest="xyz")))
     begin = f"{THERE} has another version of svc1.env; if the one here is right"
     assert text == f"{begin}: svcmgr -s svc1 syncnodes --force"
-    (text,) = told(pair(State.STOPPED, make_entry(State.STARTED, file="xyz")))
+    (text,) = told(pair(State.STOPPED, make_entry(State.STARTED, file_digest="xyz")))
     assert text.endswith("if that is right, there: svcmgr -s svc1 syncnodes --force")
 
 
@@ -152,7 +152,7 @@ def test_another_version_of_the_file_is_sent_from_where_the_right_one_is():
 )
 def test_the_newer_of_two_versions_is_named_and_never_written_over(ours, theirs, is_newer, begins, ends):
     """After a switch the other node may run the older one: its copy would undo the change."""
-    state = pair(ours, make_entry(theirs, file="xyz", file_at=1_000_000_000))
+    state = pair(ours, make_entry(theirs, file_digest="xyz", file_mtime=1_000_000_000))
     service = replace(state.config.services["svc1"], file_at=1_000_000_000 + (60 if is_newer else -60))
     state = replace(state, config=replace(state.config, services={"svc1": service}))
     (text,) = told(state)
@@ -168,23 +168,27 @@ def test_the_newer_of_two_versions_is_named_and_never_written_over(ours, theirs,
     assert text.endswith(ends)
 
 
-def test_a_node_that_could_not_start_it_says_so_before_it_has_to():
+def test_node_that_could_not_start_service_warns_in_advance():
     """Its file there cannot be read, or another service has the address."""
-    (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file=CANNOT_START)))
+    (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START)))
     assert text.startswith(f"{THERE} cannot start it: ")
     assert text.endswith("there: hbmgr check")
     assert (
-        told(pair(State.STARTED, make_entry(State.STOPPED, file=CANNOT_START), liveness=Liveness.UNKNOWN))
+        told(
+            pair(
+                State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START), liveness=Liveness.UNKNOWN
+            )
+        )
         == []
     )
 
 
-def test_a_service_of_which_nobody_can_say_whether_it_runs_is_told_on_both_nodes():
+def test_unknown_service_status_raises_alarm_on_both_nodes():
     """Its launcher's check breaks on the passive node: it would not be taken over, and all looked well."""
-    (text,) = told(pair(State.STARTED, make_entry(State.UNKNOWN, file="abc")))
+    (text,) = told(pair(State.STARTED, make_entry(State.UNKNOWN, file_digest="abc")))
     assert text.startswith(f"{THERE} does not know whether it runs there")
     assert text.endswith("there: svcmgr -s svc1 print status")
-    there = pair(State.UNKNOWN, make_entry(State.STARTED, file="abc"))
+    there = pair(State.UNKNOWN, make_entry(State.STARTED, file_digest="abc"))
     unknown = replace(
         there.instances["svc1"],
         resources=Avail.UNKNOWN,
@@ -197,9 +201,9 @@ def test_a_service_of_which_nobody_can_say_whether_it_runs_is_told_on_both_nodes
     assert told(replace(there, instances={"svc1": replace(unknown, since=NOW - 1)})) == []
 
 
-def test_a_failure_on_the_other_node_is_told_where_the_service_runs():
+def test_failure_on_peer_is_reported_on_owner():
     """Nobody would take it over from here."""
-    (text,) = told(pair(State.STARTED, make_entry(State.START_FAILED, file="abc")))
+    (text,) = told(pair(State.STARTED, make_entry(State.START_FAILED, file_digest="abc")))
     assert text == (
         f"its start failed on {THERE}, which may fail to take it over; "
         "after the repair there: hbmgr retry svc1"
@@ -216,9 +220,9 @@ def working(verb, for_s, limit_s=600.0, awaits=""):
     return replace(state, config=config, instances={"svc1": instance})
 
 
-def test_a_long_stop_tells_what_it_waits_for_how_long_and_what_ends_it():
+def test_long_stop_alarm_names_program_duration_and_remedy():
     """The program with its resource and number, as the shell has found it."""
-    notices = Notices(work={"svc1": "/srv/web/launcher stop (app#1, process 123)"})
+    notices = DaemonProblems(awaited_programs={"svc1": "/srv/web/launcher stop (app#1, process 123)"})
     assert told(working(ActionVerb.STOP, 90.0), notices) == [
         "its stop has run for 90 s, and waits for /srv/web/launcher stop (app#1, process 123); it is ended "
         "in 510 s (stop_timeout); at once: hbmgr stop svc1 --force"
@@ -226,7 +230,7 @@ def test_a_long_stop_tells_what_it_waits_for_how_long_and_what_ends_it():
     assert told(working(ActionVerb.STOP, 10.0)) == []
 
 
-def test_half_of_a_short_limit_is_long_and_a_start_that_waits_to_be_ready_is_not():
+def test_action_is_slow_at_half_its_limit_unless_waiting_for_readiness():
     """Somebody must have time to act; what is merely not ready has a limit and a line of its own."""
     (text,) = told(working(ActionVerb.START, 10.0, limit_s=20.0))
     assert text.startswith("its start has run for 10 s; it is ended in 10 s (start_timeout)")
@@ -242,14 +246,14 @@ def test_every_row_that_alarms_ends_with_a_command():
             assert typed.startswith(("hbmgr ", "svcmgr ")), rule.id
 
 
-def test_a_cable_is_not_mended_by_a_start():
+def test_lost_link_alarm_does_not_suggest_start():
     """Users reach the service on the other node."""
     [rule] = [rule for rule in RULES if rule.id == "O9"]
     text = advice(pair(State.STARTED), "svc1", rule, f"ip#1 is down ({UNREACHED}interface eth0 has no link)")
     assert text.endswith("to have it where users reach it: hbmgr switch svc1")
 
 
-def test_nobody_is_told_to_type_what_would_be_refused():
+def test_alarm_suggests_no_command_that_would_be_refused():
     """To ask a daemon that has ended in order."""
     rows = {rule.id: rule for rule in RULES}
     left = pair(State.STOPPED, make_entry(State.STOP_FAILED), liveness=Liveness.LEFT)
@@ -271,7 +275,7 @@ def test_a_planned_halt_does_not_read_as_a_failure():
 
 
 @pytest.mark.parametrize("state", [State.STARTED, State.STOPPED])
-def test_who_is_left_alone_hears_what_a_hang_of_its_disk_would_do(state):
+def test_lone_node_is_warned_about_effect_of_disk_hang(state):
     """While something runs there, and until somebody vouches for the node that is away."""
     alone = pair(state, liveness=Liveness.UNKNOWN, links=("net", "dio"))
     peer = replace(alone.peers[THERE], left_until=NOW - TIMEOUT_S)
@@ -294,15 +298,15 @@ def test_who_is_left_alone_hears_what_a_hang_of_its_disk_would_do(state):
         ({}, "check this node's links and its firewall"),
     ],
 )
-def test_a_node_that_does_not_hear_us_for_want_of_the_key_is_told_from_a_cut_path(keys, said):
+def test_peer_lacking_key_is_distinguished_from_cut_link(keys, said):
     """Its beats say which keys it has."""
     state = pair(State.STARTED, liveness=Liveness.ONE_WAY)
-    deaf = replace(state.peers[THERE], opens=b"old.".ljust(16, b"\0"))
-    seen = AlarmInput(replace(state, peers={THERE: deaf}), NOW, Notices(keys=keys))
+    deaf = replace(state.peers[THERE], key_prints=b"old.".ljust(16, b"\0"))
+    seen = AlarmInput(replace(state, peers={THERE: deaf}), NOW, DaemonProblems(keys=keys))
     assert said in " ".join(alarm.line for alarm in alarms(seen))
 
 
-def test_a_service_whose_disks_were_taken_names_the_silent_nodes_alone():
+def test_lost_reservation_alarm_names_only_silent_nodes():
     """With one command for each of them: whoever is heard has not taken them."""
     for silent in (["deb3"], ["deb3", "deb4"]):
         config = make_config(nodes=("deb1", "deb2", *silent))
@@ -311,7 +315,7 @@ def test_a_service_whose_disks_were_taken_names_the_silent_nodes_alone():
             node: make_peer(make_config("deb1", nodes=("deb1", node)), liveness=liveness)
             for node, liveness in {"deb2": Liveness.ALIVE, **dict.fromkeys(silent, Liveness.UNKNOWN)}.items()
         }
-        away = make_instance(State.FROZEN_STOP, freeze=Freeze(WATCH, "deb3 has its disks", ""))
+        away = make_instance(State.FROZEN_STOP, freeze=Freeze(BY_WATCH, "deb3 has its disks", ""))
         found = alarms(AlarmInput(make_node(config, [away], peers=peers), NOW))
         (alarm,) = [each for each in found if each.id == "reservation-lost"]
         assert f"until {' and '.join(silent)} and this node hear each other" in alarm.text
@@ -320,29 +324,33 @@ def test_a_service_whose_disks_were_taken_names_the_silent_nodes_alone():
         )
 
 
-def test_nobody_is_told_to_confirm_a_node_dead_that_may_live():
+def test_confirm_dead_is_not_suggested_for_node_that_may_be_alive():
     """The condition stands with the command, and where the node is seen to live there is no such command."""
     state = pair(State.STOPPED, liveness=Liveness.UNKNOWN)
     texts = [advice(state, "svc1", rule) for rule in RULES]
     assert all("if you know that deb2 is powered off: hbmgr confirm-dead" in t for t in texts if "-dead" in t)
-    peer = replace(state.peers[THERE], claim=Claim(NOW, NOW, refused="the slot of deb2 changed", lives=True))
+    peer = replace(
+        state.peers[THERE], claim=Claim(NOW, NOW, refusal="the slot of deb2 changed", peer_writes=True)
+    )
     refused = next(rule for rule in RULES if rule.id == CLAIM_REFUSED)
     assert "confirm-dead" in advice(state, "svc1", refused)
     assert "confirm-dead" not in advice(replace(state, peers={THERE: peer}), "svc1", refused)
     unfenced = next(rule for rule in RULES if rule.id == NOT_FENCED)
-    peer = replace(peer, fence=Fence(NOW, refused="fence#1 (fence_ipmilan) says that it is on", is_on=True))
+    peer = replace(
+        peer, fence=Attempt(NOW, refusal="fence#1 (fence_ipmilan) says that it is on", was_on=True)
+    )
     text = advice(replace(state, peers={THERE: peer}), "svc1", unfenced)
     assert "confirm-dead" not in text
     assert text.endswith("repair the networks: hbmgr links")
-    peer = replace(peer, claim=Claim(NOW, NOW, before="the slot of deb2: never written"))
+    peer = replace(peer, claim=Claim(NOW, NOW, last_refusal="the slot of deb2: never written"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert text.endswith("if its daemon was never started, type there: systemctl start opensvc-hb")
-    peer = replace(peer, claim=Claim(NOW, NOW, refused="the slot of deb2: torn"))
+    peer = replace(peer, claim=Claim(NOW, NOW, refusal="the slot of deb2: torn"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert "may still run there (the slot of deb2: torn): repair the disk" in text
 
 
-def test_two_nodes_that_reach_two_etcds_are_told_so():
+def test_nodes_using_different_etcds_raise_alarm():
     """Each would write to its own, and neither could ever take over from the other."""
     config = make_config(links=("net", "etcd"))
     state = replace(make_node(config, [], make_peer(config)), started_at=NOW - 1000)
@@ -364,11 +372,11 @@ def test_two_nodes_that_reach_two_etcds_are_told_so():
 @pytest.mark.parametrize(
     ("links", "typed"), [(("net",), "hbmgr reload"), (("net", "dio"), "hbmgr reload --force")]
 )
-def test_a_node_with_openha_costs_the_lease_where_there_is_one(links, typed):
+def test_openha_peer_alarm_suggests_reload_that_drops_lease(links, typed):
     """A plain reload would be refused."""
     config = make_config(links=links)
     theirs = config.links_from(THERE)[0]
-    counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, structure_at=NOW)}
+    counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, openha_at=NOW)}
     [text] = [
         a.line for a in alarms(AlarmInput(make_node(config), NOW, counters=counters)) if "OpenHA" in a.line
     ]
@@ -384,29 +392,31 @@ def test_a_node_with_openha_costs_the_lease_where_there_is_one(links, typed):
         (1.0, {"heard_at": NOW - TIMEOUT_S}, True),
     ],
 )
-def test_a_link_is_missed_when_it_was_due(since_s, link, is_told):
+def test_link_is_reported_missing_only_once_overdue(since_s, link, is_told):
     """Two daemons that have just met hear each other on the network first, and on the disk a moment later."""
     config = make_config(links=("net", "dio"))
-    peer = make_peer(config, heard_from_at=NOW - since_s)
+    peer = make_peer(config, heard_since=NOW - since_s)
     net, dio = peer.links
     links = {**peer.links, dio: replace(peer.links[dio], up=False, **link)}
     state = make_node(config, [], replace(peer, links=links))
-    texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, Notices()))]
+    texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, DaemonProblems()))]
     assert any(f"is not heard on {dio}" in text for text in texts) is is_told
     assert not any(net in text for text in texts)
 
 
-def test_a_network_on_which_nothing_ever_came_is_told_with_its_port():
+def test_never_heard_network_is_reported_with_its_port():
     """The node lives, by the disk: what stops its beats is a firewall, or a switch without multicast."""
     config = make_config(links=("net", "dio"))
-    peer = make_peer(config, heard_from_at=NOW - TIMEOUT_S)
+    peer = make_peer(config, heard_since=NOW - TIMEOUT_S)
     net = next(iter(peer.links))
     port = next(link.port for link in config.links if link.id == net)
     for heard_at, is_told in [(None, True), (NOW - TIMEOUT_S, False)]:
         links = {**peer.links, net: replace(peer.links[net], up=False, heard_at=heard_at)}
         texts = [
             a.line
-            for a in alarms(AlarmInput(make_node(config, [], replace(peer, links=links)), NOW, Notices()))
+            for a in alarms(
+                AlarmInput(make_node(config, [], replace(peer, links=links)), NOW, DaemonProblems())
+            )
         ]
         (text,) = [text for text in texts if f"is not heard on {net}" in text]
         assert (f"a firewall or a switch may stop UDP {port} on the way here" in text) == is_told
@@ -442,6 +452,6 @@ def test_a_line_to_a_third_node_needs_no_interface_here(nodes, error, is_said):
 def test_a_service_that_is_to_run_but_is_frozen_on_all_nodes_is_an_alarm(word, there, is_told):
     """An agent's `stop --local` on one node after the other leaves it so."""
     whole = pair(State.FROZEN_STOP, make_entry(there))
-    frozen = replace(whole.instances["svc1"], wish=TargetOrder(word, 1, HERE), since=NOW - 60.0)
+    frozen = replace(whole.instances["svc1"], target=TargetOrder(word, 1, HERE), since=NOW - 60.0)
     texts = told(replace(whole, instances={"svc1": frozen}))
     assert any(text.endswith("to start it here: hbmgr unfreeze svc1") for text in texts) is is_told

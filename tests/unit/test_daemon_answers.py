@@ -10,10 +10,10 @@ from types import SimpleNamespace
 import pytest
 from core_builders import NOW, make_config, make_instance, make_node
 
-from opensvc_hb.core.clocks import wall_s
+from opensvc_hb.core.clocks import parse_wall_s
 from opensvc_hb.core.journal_entry import Facts, JournalRecord
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.control.answers import Answers, Sources
+from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.connection import PeerCredentials
 from opensvc_hb.daemon.journal import encode_record
 from opensvc_hb.daemon.ran_elsewhere import ran_elsewhere
@@ -32,7 +32,7 @@ from opensvc_hb.links.link_thread import LinkCounters
         ({"services": []}, set()),
     ],
 )
-def test_instances_are_told_by_either_name_and_unknown_ones_left_out(asked, told):
+def test_instances_are_found_by_either_name_and_unknown_names_skipped(asked, told):
     """`services` takes names in the heartbeat and the agent's own."""
     config = make_config(services=("svc1", "svc2"))
     services = {**config.services, "svc1": replace(config.services["svc1"], svcname="agent1")}
@@ -40,12 +40,14 @@ def test_instances_are_told_by_either_name_and_unknown_ones_left_out(asked, told
     state = make_node(config, [make_instance(State.STARTED, name) for name in services])
     sources = Sources(lambda: state, None, None, None, None, None)
     said = []
-    Answers(None, sources).handle({"request": "instances", **asked}, PeerCredentials(1, 0, 0), said.append)
+    RequestHandler(None, sources).handle(
+        {"request": "instances", **asked}, PeerCredentials(1, 0, 0), said.append
+    )
     assert said[0]["ok"]
     assert said[0]["instances"].keys() == told
 
 
-def test_it_is_told_until_when_another_node_had_a_service(tmp_path):
+def test_reply_includes_until_when_peer_ran_service(tmp_path):
     """A timer that is started here makes up for what was due since then, and for nothing else."""
     changes = [("n1", "STARTED", "01"), ("n1", "STOPPING", "04"), ("n1", "STOPPED", "06")]
     with (tmp_path / "hb.journal").open("wb") as file:
@@ -61,26 +63,26 @@ def test_it_is_told_until_when_another_node_had_a_service(tmp_path):
         until = partial(ran_elsewhere, tmp_path / "hb.journal", "n2")
         sources = Sources(lambda: state, None, None, None, None, None, ran_elsewhere=until)
         request = {"request": "ran", "service": service}
-        Answers(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
+        RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
         return said[0]["elsewhere_until"]
 
-    assert told("svc1") == wall_s("2014-06-12T03:04:00Z")
+    assert told("svc1") == parse_wall_s("2014-06-12T03:04:00Z")
     assert told("gone") is None
 
 
 @pytest.mark.parametrize(
     ("age_s", "force", "is_refused"), [(0.5, False, True), (0.5, True, False), (60.0, False, False)]
 )
-def test_nothing_is_unfrozen_beside_a_node_whose_openha_is_not_understood(age_s, force, is_refused):
+def test_unfreeze_is_refused_while_openha_peer_is_not_understood(age_s, force, is_refused):
     """Each would take the other for dead, and start what runs there."""
     config = make_config()
     state = make_node(config, [make_instance(State.FROZEN_STOP)])
     theirs = next(link for link in config.links if link.node == "deb2")
-    counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, structure_at=NOW - age_s)}
+    counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, openha_at=NOW - age_s)}
     said, inbox = [], SimpleQueue()
     sources = Sources(lambda: state, lambda: counters, None, None, lambda: NOW, None)
     request = {"request": "command", "verb": "unfreeze", "services": ["svc1"], "force": force}
-    Answers(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
+    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
     assert inbox.empty() is is_refused
     if is_refused:
         assert said[0]["code"] == ExitCode.REFUSED
@@ -89,7 +91,7 @@ def test_nothing_is_unfrozen_beside_a_node_whose_openha_is_not_understood(age_s,
 
 
 @pytest.mark.parametrize("is_behind", [True, False])
-def test_a_service_whose_file_is_new_is_read_in_before_it_is_unknown(is_behind):
+def test_new_service_file_is_loaded_before_name_is_rejected(is_behind):
     """A script copies the file and gives the order; a mistyped name has nothing read again."""
     before, after = make_config(services=("svc1",)), make_config(services=("svc1", "new"))
     state = make_node(before, [make_instance(State.STOPPED)])
@@ -102,7 +104,7 @@ def test_a_service_whose_file_is_new_is_read_in_before_it_is_unknown(is_behind):
     sources = Sources(lambda: state, dict, None, None, lambda: NOW, reload, lambda: is_behind)
     request = {"request": "command", "verb": "on", "services": ["svc1", "new"]}
     said = []
-    Answers(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
+    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
     if is_behind:
         assert [inbox.get_nowait().event.service for _ in range(2)] == ["svc1", "new"]
         assert (reloads, said) == ([False], [])

@@ -42,7 +42,7 @@ def run_python(script, *arguments):
     return finished.stdout
 
 
-def test_a_second_daemon_is_refused_by_the_first_ones_name(path, tmp_path):
+def test_second_daemon_is_refused_with_pid_of_first(path, tmp_path):
     """A second daemon on one root is refused, with the first one's process id and the root."""
     lock = take_lock(path, tmp_path)
     assert path.read_text() == f"{os.getpid()}\n"
@@ -82,7 +82,7 @@ def test_a_command_sees_the_lock_without_disturbing_it(path):
     assert not client.is_locked(str(path))
 
 
-def test_a_command_that_looks_does_not_keep_a_daemon_from_starting(path):
+def test_lock_check_by_command_does_not_block_daemon_start(path):
     """A lock that a command looks at in that very moment is waited for, not taken for a daemon's."""
     path.parent.mkdir()
     with path.open("w") as looking:
@@ -132,7 +132,7 @@ def test_a_boot_is_known_by_the_kernel_and_by_process_1(tmp_path):
     assert boot_identity() == boot_identity()
 
 
-def test_without_proc_a_boot_cannot_be_told(tmp_path):
+def test_boot_detection_fails_without_proc(tmp_path):
     """A missing or strange /proc is an error that says what to look for."""
     with pytest.raises(BootUnknownError, match="is /proc mounted"):
         boot_identity(tmp_path)
@@ -141,7 +141,7 @@ def test_without_proc_a_boot_cannot_be_told(tmp_path):
         boot_identity(tmp_path)
 
 
-def test_a_restart_is_told_from_a_boot(tmp_path):
+def test_restart_is_distinguished_from_boot(tmp_path):
     """Until a daemon noted this boot the node counts as booted, and again behind the next one."""
     noted = tmp_path / "boot"
     assert was_booted(noted, "6ef0 42")
@@ -177,7 +177,7 @@ def test_a_pid_namespace_is_a_node_that_boots(tmp_path):
     ("output", "shutting_down"),
     [("stopping\n", True), ("running\n", False), ("degraded\n", False), ("offline\n", False), ("", False)],
 )
-def test_a_shutdown_is_what_systemd_calls_stopping(output, shutting_down):
+def test_shutdown_is_systemd_state_stopping(output, shutting_down):
     """Only the state `stopping` is a shutdown; no answer is none."""
     asked = []
 
@@ -194,11 +194,11 @@ def test_a_machine_that_runs_is_not_shutting_down():
     assert shutdown_in_progress() is False
 
 
-def test_a_realtime_thread_asks_for_what_it_may_have():
+def test_realtime_thread_takes_permitted_priority_and_reports_refusals():
     """What the kernel permits is granted and holds, refusals have reasons, a child is ordinary again."""
     script = """
 import os, resource, sys, threading
-from opensvc_hb.linux.priority import become_ordinary, become_realtime, hurry_threads, lock_memory
+from opensvc_hb.linux.priority import drop_priority, become_realtime, renice_threads, lock_memory
 
 def may(what, *how):
     child = os.fork()
@@ -218,7 +218,7 @@ permitted = [
     may(lambda: os.write(os.open("/proc/self/oom_score_adj", os.O_WRONLY), b"-1000")),
 ]
 os.getsid(0) == os.getpid() or os.setsid()  # as whoever is started by an init
-before = (lock_memory(), hurry_threads())
+before = (lock_memory(), renice_threads())
 report = become_realtime(before=before)
 assert [grant.what for grant in report] == [
     "real-time priority", "locked memory", "priority of the other threads", "out-of-memory shield"]
@@ -243,7 +243,7 @@ if shield.granted:
 child = os.fork()
 if child == 0:
     assert os.sched_getscheduler(0) == os.SCHED_OTHER
-    ordinary = become_ordinary()
+    ordinary = drop_priority()
     assert ordinary[0].granted, ordinary
     assert ordinary[1].granted, ordinary
     assert os.getpriority(os.PRIO_PROCESS, 0) == 0
@@ -258,7 +258,7 @@ print(f"{priority.what}: {priority.detail}")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
-def test_a_daemon_comes_before_other_programs_before_it_is_imported():
+def test_daemon_raises_its_priority_before_imports():
     """Its imports are most of its start, and what an earlier daemon left running ends if it is late."""
     script = """
 import os, sys
@@ -297,7 +297,7 @@ print(lock_memory().granted, bytearray(50_000_000)[0])
 
 
 @pytest.mark.skipif(not ROOT_EVERYWHERE, reason="the limit on locked memory counts for all but root")
-def test_locked_memory_holds_code_that_never_ran_and_no_heap_that_nobody_uses(tmp_path):
+def test_locked_memory_includes_all_code_but_no_unused_heap(tmp_path):
     """The first must not come from a disk when it is needed; the second would be taken from services."""
     (tmp_path / "library").write_bytes(bytes(4 << 20))
     script = """

@@ -113,7 +113,7 @@ def test_a_request_is_answered(path):
     assert peer == PeerCredentials(os.getpid(), os.getuid(), os.getgid())
 
 
-def test_a_connection_carries_requests_one_behind_the_other(path):
+def test_requests_on_one_connection_are_answered_in_order(path):
     """Several requests on one connection are answered in their order, one at a time."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("later") + line_of("echo", text="b") + line_of("echo", text="c"))
@@ -214,14 +214,14 @@ def test_a_line_of_the_full_length_is_taken(path):
         assert len(ask(path, "echo", text="y" * padding)["text"]) == padding
 
 
-def test_an_operators_mistake_is_an_answer(path):
+def test_user_error_is_returned_as_reply(path):
     """An error of ours that handling raises is the answer, with its exit code."""
     with serving(path):
         answer = ask(path, "refused")
     assert answer == {"version": 1, "ok": False, "code": 1, "error": "svc9: there is no such service"}
 
 
-def test_a_fault_in_handling_costs_one_answer(path, caplog):
+def test_handler_exception_fails_only_one_request(path, caplog):
     """A fault of the program in one request is logged and answered; the next one is served."""
     with serving(path):
         for verb in ("boom", "unwritable"):
@@ -255,7 +255,7 @@ def test_a_client_that_only_ends_its_writing_gets_its_answers(path):
         assert [json.loads(line)["text"] for line in answers] == ["first", "second"]
 
 
-def test_a_client_that_never_reads_blocks_nobody_and_is_dropped(path):
+def test_client_that_never_reads_blocks_no_other_and_is_dropped(path):
     """A client that does not read its answer holds up nobody, and is dropped in time."""
     with serving(path, limits=Limits(slow_s=0.3)), connected(path) as (connection, _):
         connection.sendall(line_of("big", size=20_000_000))
@@ -287,7 +287,7 @@ def test_an_idle_client_is_dropped(path):
         assert json.loads(answers.readline())["text"] == "still here"
 
 
-def test_the_longest_idle_connection_makes_place(path):
+def test_longest_idle_connection_is_evicted_when_full(path):
     """With all places taken by idle clients, a new one is served, and the longest idle one goes."""
     with serving(path, limits=Limits(connections=4)) as served, contextlib.ExitStack() as stack:
         held = []
@@ -302,7 +302,7 @@ def test_the_longest_idle_connection_makes_place(path):
         assert is_closed(held[0])
 
 
-def test_beyond_the_last_place_a_caller_is_told_so(path):
+def test_connection_beyond_limit_is_refused_with_reason(path):
     """When every connection waits for an answer, one more is refused with a reason."""
     with serving(path, limits=Limits(connections=2)) as server, contextlib.ExitStack() as stack:
         waiting = []
@@ -317,7 +317,7 @@ def test_beyond_the_last_place_a_caller_is_told_so(path):
             assert json.loads(answers.readline())["ok"]
 
 
-def test_three_hundred_silent_clients_keep_nobody_out(path):
+def test_three_hundred_silent_clients_do_not_block_new_client(path):
     """More clients than places, all silent: a command is answered at once."""
     with serving(path), contextlib.ExitStack() as stack:
         for _ in range(300):
@@ -359,11 +359,11 @@ def test_a_server_never_started_leaves_nothing(path):
     assert os.listdir(path.parent) == []
 
 
-def test_who_asks_before_it_opens_waits(path):
+def test_client_waits_until_server_opens(path):
     """A daemon that has only just begun has nothing to tell yet; one that ends then leaves nothing either."""
     asked = []
     server = ControlServer(path, lambda request, _peer, reply: (asked.append(request), reply({"ok": True})))
-    server.start(opens=False)
+    server.start(open_now=False)
     with connected(path) as (connection, answers):
         connection.sendall(line_of("echo"))
         assert not select.select([connection], [], [], 0.1)[0]
@@ -372,7 +372,7 @@ def test_who_asks_before_it_opens_waits(path):
         assert json.loads(answers.readline())["ok"]
     server.stop()
     server = ControlServer(path, lambda *_: None)
-    server.start(opens=False)
+    server.start(open_now=False)
     server.stop()
     assert not server.is_alive
     assert os.listdir(path.parent) == []
@@ -420,7 +420,7 @@ signal.pause()
 """
 
 
-def test_a_child_that_outlives_the_daemon_answers_nobody_and_holds_no_lock(path):
+def test_child_that_outlives_daemon_holds_neither_socket_nor_lock(path):
     """A forked child that outlives a killed daemon holds neither its socket nor its lock."""
     lock_path = path.with_name("hb.lock")
     daemon = subprocess.Popen(
@@ -440,13 +440,13 @@ def test_a_child_that_outlives_the_daemon_answers_nobody_and_holds_no_lock(path)
             os.kill(child, signal.SIGKILL)
 
 
-def test_any_json_is_a_request_or_a_reason():
+def test_any_json_gives_request_or_error():
     """A request is read back as it was; what is none gives one sentence."""
     assert read_request(b'{"version":1,"request":"status"}') == {"version": 1, "request": "status"}
     assert isinstance(read_request(b""), str)
 
 
-def test_the_client_says_that_the_daemon_is_not_running(path):
+def test_client_reports_that_daemon_is_not_running(path):
     """Without a daemon the client says so, and how to start it, whether a dead socket is there or not."""
     text = (
         f"the hb daemon of this node is not running ({path}): "
@@ -511,7 +511,7 @@ def test_the_client_gives_up_on_a_daemon_that_does_not_answer(path):
 
 
 @pytest.mark.parametrize("answer", [b"", b'{"version": 1, "ok"', b"hello\n", b"[1]\n"])
-def test_an_answer_that_is_none_leaves_the_outcome_unknown(path, answer):
+def test_invalid_reply_leaves_outcome_unknown(path, answer):
     """A daemon that ends in mid-answer, or talks nonsense, leaves the outcome unknown."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as odd:
         odd.bind(str(path))
@@ -544,7 +544,7 @@ def test_a_root_directory_may_be_deep(path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
-def test_who_may_not_ask_is_told_so(path):
+def test_unauthorised_user_gets_permission_error(path):
     """A user without the right to the socket is told so, and not that the daemon is down."""
     path.parent.chmod(0o755)
     script = (

@@ -8,7 +8,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
 
-from opensvc_hb.daemon.directories import settle, unread
+from opensvc_hb.daemon.directories import separate_from_agent, unread_notes
 from opensvc_hb.paths import Root
 
 
@@ -22,14 +22,14 @@ def _filled(root):
 def test_without_an_agent_everything_stays(tmp_path):
     """The places that every release has had."""
     root = _filled(Root(tmp_path))
-    assert settle(root).hb == root.hb
+    assert separate_from_agent(root).hb == root.hb
     assert (tmp_path / "etc/opensvc/hb/key").exists()
 
 
-def test_the_purge_of_an_agent_takes_nothing_of_ours(tmp_path):
+def test_purging_agent_removes_none_of_our_files(tmp_path):
     """Key, states and journal are elsewhere by then; what is the agent's stays with it."""
     root = _filled(Root(make_tree(tmp_path, "2.1")))
-    moved = settle(root)
+    moved = separate_from_agent(root)
     assert (tmp_path / "etc/opensvc/hb/key").read_text() == "key", "the paths of the documents hold"
     assert (tmp_path / "var/lib/opensvc/FROZEN.web").exists()
     for place in ("etc", "var/lib", "var/log"):
@@ -39,33 +39,33 @@ def test_the_purge_of_an_agent_takes_nothing_of_ours(tmp_path):
     assert [path.read_text() for path in left] == ["key", "hb.store", "hb.journal"]
 
 
-def test_a_move_that_was_broken_off_goes_on(tmp_path):
+def test_interrupted_directory_move_resumes(tmp_path):
     """The directory that everybody looks for is moved last: until then all is found where it was."""
     root = _filled(Root(make_tree(tmp_path, "1.8")))
     (tmp_path / "var/lib/opensvc-hb").mkdir()
     (root.var / "hb.store").rename(tmp_path / "var/lib/opensvc-hb/hb.store")
-    moved = settle(Root(tmp_path))
+    moved = separate_from_agent(Root(tmp_path))
     assert (moved.var / "hb.store").read_text() == "hb.store"
     assert (moved.hb / "key").exists()
 
 
 def test_the_documented_name_leads_to_the_files_in_force(tmp_path):
     """Also where our package was installed again, and has made a directory; what people put there is told."""
-    moved = settle(_filled(Root(make_tree(tmp_path, "1.8"))))
+    moved = separate_from_agent(_filled(Root(make_tree(tmp_path, "1.8"))))
     documented = tmp_path / "etc/opensvc/hb"
     for left in (True, False):
         documented.unlink()
         if left:
             documented.mkdir()
-        assert settle(Root(tmp_path)).hb == moved.hb
+        assert separate_from_agent(Root(tmp_path)).hb == moved.hb
         assert documented.resolve() == moved.hb
-        assert unread(moved) == ()
+        assert unread_notes(moved) == ()
     documented.unlink()
     documented.mkdir()
     (documented / "key").write_text("key")
-    assert unread(moved) == (), "it says the same"
+    assert unread_notes(moved) == (), "it says the same"
     (documented / "monitor").write_text("n1 net eth1 239.131.50.10 5010 20")
-    settle(Root(tmp_path))
-    [line] = unread(moved)
+    separate_from_agent(Root(tmp_path))
+    [line] = unread_notes(moved)
     assert f"{documented}: not read, since {moved.hb} is in force" in line
     assert "otherwise there: monitor; " in line

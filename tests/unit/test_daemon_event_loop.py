@@ -26,7 +26,7 @@ from opensvc_hb.core.events import ActionFinished, ActionResult, LinkDrained, Li
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import ActionVerb, Avail, State
-from opensvc_hb.daemon.event_loop import LOT_S, MANY, Monitor
+from opensvc_hb.daemon.event_loop import BATCH_ABOVE, BATCH_WAIT_S, EventLoop
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.links.base import Links
 from opensvc_hb.links.carrier import LinkRole
@@ -43,13 +43,13 @@ class Hands:
     is_busy = False
     exit_reason = None
     rests_s = 0.0
-    acts_on = 0
+    action_count = 0
     timer_at = ENDS_AT
 
     def __init__(self):
         self.did = []
 
-    def follow(self, leave):
+    def update_permit(self, permit):
         """Nothing waits."""
 
     def perform(self, effects):
@@ -62,12 +62,12 @@ class Hands:
 
 
 @pytest.mark.parametrize("hangs", [False, True], ids=["all answer", "one does not"])
-def test_the_answers_to_one_question_are_one_turn(hangs):
+def test_listener_replies_to_one_drain_request_form_one_turn(hangs):
     """Listeners answer one after another, and nothing follows from a part of them, but when time is up."""
     config = make_config(links=("net", "unicast"))
     peer = make_peer(config, [make_entry(State.STARTED, 3)])
     now = ENDS_AT - 0.001
-    state = make_node(config, [make_instance(State.STOPPED)], peer, last_at=now, next_beat_at=ENDS_AT + 1.0)
+    state = make_node(config, [make_instance(State.STOPPED)], peer, step_at=now, next_beat_at=ENDS_AT + 1.0)
     to_come, turns = [], []
 
     class Waiting(Inbox):
@@ -84,20 +84,20 @@ def test_the_answers_to_one_question_are_one_turn(hangs):
 
         def perform(self, effects):
             """Have them answer what is asked."""
-            turns.append({type(effect) for effect in effects} & {fx.AskLinks, fx.RunAction})
-            for question in [effect for effect in effects if isinstance(effect, fx.AskLinks)]:
+            turns.append({type(effect) for effect in effects} & {fx.DrainLinks, fx.RunAction})
+            for question in [effect for effect in effects if isinstance(effect, fx.DrainLinks)]:
                 links = config.links_from(peer.node)[1 if hangs else 0 :]
                 to_come.extend(LinkDrained(link.id, question.token) for link in links)
             self.timer_at = next(effect.at for effect in effects if isinstance(effect, fx.ArmTimer))
             self.exit_reason = "it is over" if fx.RunAction in turns[-1] else None
 
-    Monitor(state, Waiting(), Asking(), lambda: now, lambda _state: None, lambda: None).run()
-    assert turns == [{fx.AskLinks}, {fx.RunAction}]
+    EventLoop(state, Waiting(), Asking(), lambda: now, lambda _state: None, lambda: None).run()
+    assert turns == [{fx.DrainLinks}, {fx.RunAction}]
     assert (now > ENDS_AT + 0.1) is hangs
 
 
 @pytest.mark.parametrize("acts_on", [1, 9], ids=["few", "many"])
-def test_while_many_services_start_those_that_have_are_one_turn(acts_on):
+def test_finished_starts_are_batched_while_many_services_start(acts_on):
     """Their states are stored and announced together. Where few start nobody waits for another."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
@@ -111,9 +111,9 @@ def test_while_many_services_start_those_that_have_are_one_turn(acts_on):
     class Gathering(Inbox):
         """To which the second end comes within the time."""
 
-        def gather(self, rest_s, can_wait):
+        def gather(self, wait_s, can_wait):
             """Return that, where it may wait."""
-            assert 0 < rest_s <= LOT_S
+            assert 0 < wait_s <= BATCH_WAIT_S
             gathered.extend(end for end in ends[1:] if can_wait(end))
             assert not can_wait(LinkDrained(config.links_from(peer.node)[0].id, 1))
             return gathered
@@ -129,14 +129,14 @@ def test_while_many_services_start_those_that_have_are_one_turn(acts_on):
             self.exit_reason = "it is over"
 
     inbox, hands = Gathering(), Noting()
-    hands.acts_on = acts_on
+    hands.action_count = acts_on
     inbox.put(ends[0])
-    Monitor(state, inbox, hands, lambda: NOW, lambda _state: None, lambda: None).run()
-    assert len(gathered) == (acts_on > MANY)
+    EventLoop(state, inbox, hands, lambda: NOW, lambda _state: None, lambda: None).run()
+    assert len(gathered) == (acts_on > BATCH_ABOVE)
 
 
 @pytest.mark.parametrize("processors", [1, 2])
-def test_a_beat_of_the_last_moment_counts(processors):
+def test_beat_arriving_just_before_timeout_counts(processors):
     """It lies in a socket when the silence ends, and its thread may not have had a processor yet."""
     config = make_config(links=("unicast",))
     port = free_port(socket.SOCK_DGRAM)
@@ -145,7 +145,7 @@ def test_a_beat_of_the_last_moment_counts(processors):
     entries = [make_entry(State.STARTED, 3)]
     peer = make_peer(config, entries)
     now = ENDS_AT - 0.01
-    state = make_node(config, [make_instance(State.STOPPED)], peer, last_at=now, next_beat_at=ENDS_AT + 1.0)
+    state = make_node(config, [make_instance(State.STOPPED)], peer, step_at=now, next_beat_at=ENDS_AT + 1.0)
     (link,) = config.links_from(peer.node)
     (datagram,) = Sealer(KEYRING, peer.node, link.id).seal(make_beat(config, entries), with_table=False)
     sender = UnicastCarrier(link, KEYRING.cluster_tag)
@@ -166,8 +166,8 @@ def test_a_beat_of_the_last_moment_counts(processors):
         def perform(self, effects):
             """Ask what is asked."""
             super().perform(effects)
-            for question in [effect for effect in effects if isinstance(effect, fx.AskLinks)]:
-                links.ask(question.token)
+            for question in [effect for effect in effects if isinstance(effect, fx.DrainLinks)]:
+                links.drain(question.token)
                 self.exit_reason = None  # not before the answer
 
     def put(event):
@@ -184,7 +184,7 @@ def test_a_beat_of_the_last_moment_counts(processors):
         links.start()
         assert listens.wait(LIMIT_S)
         hands = Asking()
-        assert Monitor(state, inbox, hands, clock, shown.append, lambda: None).run() == "it is over"
+        assert EventLoop(state, inbox, hands, clock, shown.append, lambda: None).run() == "it is over"
     finally:
         os.sched_setaffinity(0, allowed)
         links.close(LIMIT_S)

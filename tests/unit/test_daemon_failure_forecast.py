@@ -6,15 +6,14 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
-from typing import Dict
 
 import pytest
 from safety_table import SET_UPS, fate
 
 from opensvc_hb.core.failure_outcomes import Failure, FailureOutcome, Fate
 from opensvc_hb.daemon.advice import guard_notes
-from opensvc_hb.daemon.failure_forecast import Guarded, grade
-from opensvc_hb.fencing.device import Device, can_be_asked
+from opensvc_hb.daemon.failure_forecast import GuardedGroup, forecast
+from opensvc_hb.fencing.device import Device, can_report_power
 from opensvc_hb.sim.scenes import NODES
 
 SHORT = replace(SET_UPS["networks"], links="net:5,net:5", wait_for_peer_s=20.0, restart_within_s=30.0)
@@ -35,26 +34,26 @@ PAIRS = {
 
 @pytest.mark.patient
 @pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
-def test_what_is_told_is_what_happens(scene):
+def test_forecast_matches_simulation(scene):
     """Each failure of each kind of pair, with unchanged cores."""
     config = scene.config(NODES[0])
-    told = {case.failure: case.fate for case in grade(config).cases}
+    told = {case.failure: case.fate for case in forecast(config).cases}
     assert told == {failure: fate(scene, failure) for failure in told}
-    watched = {case.failure: case.fate for case in grade(config, has_watchdog=True).cases}
+    watched = {case.failure: case.fate for case in forecast(config, has_watchdog=True).cases}
     assert watched[Failure.HANG] == fate(scene, Failure.WATCHED_HANG)
 
 
 @pytest.mark.patient
-def test_the_page_is_what_the_simulator_does():
+def test_safety_page_matches_simulation():
     """docs/safety.md follows the rules; `make docs` plays the failures anew."""
     argv = [sys.executable, str(TOP / "packaging/write-safety")]
     written = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     assert PAGE.read_text(encoding="utf-8") == written, "run: make docs"
 
 
-def test_the_page_and_the_command_say_the_same():
+def test_safety_page_matches_check_output():
     """For each kind of pair, each failure, word by word."""
-    pages: Dict[str, Dict[str, str]] = {}
+    pages: dict[str, dict[str, str]] = {}
     for line in PAGE.read_text(encoding="utf-8").splitlines():
         if not line.startswith("| "):
             continue
@@ -68,30 +67,30 @@ def test_the_page_and_the_command_say_the_same():
     for name, scene in SET_UPS.items():
         page = pages[name]
         for watched, shown in ((False, Failure.HANG), (True, Failure.WATCHED_HANG)):
-            cases = grade(scene.config(NODES[0]), has_watchdog=watched).cases
-            told = {(shown if c.failure is Failure.HANG else c.failure).value: c.fate.words for c in cases}
+            cases = forecast(scene.config(NODES[0]), has_watchdog=watched).cases
+            told = {(shown if c.failure is Failure.HANG else c.failure).value: c.fate.text for c in cases}
             left_out = {Failure.HANG.value, Failure.WATCHED_HANG.value} - set(told)
             assert told == {failure: words for failure, words in page.items() if failure not in left_out}
 
 
-def test_it_reads_as_a_table():
+def test_forecast_is_printed_as_table():
     """A line for each failure; what protects each service stands beside its name."""
-    graded = grade(SET_UPS["networks"].config(NODES[0]))
-    assert graded.guards == (Guarded(("svc1", "svc2"), "NOTHING keeps it from running twice"),)
+    graded = forecast(SET_UPS["networks"].config(NODES[0]))
+    assert graded.guards == (GuardedGroup(("svc1", "svc2"), "NOTHING keeps it from running twice"),)
     (cut,) = (line for line in graded.table() if "all networks" in line)
     assert cut.endswith("TWICE, 10 s: EVERY SERVICE RUNS TWICE until a path is back")
-    graded = grade(SET_UPS["+ disk or etcd"].config(NODES[0]))
+    graded = forecast(SET_UPS["+ disk or etcd"].config(NODES[0]))
     assert graded.as_json()["guards"] == ["svc1, svc2: runs on one node at most, by the lease on /dev/shared"]
     assert any(line.endswith("moves, 10 s: that node stops them after 6 s") for line in graded.table())
 
 
-def test_a_path_of_one_node_alone_does_not_keep_the_other_one_from_being_taken_for_dead():
+def test_slot_of_only_one_node_does_not_prevent_takeover():
     """Nothing is heard of that one there, and the advice names whose line is missing."""
     config = SET_UPS["+ disk or etcd"].config(NODES[0])
     links = tuple(link for link in config.links if link.node == NODES[0] or not link.type.is_slot)
     config = replace(config, links=links)
-    told = {case.failure: case.fate for case in grade(config).cases}
-    assert told[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 10, wakes_twice=True)
+    told = {case.failure: case.fate for case in forecast(config).cases}
+    assert told[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 10, overlaps_on_resume=True)
     assert f"add a disk or etcd line for {NODES[1]}, too" in guard_notes(config)[-1]
 
 
@@ -104,16 +103,16 @@ def test_a_path_of_one_node_alone_does_not_keep_the_other_one_from_being_taken_f
         ("command 2:agent", True),
     ],
 )
-def test_a_node_that_boots_alone_waits_where_its_device_only_switches_off(devices, can_ask):
+def test_lone_booting_node_waits_if_fence_device_cannot_report_power(devices, can_ask):
     """A command cannot say whether the other node is off; behind a lease it need not."""
     found = []
     for text in devices.split():
         level, _, kind = text.rpartition(":")
         agent, command = ("fence_ipmilan", "") if kind == "agent" else ("", "/bin/off")
         found.append(Device(NODES[1], agent, command, (), int(level or 1), 60.0, "hb.conf", 1, "fence#1"))
-    assert can_be_asked(found) is can_ask
+    assert can_report_power(found) is can_ask
     told = {
-        name: {case.failure: case for case in grade(SET_UPS[name].config(NODES[0]), False, can_ask).cases}
+        name: {case.failure: case for case in forecast(SET_UPS[name].config(NODES[0]), False, can_ask).cases}
         for name in ("+ devices", "+ both")
     }
     alone = told["+ devices"][Failure.ONE_BACK]

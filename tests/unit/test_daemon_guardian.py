@@ -19,10 +19,10 @@ from opensvc_hb.client import with_address
 from opensvc_hb.core.guardian import KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import client, supervisor, wire
 from opensvc_hb.guardian.processes import ServiceProcesses
-from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianKeeper
+from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.linux import lasting_mark
 from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import has_ended, is_marked, set_mark
+from opensvc_hb.linux.started_mark import is_started, set_started, was_killed_by_guardian
 from opensvc_hb.ownership import Holding, HoldingKind
 
 pytestmark = pytest.mark.patient
@@ -74,20 +74,20 @@ def test_the_instances_of_a_daemon_that_is_gone_are_stopped_at_the_deadline(site
     assert "the guardian stops svc1" in site.log()
 
 
-def test_a_daemon_that_stands_still_is_no_better_than_one_that_is_gone(site):
+def test_stalled_daemon_is_treated_like_dead_daemon(site):
     """It is connected, and renews nothing; what was done is told to it in words."""
     daemon = site.daemon()
     daemon.order(due(STOP_SHARE, 0.1))
     begun = daemon.event("the guardian stops svc1")
     assert (begun.services, begun.alarm) == (("svc1",), True)
-    age = re.match(r"not renewed for (\d+\.\d) s of 600 s:", begun.what)
+    age = re.match(r"not renewed for (\d+\.\d) s of 600 s:", begun.text)
     assert float(age[1]) >= STOP_SHARE * T
     ended = daemon.event("the guardian has stopped svc1")
     assert not ended.alarm
     assert lives(daemon.pid)
 
 
-def test_what_the_daemon_is_ending_itself_gets_no_second_stop_action_before_the_kill(site):
+def test_service_being_stopped_by_daemon_gets_no_second_stop_before_kill(site):
     """Two stop actions of one service would wait for each other."""
     daemon = site.daemon()
     daemon.order(due(STOP_SHARE), services=("svc1", "svc2"), ending=("svc1",))
@@ -97,7 +97,7 @@ def test_what_the_daemon_is_ending_itself_gets_no_second_stop_action_before_the_
     daemon.event("the guardian has stopped svc1")
 
 
-def test_a_later_order_calls_off_what_has_not_begun(site):
+def test_newer_order_cancels_pending_kill(site):
     """The daemon is back in time: the kill is called off."""
     process = site.stubborn()
     site.stop("exit 1")
@@ -113,7 +113,7 @@ def test_a_later_order_calls_off_what_has_not_begun(site):
 # -- what does not end by itself -----------------------------------------------------------------
 
 
-def test_a_process_that_ignores_everything_is_killed_and_the_service_stopped_once_more(site):
+def test_process_that_ignores_everything_is_killed_and_service_stopped_once_more(site):
     """The kill ends processes; mounts and addresses need the stop action behind it."""
     process = site.stubborn()
     daemon = site.daemon()
@@ -126,19 +126,19 @@ def test_a_process_that_ignores_everything_is_killed_and_the_service_stopped_onc
     wait_for(lambda: len(site.stops()) == 2, "the second stop action")
 
 
-def test_what_has_ended_without_a_stop_that_ended_well_is_told(site):
+def test_service_gone_without_successful_stop_is_reported(site):
     """The daemon believes no failed stop; it would start nothing until somebody types `retry`."""
     process = site.stubborn()
-    set_mark(site.root, "svc1")
+    set_started(site.root, "svc1")
     site.stop("exit 1")
     site.held = {"svc1": (Holding(HoldingKind.LAUNCHER, "app#1"),)}
     daemon = site.daemon()
     daemon.order(due(KILL_SHARE))
     told = daemon.event("finds nothing left")
     assert (told.services, told.alarm, process.wait()) == (("svc1",), False, -signal.SIGKILL)
-    assert told.what == "the guardian finds nothing left of svc1"
-    assert not is_marked(site.root, "svc1"), "it decides where no check does"
-    assert has_ended(site.root, "svc1"), "a later daemon must not believe a stale lock file"
+    assert told.text == "the guardian finds nothing left of svc1"
+    assert not is_started(site.root, "svc1"), "it decides where no check does"
+    assert was_killed_by_guardian(site.root, "svc1"), "a later daemon must not believe a stale lock file"
 
 
 def test_a_stop_action_that_hangs_is_killed_before_the_next_one_begins(site):
@@ -156,7 +156,7 @@ def test_a_stop_action_that_hangs_is_killed_before_the_next_one_begins(site):
     assert len(site.stops()) == 2
 
 
-def test_who_holds_the_lock_of_the_service_is_killed(site):
+def test_holder_of_service_lock_is_killed(site):
     """An action that hangs with it, a child of it that outlived it too, have no mark of their own."""
     lock = site.root.locks / "svc1"
     text = (
@@ -196,7 +196,7 @@ def test_only_processes_of_the_service_are_killed(site, tmp_path):
     others[-1].wait()
 
 
-def test_what_has_no_environment_of_its_own_goes_with_its_parent(site):
+def test_untagged_process_is_killed_with_its_tagged_parent(site):
     """As in a container, or behind sudo: no mark, but a marked ancestor."""
     text = "import os, sys; os.spawnve(os.P_WAIT, '/bin/sleep', ['sleep', '600'], {})"
     parent = site.run("svc1", [sys.executable, "-S", "-c", text])
@@ -209,28 +209,28 @@ def test_what_has_no_environment_of_its_own_goes_with_its_parent(site):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
-def test_what_was_begun_with_a_new_environment_is_killed_like_the_rest(site):
+def test_process_started_with_clean_environment_is_killed_too(site):
     """As `su - oracle` begins a database: it ran on both nodes."""
-    lasting_mark.put(str(site.root.run), "svc1", "start", "app#1")
+    lasting_mark.set_tag(str(site.root.run), "svc1", "start", "app#1")
     process = subprocess.Popen(["/bin/sleep", "600"], env={}, start_new_session=True)
-    lasting_mark.take_off()
+    lasting_mark.stop_tagging()
     daemon = site.daemon()
     daemon.order(due(KILL_SHARE))
     assert process.wait() == -signal.SIGKILL
     daemon.event("the guardian has stopped svc1")
 
 
-def test_what_is_still_held_is_said_when_the_node_may_not_be_reset(site):
+def test_remaining_holdings_are_reported_when_reset_is_not_allowed(site):
     """A mount point that nobody unmounts; it is looked at again, and stopped again, and not forgotten."""
     site.held = {"svc1": (Holding(HoldingKind.MOUNT_POINT, "/proc"), Holding(HoldingKind.LOOP_FILE, "/x"))}
     daemon = site.daemon()
     daemon.order(boottime(), timeout_s=SHORT_T)
     told = daemon.event("something is still held here")
-    assert told.what.endswith("held here: mount point /proc of svc1: the node is not reset: reset = none")
+    assert told.text.endswith("held here: mount point /proc of svc1: the node is not reset: reset = none")
     assert (told.services, told.alarm) == (("svc1",), True)
 
 
-def test_an_instance_that_is_stopped_in_time_is_neither_killed_nor_a_reason_for_a_reset(site):
+def test_instance_that_is_stopped_in_time_is_neither_killed_nor_reason_for_reset(site):
     """Nothing of it is left, and the guardian of a daemon that is gone ends."""
     process = site.run("svc1", ["/bin/sleep", "600"])
     site.stop(f"kill {process.pid}")
@@ -268,7 +268,7 @@ def test_a_log_that_hangs_holds_up_no_deadline(site):
 # -- the daemon and its guardian -------------------------------------------------------------------
 
 
-def test_a_new_daemon_inherits_the_deadline_and_hears_what_was_done(site):
+def test_new_daemon_inherits_deadline_and_gets_report_of_guardian_actions(site):
     """What was done is told again unless a daemon has gone on since: one that hangs reads nothing."""
     first = site.daemon()
     assert first.found.lease[0] is None
@@ -279,50 +279,50 @@ def test_a_new_daemon_inherits_the_deadline_and_hears_what_was_done(site):
     assert second.pid == first.pid
     assert second.found.lease[0] == until
     site.held = {"svc1": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
-    second.guardian.learn(site.know())
+    second.guardian.configure(site.know())
     second.order(due(STOP_SHARE))
     second.event("the guardian has stopped svc1")
     second.close()
     third = site.daemon()
-    assert any("the guardian stops svc1" in acted.what for acted in third.found.acted)
+    assert any("the guardian stops svc1" in acted.what for acted in third.found.reports)
     third.close()
-    assert not any("the guardian stops svc1" in acted.what for acted in site.daemon().found.acted)
+    assert not any("the guardian stops svc1" in acted.what for acted in site.daemon().found.reports)
 
 
 def test_the_last_order_of_a_daemon_that_has_gone_is_obeyed(site):
     """It is read together with the line before it, whose answer finds nobody."""
     daemon = site.daemon()
     pause(daemon)
-    daemon.guardian.learn(site.know())
+    daemon.guardian.configure(site.know())
     daemon.order(due(STOP_SHARE))
     daemon.close()
     os.kill(daemon.pid, signal.SIGCONT)
     wait_for(site.stops, "the stop action")
 
 
-def test_a_new_daemon_waits_for_the_end_of_what_is_being_ended(site):
+def test_new_daemon_waits_for_guardian_stop_in_progress(site):
     """It asks the agent only then: in the middle of a stop the answer would be neither."""
     site.stop(f"while [ ! -e {site.top}/go ]; do sleep 0.01; done")
     first = site.daemon()
     first.order(due(STOP_SHARE))
     first.close()
     wait_for(site.stops, "the stop action")
-    keeper = GuardianKeeper(site.root, site.environment, queue.Queue())
-    found = keeper.reach()
-    assert found.ending
-    assert not keeper.await_rest(found, within_s=0.05).acted[1:], "it said that the stop has ended"
+    keeper = GuardianSupervisor(site.root, site.environment, queue.Queue())
+    found = keeper.connect_or_start()
+    assert found.is_stopping
+    assert not keeper.await_idle(found, within_s=0.05).reports[1:], "it said that the stop has ended"
     (site.top / "go").touch()
-    found = keeper.await_rest(found)
-    assert ["has stopped svc1" in acted.what for acted in found.acted] == [False, True]
-    assert not found.ending
-    found.connection.end.close()
-    found = keeper.reach()
-    assert not found.ending
-    assert keeper.await_rest(found) == found
-    found.connection.end.close()
+    found = keeper.await_idle(found)
+    assert ["has stopped svc1" in acted.what for acted in found.reports] == [False, True]
+    assert not found.is_stopping
+    found.connection.sock.close()
+    found = keeper.connect_or_start()
+    assert not found.is_stopping
+    assert keeper.await_idle(found) == found
+    found.connection.sock.close()
 
 
-def test_an_order_for_nothing_is_no_deadline(site):
+def test_empty_order_sets_no_deadline(site):
     """The next daemon hears of no lease, and need not wait for its end."""
     first = site.daemon()
     first.order(boottime() + 60, services=())
@@ -330,7 +330,7 @@ def test_an_order_for_nothing_is_no_deadline(site):
     assert site.daemon().found.lease[0] is None
 
 
-def test_the_newest_daemon_is_the_one_that_is_listened_to(site):
+def test_guardian_obeys_only_newest_daemon(site):
     """The one before it, which was paused, say, loses its connection."""
     first = site.daemon()
     first.order(boottime() + 60)
@@ -349,18 +349,18 @@ def test_a_new_guardian_is_moved_out_of_the_daemons_control_group(site):
         moved.append(pid)
         return "no scope today"
 
-    keeper = GuardianKeeper(site.root, site.environment, None, enter)
-    found = keeper.reach()
-    again = keeper.reach()
+    keeper = GuardianSupervisor(site.root, site.environment, None, enter)
+    found = keeper.connect_or_start()
+    again = keeper.connect_or_start()
     assert moved == [found.connection.pid]
     for each in (found, again):
-        each.connection.end.close()
+        each.connection.sock.close()
 
 
-def test_there_is_one_guardian_of_a_root(site):
+def test_only_one_guardian_runs_per_root(site):
     """A second one says who the first is, and leaves it alone."""
     daemon = site.daemon()
-    refused = GuardianKeeper(site.root, site.environment, daemon.inbox)._spawn()
+    refused = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn()
     assert refused == f"another guardian, process {daemon.pid}, runs already"
     assert lives(daemon.pid)
 
@@ -372,7 +372,7 @@ def test_a_guardian_without_orders_ends_with_its_daemon(site):
     wait_for(lambda: not lives(daemon.pid), "the end of the guardian")
 
 
-def test_sigterm_does_not_end_what_outlives_the_daemon(site):
+def test_sigterm_does_not_terminate_guardian(site):
     """systemd sends it to all processes of a unit that is stopped."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
@@ -389,31 +389,31 @@ def test_a_guardian_that_was_killed_is_replaced_and_gets_the_order(site):
     os.kill(daemon.pid, signal.SIGKILL)
     told = daemon.event("is the guardian now")
     assert told.alarm
-    assert f"the guardian, process {daemon.pid}, has ended" in told.what
+    assert f"the guardian, process {daemon.pid}, has ended" in told.text
     daemon.confirmed("svc1")
     daemon.close()
     assert site.daemon().found.lease[0] == until
 
 
-def test_a_daemon_that_was_short_of_descriptors_finds_a_guardian_as_soon_as_it_has_some(site):
+def test_daemon_that_was_short_of_descriptors_finds_guardian_as_soon_as_it_has_some(site):
     """Neither asking nor starting is possible meanwhile; the thread that does it goes on."""
     daemon = site.daemon()
     with short_of_descriptors():
         os.kill(daemon.pid, signal.SIGKILL)
         wait_for(lambda: daemon.keeper._pause_s > 0.1, "an attempt that failed")
     told = daemon.event("is the guardian now")
-    assert f"the guardian, process {daemon.pid}, has ended" in told.what
+    assert f"the guardian, process {daemon.pid}, has ended" in told.text
 
 
-def test_a_guardian_that_cannot_be_asked_for_want_of_descriptors_is_left_alone(site):
+def test_guardian_is_left_alone_while_daemon_lacks_descriptors(site):
     """Nothing is known of it, and it holds the deadline."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
     with short_of_descriptors():
-        problem = GuardianKeeper(site.root, site.environment, daemon.inbox).reach()
+        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox).connect_or_start()
     assert problem == "cannot ask for the guardian: Too many open files"
     with short_of_descriptors(room=1):  # the pipe has two ends
-        problem = GuardianKeeper(site.root, site.environment, daemon.inbox)._spawn()
+        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn()
     assert problem == "cannot start the guardian: [Errno 24] Too many open files"
     assert lives(daemon.pid)
 
@@ -427,8 +427,8 @@ def test_no_start_begins_that_the_guardian_has_not_confirmed(site, monkeypatch):
     began = time.monotonic()
     daemon.order(boottime() + 60, services=("svc1", "svc2"))
     took_s = time.monotonic() - began
-    assert daemon.guardian.objection("svc2").startswith("the guardian does not answer")
-    assert daemon.guardian.objection("single") == ""
+    assert daemon.guardian.start_refusal("svc2").startswith("the guardian does not answer")
+    assert daemon.guardian.start_refusal("single") == ""
     os.kill(daemon.pid, signal.SIGCONT)
     daemon.confirmed("svc2")
     assert 0.2 < took_s < LIMIT_S
@@ -440,7 +440,7 @@ def test_no_start_begins_that_the_guardian_has_not_confirmed(site, monkeypatch):
     os.kill(daemon.pid, signal.SIGCONT)
 
 
-def test_a_confirmation_stands_for_no_start_after_its_deadline(site):
+def test_confirmation_permits_no_start_after_its_deadline(site):
     """What an order that has run out named is ended, and forgotten: another start needs a new word."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
@@ -448,7 +448,7 @@ def test_a_confirmation_stands_for_no_start_after_its_deadline(site):
     pause(daemon)
     daemon.ahead_s = 61.0
     daemon.order(boottime() + 121)
-    assert daemon.guardian.objection("svc1").startswith("the guardian does not answer")
+    assert daemon.guardian.start_refusal("svc1").startswith("the guardian does not answer")
     os.kill(daemon.pid, signal.SIGCONT)
     daemon.confirmed("svc1")
 
@@ -472,36 +472,36 @@ def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch)
     daemon.confirmed("svc1")
 
 
-def test_one_of_another_release_hands_its_order_to_a_new_one(site):
+def test_guardian_of_other_release_hands_its_order_to_new_guardian(site):
     """An upgrade replaces the program of the guardian, not its deadline."""
     first = site.daemon()
     until = boottime() + 60
     first.order(until)
     first.close()
     keeper = older(site, first)
-    found = keeper.reach(site.know())
+    found = keeper.connect_or_start(site.know())
     assert isinstance(found, FoundGuardian)
     assert found.connection.pid != first.pid
     assert found.lease[0] == until
     wait_for(lambda: not lives(first.pid), "the end of the other release")
-    found.connection.end.close()
+    found.connection.sock.close()
 
 
-def test_one_that_takes_the_order_of_another_release_can_stop_what_it_guards(site):
+def test_guardian_that_inherits_order_can_stop_its_services(site):
     """The new daemon ends in the next moment: it was told how, together with the order."""
     first = site.daemon()
     first.order(due(STOP_SHARE, 0.5))
     first.close()
-    found = older(site, first).reach(site.know())
+    found = older(site, first).connect_or_start(site.know())
     assert isinstance(found, FoundGuardian)
-    found.connection.end.close()
+    found.connection.sock.close()
     wait_for(site.stops, "the stop action of the guardian")
 
 
 def older(site, first):
     """Return a keeper that takes the guardian for one of another release, once."""
 
-    class OlderKeeper(GuardianKeeper):
+    class OlderKeeper(GuardianSupervisor):
         seen = 0
 
         def _connect(self):
@@ -511,8 +511,8 @@ def older(site, first):
                 return found
             from opensvc_hb.guardian.supervisor import _Outdated
 
-            found.connection.end.close()
-            return _Outdated(found.connection.pid, "release 0", found.order, found.acted)
+            found.connection.sock.close()
+            return _Outdated(found.connection.pid, "release 0", found.order, found.reports)
 
     return OlderKeeper(site.root, site.environment, first.inbox)
 
@@ -544,7 +544,7 @@ def test_a_line_that_is_wrong_is_refused_and_changes_nothing(site):
         b"[" * 100000 + b"\n",
     ]
     with socket.socket(socket.AF_UNIX) as end:
-        assert GuardianKeeper(site.root, site.environment, None)._spawn() == ""
+        assert GuardianSupervisor(site.root, site.environment, None)._spawn() == ""
         with_address(str(site.root.guardian_socket), end.connect)
         lines = end.makefile("rb")
         end.sendall(good)
@@ -563,7 +563,7 @@ def test_a_line_that_is_wrong_is_refused_and_changes_nothing(site):
         lines.close()
 
 
-def test_the_socket_is_its_owners_only(site):
+def test_guardian_socket_is_accessible_to_owner_only(site):
     """Whoever may write to it may end services."""
     site.daemon()
     assert site.root.guardian_socket.stat().st_mode & 0o777 == 0o600
@@ -601,13 +601,13 @@ def test_a_thousand_services_are_one_order_and_the_guardian_takes_little_memory(
     many = [f"svc{number}" for number in range(1000)]
     daemon.order(boottime() + 60, services=many)
     daemon.confirmed("svc999")
-    assert [daemon.guardian.objection(name) for name in many] == [""] * 1000
+    assert [daemon.guardian.start_refusal(name) for name in many] == [""] * 1000
     rollup = Path(f"/proc/{daemon.pid}/smaps_rollup").read_text()
     own_kib = sum(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Private_Dirty:"))
     assert 0 < own_kib < 12 * 1024
 
 
-def test_a_stop_action_does_not_outlive_the_daemons_own(site):
+def test_guardian_stop_action_ends_when_daemon_finishes_own_stop(site):
     """A daemon that woke has ended the service, and starts it anew: the guardian's stop would end that."""
     site.stop(f"echo $$ > {site.top}/new; mv {site.top}/new {site.top}/pid; exec sleep 300")
     daemon = site.daemon()

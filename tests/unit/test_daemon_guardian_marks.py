@@ -11,7 +11,7 @@ from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.sequences import Options
 from opensvc_hb.linux import mounts
-from opensvc_hb.ownership import ACTION_MARK, MARKS, RESOURCE_MARK, START_MARK, Holding, HoldingKind, marks_of
+from opensvc_hb.ownership import ACTION_TAG, RESOURCE_TAG, TAGS, TOKEN_TAG, Holding, HoldingKind, action_tags
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -47,7 +47,7 @@ class WatchingSite(Site):
         self.seen = []
 
     def run(self, argv, timeout_s=0.0, environment=None):
-        self.seen.append((argv[0], {name: os.environ.get(name) for name in MARKS}))
+        self.seen.append((argv[0], {name: os.environ.get(name) for name in TAGS}))
         return CommandResult(tuple(argv), 0, "", "")
 
 
@@ -61,33 +61,33 @@ def act(site, action):
     return run_action(loader, loader.service("svc"), action, Options())
 
 
-def test_what_an_action_starts_is_marked_for_the_time_of_the_action(site):
+def test_processes_are_tagged_for_duration_of_action(site):
     """By hand or by the daemon: which service, root and resource, and whether it only stops."""
     site.service("svc", BASE + FS + "pre_start = up-trigger\npre_stop = down-trigger\n")
     assert act(site, "start") == 0
     assert act(site, "restart") == 0
-    resource = {RESOURCE_MARK: "fs#1"}
-    words = [marks.pop(START_MARK) for _, marks in site.seen]
+    resource = {RESOURCE_TAG: "fs#1"}
+    words = [marks.pop(TOKEN_TAG) for _, marks in site.seen]
     assert all(words)
     assert words[0] == words[1] != words[2], "each start draws one"
     assert site.seen == [
-        ("up-trigger", {**marks_of(site.top, "svc", "start"), **resource}),
-        ("down-trigger", {**marks_of(site.top, "svc", "stop"), **resource}),
-        ("up-trigger", {**marks_of(site.top, "svc", "start"), **resource}),
+        ("up-trigger", {**action_tags(site.top, "svc", "start"), **resource}),
+        ("down-trigger", {**action_tags(site.top, "svc", "stop"), **resource}),
+        ("up-trigger", {**action_tags(site.top, "svc", "start"), **resource}),
     ]
-    assert not any(name in os.environ for name in MARKS)
+    assert not any(name in os.environ for name in TAGS)
 
 
-def test_a_status_is_nobodys(site):
+def test_status_probe_processes_are_not_tagged(site):
     """Also one that is asked after an action, in the same process."""
     site.service("svc", BASE + FS + HEARTBEAT + "pre_start = up-trigger\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
     assert adapter.start("svc") == 0
     assert adapter.verify("svc").avail.value == "up"
-    assert ACTION_MARK not in os.environ
+    assert ACTION_TAG not in os.environ
 
 
-def test_what_a_service_may_hold_is_declared_with_it(site):
+def test_holdings_are_declared_with_service(site):
     """Not what is disabled, and not what is up on this node wherever the service runs."""
     folder = site.root.etc / "drivers/resource/disk"
     (folder / "holder.py").write_text(HOLDER)
@@ -148,7 +148,7 @@ def test_an_address_is_held_as_written_or_as_the_hosts_file_has_it(tmp_path):
     assert unknown.name == "no.such.name.invalid on eth0", "its note will say which address that is"
 
 
-def test_a_loop_device_and_a_launcher(tmp_path):
+def test_loop_device_holds_its_file_and_launcher_holds_nothing(tmp_path):
     """The one holds its file; the other nothing that its processes do not tell."""
     loop = resource("disk.loop", tmp_path, file="/images/a.img")
     assert loop.holds() == (Holding(HoldingKind.LOOP_FILE, "/images/a.img"),)

@@ -29,30 +29,30 @@ from opensvc_hb.core.events import ActionResult, GuardianActed, Ticked
 from opensvc_hb.core.guardian import GuardOrder
 from opensvc_hb.core.states import ActionVerb
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, compose
-from opensvc_hb.daemon.configuration.files import ClusterFiles, _without_lease
+from opensvc_hb.daemon.configuration.files import ClusterFiles, _missing_slot_errors
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.effects import Performer
-from opensvc_hb.daemon.event_loop import Monitor
+from opensvc_hb.daemon.effects import EffectExecutor
+from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.guardian import client, wire
 from opensvc_hb.guardian import processes as processes_module
 from opensvc_hb.guardian import stops as guardian_stops
-from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, Learned, Reached
-from opensvc_hb.guardian.processes import ServiceProcesses, flock_takers, service_of_group
+from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, GuardianUp, GuardianUpdate
+from opensvc_hb.guardian.processes import ServiceProcesses, flock_holders, service_of_group
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
-from opensvc_hb.guardian.server import ACCEPT_PAUSE_S, Door
-from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianKeeper
+from opensvc_hb.guardian.server import ACCEPT_PAUSE_S, GuardianServer
+from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.linux.addresses import (
     InterfaceAddress,
-    Snapshot,
-    TakenAddress,
-    note_of,
+    IpRecord,
+    NetState,
     read_network,
-    write_note,
+    record_path,
+    write_record,
 )
 from opensvc_hb.linux.holdings import NodeHoldings, describe
 from opensvc_hb.linux.machine_files import machine_processes
 from opensvc_hb.linux.processes import Process
-from opensvc_hb.ownership import Holding, HoldingKind, container_notes, marks_of, unmarked
+from opensvc_hb.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
 from opensvc_hb.paths import Root
 from opensvc_hb.runner.client import Declared, NotEvaluated
 
@@ -99,14 +99,14 @@ answers = st.one_of(
 
 
 @given(requests)
-def test_what_the_daemon_says_arrives_as_it_was_said(request_):
+def test_daemon_requests_survive_round_trip(request_):
     """Each request is one line, whatever it holds."""
     line = wire.encode(request_)
     assert (line.count(b"\n"), wire.read_request(line)) == (1, request_)
 
 
 @given(answers)
-def test_what_the_guardian_says_arrives_as_it_was_said(answer):
+def test_guardian_messages_survive_round_trip(answer):
     """Answers and deeds alike, whatever their texts hold."""
     assert wire.read_answer(wire.encode(answer)) == answer
 
@@ -120,7 +120,7 @@ def test_any_other_line_is_refused_with_a_reason(line):
         assert str(refused.value)
 
 
-def test_what_a_later_release_holds_is_left_out():
+def test_unknown_holding_kind_of_later_release_is_skipped():
     """This one could not look for it."""
     known = Holding(HoldingKind.ADDRESS, "192.0.2.1")
     know = wire.Know(1, ("stop",), "/", {}, "none", "", {"svc1": (known,)})
@@ -149,7 +149,7 @@ def node(tmp_path, addresses=("192.0.2.10", "::1")):
     (block / "loop1").mkdir()
     (tmp_path / "spl/kstat/zfs/tank").mkdir(parents=True)
     places = tuple(InterfaceAddress("eth0", ipaddress.ip_address(text), 24, False) for text in addresses)
-    return NodeHoldings(str(tmp_path), str(tmp_path), str(tmp_path / "run"), lambda: Snapshot((), places))
+    return NodeHoldings(str(tmp_path), str(tmp_path), str(tmp_path / "run"), lambda: NetState((), places))
 
 
 @pytest.mark.parametrize(
@@ -165,13 +165,13 @@ def node(tmp_path, addresses=("192.0.2.10", "::1")):
         (HoldingKind.LOOP_FILE, "/images/a.img", "/images/b.img"),
     ],
 )
-def test_what_is_held_is_told_from_what_is_not(tmp_path, kind, held, free):
+def test_held_resources_are_distinguished_from_free_ones(tmp_path, kind, held, free):
     """Mounts, addresses in any spelling, volume groups with dashes, files behind loop devices."""
     both = (Holding(kind, held), Holding(kind, free))
     assert node(tmp_path).still_held(both) == both[:1]
 
 
-def test_what_cannot_be_read_counts_as_held(tmp_path):
+def test_unreadable_holding_counts_as_held(tmp_path):
     """A node is better reset than believed."""
 
     def unreadable():
@@ -183,18 +183,18 @@ def test_what_cannot_be_read_counts_as_held(tmp_path):
     assert NodeHoldings(str(tmp_path), str(tmp_path / "none"), "", unreadable).still_held(wanted) == wanted
 
 
-def test_an_address_taken_by_a_name_is_known_by_its_note(tmp_path):
+def test_address_given_by_hostname_is_found_by_its_note(tmp_path):
     """The name may lead elsewhere by now. What was given back is not held by its old note."""
     here = node(tmp_path)
     wanted = (Holding(HoldingKind.ADDRESS, "web.example.com on eth0"),)
-    note = note_of(str(tmp_path / "run"), "svc1", "ip#1")
+    note = record_path(str(tmp_path / "run"), "svc1", "ip#1")
     assert here.still_held(wanted) == ()
     for address, is_here, held in (
         ("192.0.2.10", True, wanted),
         ("192.0.2.10", False, ()),
         ("192.0.2.1", True, ()),
     ):
-        write_note(note, TakenAddress("web.example.com", ipaddress.ip_address(address), "eth0", is_here))
+        write_record(note, IpRecord("web.example.com", ipaddress.ip_address(address), "eth0", is_here))
         assert here.still_held(wanted) == held
 
 
@@ -203,7 +203,7 @@ def test_the_kernel_lists_the_addresses_of_this_node():
     assert "127.0.0.1 on lo" in [str(held) for held in read_network().addresses]
 
 
-def test_a_loop_device_alone_is_no_danger_and_many_things_are_counted():
+def test_lone_loop_device_is_harmless_and_long_lists_are_summarised():
     """A node is not reset for an image file that nobody has mounted."""
     others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.MACHINE]
     others += [HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
@@ -221,16 +221,16 @@ LOCKS = """1: FLOCK  ADVISORY  WRITE 4711 fe:00:1234 0 EOF
 """
 
 
-def test_who_took_a_lock_is_told_from_who_waits_for_it():
+def test_lock_holder_is_distinguished_from_waiter():
     """Only flock's locks count, and only those with a process."""
-    assert flock_takers(LOCKS) == {4711}
+    assert flock_holders(LOCKS) == {4711}
 
 
-def test_descent_stops_at_the_daemon_which_is_never_touched():
+def test_process_tree_walk_stops_at_daemon():
     """A daemon that a script of a service has started; what it started for itself is not the service's."""
     top = "/nowhere"
     marked = subprocess.Popen(
-        ["/bin/sleep", "600"], env=marks_of(Path(top), "svc1", "start"), start_new_session=True
+        ["/bin/sleep", "600"], env=action_tags(Path(top), "svc1", "start"), start_new_session=True
     )
     mine = Process(marked.pid, marked.pid, 100, True, 1, "app")
     child = Process(4_000_001, 1, 101, True, marked.pid, "child")
@@ -250,25 +250,25 @@ def test_descent_stops_at_the_daemon_which_is_never_touched():
     found = processes.find(frozenset({"svc1"}))
     assert {member.process for member in found["svc1"]} == {mine, child}
     assert processes.find(frozenset({"svc2"})) == {}
-    doomed = processes.end(frozenset({"svc1"}))
+    doomed = processes.kill(frozenset({"svc1"}))
     assert [len(several) for several in doomed.values()] == [2]
     assert [number for _, number in sent] == [19, 19, 9, 9]
     marked.kill()
     marked.wait()
 
 
-def test_what_only_a_stop_action_runs_is_no_part_of_the_instance():
+def test_stop_action_processes_are_not_part_of_instance():
     """It is killed where it hangs, and is no reason for a reset."""
     stop = subprocess.Popen(
-        ["/bin/sleep", "600"], env=marks_of(Path("/nowhere"), "svc1", "stop"), start_new_session=True
+        ["/bin/sleep", "600"], env=action_tags(Path("/nowhere"), "svc1", "stop"), start_new_session=True
     )
     listed = {stop.pid: Process(stop.pid, stop.pid, 1, True, 1, "sleep")}
     processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, lambda: listed, lambda *_: None)
     # For a moment after its exec a process shows no environment yet.
     wait_for(lambda: "svc1" in processes.find(frozenset({"svc1"})), "its marks are seen")
     (member,) = processes.find(frozenset({"svc1"}))["svc1"]
-    assert member.stops
-    assert processes.end(frozenset({"svc1"}), with_stops=False) == {}
+    assert member.is_stop
+    assert processes.kill(frozenset({"svc1"}), with_stops=False) == {}
     assert str(member) == f"process {stop.pid} (sleep)"
     stop.kill()
     stop.wait()
@@ -283,7 +283,7 @@ def test_what_only_a_stop_action_runs_is_no_part_of_the_instance():
         f"0::/docker/{'6' * 64}/below/{'5' * 64}\n",
     ],
 )
-def test_a_control_group_tells_the_container_whoever_manages_it(group):
+def test_control_group_identifies_container_with_any_manager(group):
     """The engine by itself or by systemd, the first version of control groups or the second."""
     containers = {"5" * 64: "svc1", "7" * 64: "svc2"}
     assert service_of_group(group, containers) == "svc1"
@@ -291,7 +291,7 @@ def test_a_control_group_tells_the_container_whoever_manages_it(group):
     assert service_of_group("0::/\n", containers) == ""
 
 
-def test_a_virtual_machine_that_is_declared_is_the_services(tmp_path, monkeypatch):
+def test_declared_virtual_machine_belongs_to_service(tmp_path, monkeypatch):
     """Libvirt has started it: it has no mark of ours, and need not have a control group of its own."""
     monkeypatch.setattr(
         processes_module, "machine_processes", lambda it: machine_processes(it, str(tmp_path))
@@ -303,17 +303,17 @@ def test_a_virtual_machine_that_is_declared_is_the_services(tmp_path, monkeypatc
             assert guest.stdout.readline()
             (tmp_path / "run/libvirt/qemu/mail.pid").write_text(str(guest.pid))
             processes = ServiceProcesses("/other", "/other/locks", has_scopes=False, runtime=str(tmp_path))
-            processes.know({"svc1": [Holding(HoldingKind.MACHINE, "other")]}, {})
-            assert processes.end(frozenset({"svc1"})) == {}
-            processes.know({"svc1": [Holding(HoldingKind.MACHINE, "mail")]}, {})
-            ended = processes.end(frozenset({"svc1"}))
+            processes.track({"svc1": [Holding(HoldingKind.MACHINE, "other")]}, {})
+            assert processes.kill(frozenset({"svc1"})) == {}
+            processes.track({"svc1": [Holding(HoldingKind.MACHINE, "mail")]}, {})
+            ended = processes.kill(frozenset({"svc1"}))
             assert [member.process.pid for member in ended["svc1"]] == [guest.pid]
             assert guest.wait(60) == -signal.SIGKILL
         finally:
             guest.kill()
 
 
-def test_containers_are_known_by_the_notes_of_the_services_asked_about(tmp_path):
+def test_containers_are_found_by_notes_of_requested_services(tmp_path):
     """A file each, named by the container's id; a service without a note has none."""
     notes = container_notes(str(tmp_path), "svc1")
     processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, runtime=str(tmp_path))
@@ -326,9 +326,9 @@ def test_containers_are_known_by_the_notes_of_the_services_asked_about(tmp_path)
     assert dict(processes._noted_containers(frozenset({"svc1"}))) == {"5" * 64: "svc1"}, "a guess of 0.2.0"
 
 
-def test_a_process_of_ours_has_no_marks_whoever_started_us():
+def test_our_own_processes_inherit_no_tags():
     """A daemon that a service's script has started is not the service's."""
-    assert unmarked({"A": "1", **marks_of(Path("/"), "svc1", "start")}) == {"A": "1"}
+    assert without_tags({"A": "1", **action_tags(Path("/"), "svc1", "start")}) == {"A": "1"}
 
 
 # -- the reset --------------------------------------------------------------------------------------
@@ -392,7 +392,7 @@ def test_nothing_but_this_very_node_is_ever_reset(kind, under_root, namespace, e
 
 
 @pytest.mark.parametrize("fails", ["namespace", "environ", "foreign", "end"])
-def test_a_doubt_about_process_1_is_a_refusal(fails):
+def test_reset_is_refused_if_process_1_is_uncertain(fails):
     """Whose process 1 it is must be certain before it is ended."""
     fake = FakeMachine(CONTAINER, CONSENT, fails=(fails,))
     words = resetter(fake, ResetKind.PROCESS1, under_root=True).reset("why")
@@ -400,7 +400,7 @@ def test_a_doubt_about_process_1_is_a_refusal(fails):
     assert fake.did == (["end process 1"] if fails == "end" else [])
 
 
-def test_a_crash_is_asked_for_where_the_kernel_can_be_reset():
+def test_crash_dump_is_requested_where_kernel_can_be_reset():
     """The resource monitor may want a dump; nothing else changes."""
     fake = FakeMachine(MACHINE_PID_NAMESPACE)
     resetter(fake, ResetKind.SYSRQ).reset("app#1 is down", crashes=True)
@@ -410,7 +410,7 @@ def test_a_crash_is_asked_for_where_the_kernel_can_be_reset():
     assert elsewhere.did == []
 
 
-def test_sysrq_says_why_in_the_kernels_log_and_goes_on_without_it():
+def test_sysrq_reset_logs_reason_and_does_not_depend_on_log():
     """The log may outlive the node, on a console or by netconsole; the reset does not depend on it."""
     fake = FakeMachine()
     assert resetter(fake, ResetKind.SYSRQ).reset("svc1 is held") == "the node is reset by sysrq"
@@ -455,7 +455,7 @@ def test_the_watchdog_resets_by_not_being_fed():
     assert dog.reset("why").endswith("; the node is reset by sysrq")
 
 
-def test_a_watchdog_that_cannot_be_had_is_said_once():
+def test_unavailable_watchdog_is_reported_once():
     """Not with each renewal of the lease."""
     fake = FakeMachine()
     fake.watchdog.is_taken = True
@@ -565,24 +565,24 @@ def line():
     made.close()
 
 
-def test_without_a_guardian_nothing_that_needs_one_starts(line):
+def test_guarded_service_does_not_start_without_guardian(line):
     """What is wanted is told to the next one, after what it must know."""
     line.order("svc1")
-    assert line.guardian.objection("svc1") == "the guardian does not answer: it is being started again"
-    assert line.guardian.objection("other") == ""
+    assert line.guardian.start_refusal("svc1") == "the guardian does not answer: it is being started again"
+    assert line.guardian.start_refusal("other") == ""
     assert line.guardian.problem
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     know, order = line.lines()
     assert isinstance(know, wire.Know)
     assert order == wire.Ordered(2, GuardOrder(200.0, 2.0, (("svc1", "svc1"),)))
     line.confirmations.put((1, 2))
-    assert line.guardian.objection("svc1") == ""
+    assert line.guardian.start_refusal("svc1") == ""
     assert line.guardian.problem == ""
 
 
-def test_only_a_changed_order_is_sent_whole(line):
+def test_full_order_is_sent_only_when_changed(line):
     """A renewal is a number; a thousand names would be sent with each beat otherwise."""
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     line.order("svc1")
     line.confirmations.put((1, 2))
     line.order("svc1", until=201.0)
@@ -592,38 +592,40 @@ def test_only_a_changed_order_is_sent_whole(line):
     assert kinds == [wire.Know, wire.Ordered, wire.Renewed, wire.Renewed, wire.Ordered]
 
 
-def test_an_order_on_its_way_counts_against_a_service_that_it_left_out(line):
+def test_order_in_flight_voids_confirmation_of_omitted_service(line):
     """svc2 was guarded, then was not, and is wanted again: the last order must be confirmed."""
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     line.order("svc1", "svc2")
     line.confirmations.put((1, 2))
-    assert line.guardian.objection("svc2") == ""
+    assert line.guardian.start_refusal("svc2") == ""
     line.order("svc1")
     line.order("svc1", "svc2")
     line.confirmations.put((1, 3))
-    assert line.guardian.objection("svc1") == ""
-    assert line.guardian.objection("svc2") == "the guardian does not answer: it has not confirmed its order"
+    assert line.guardian.start_refusal("svc1") == ""
+    assert (
+        line.guardian.start_refusal("svc2") == "the guardian does not answer: it has not confirmed its order"
+    )
     line.confirmations.put((1, 4))
-    assert line.guardian.objection("svc2") == ""
+    assert line.guardian.start_refusal("svc2") == ""
 
 
-def test_what_an_earlier_guardian_confirmed_confirms_nothing(line):
+def test_confirmation_by_earlier_guardian_is_void(line):
     """Its successor may not have the order yet."""
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     line.order("svc1")
     line.confirmations.put((0, 2))
-    assert line.guardian.objection("svc1")
+    assert line.guardian.start_refusal("svc1")
     line.confirmations.put((1, LOST))
-    assert line.guardian.objection("svc1").endswith("it is being started again")
+    assert line.guardian.start_refusal("svc1").endswith("it is being started again")
 
 
-def test_a_socket_that_takes_no_more_is_a_guardian_that_does_not_answer(line):
+def test_full_socket_counts_as_unresponsive_guardian(line):
     """It is given up after a moment, and another one asked for, once."""
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     for number in range(1000):
         line.order("svc1", until=200.0 + number)
     assert line.given_up == [line.connection]
-    assert line.guardian.objection("svc1")
+    assert line.guardian.start_refusal("svc1")
 
 
 def test_a_guardian_that_reads_a_little_later_loses_no_order(line, monkeypatch):
@@ -641,7 +643,7 @@ def test_a_guardian_that_reads_a_little_later_loses_no_order(line, monkeypatch):
             received.extend(line.theirs.recv(65536))
 
     reader = threading.Timer(0.02, read)
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     line.guardian._confirmed = frozenset(name for name, _ in services)
     reader.start()
     for number in range(orders):
@@ -654,16 +656,16 @@ def test_a_guardian_that_reads_a_little_later_loses_no_order(line, monkeypatch):
     assert len(last.order.ending) == orders - 1
 
 
-def test_silence_is_counted_while_this_thread_runs(line):
+def test_daemon_pause_does_not_count_as_guardian_silence(line):
     """A pause of the daemon is no silence of the guardian."""
-    line.guardian.reached(line.connection)
+    line.guardian.on_connected(line.connection)
     line.order("svc1")
     line.now += 60.0
-    line.guardian.look()
+    line.guardian.poll()
     assert line.given_up == []
     for _ in range(20):
         line.now += 0.2
-        line.guardian.look()
+        line.guardian.poll()
     assert line.given_up == [line.connection]
 
 
@@ -680,13 +682,13 @@ class Hand:
     def order(self, guard):
         self.told.append(guard)
 
-    def objection(self, service):
+    def start_refusal(self, service):
         return "" if service in self.confirmed else "the guardian does not answer: it is being started again"
 
     def settle(self):
         self.told.append("settle")
 
-    def look(self):
+    def poll(self):
         self.told.append("look")
 
 
@@ -706,14 +708,16 @@ class Rest:
 
 def performer(hand):
     rest = Rest()
-    return rest, Performer(rest, rest, rest, rest, rest, rest, guardian=hand, tell=lambda _record: None)
+    return rest, EffectExecutor(
+        rest, rest, rest, rest, rest, rest, guardian=hand, on_record=lambda _record: None
+    )
 
 
 def action(service, verb=ActionVerb.START):
     return fx.RunAction(service, f"{service}.env", 7, verb, 60.0)
 
 
-def test_an_order_is_given_before_what_it_guards_and_a_start_without_it_is_not_begun():
+def test_order_precedes_start_and_unguarded_start_is_not_begun():
     """A stop needs no guard."""
     hand = Hand(confirmed=("svc1",))
     rest, hands = performer(hand)
@@ -723,7 +727,7 @@ def test_an_order_is_given_before_what_it_guards_and_a_start_without_it_is_not_b
     runs = [call[1] for call in rest.calls if call[0] == "run"]
     assert runs == [action("svc1"), action("svc2", ActionVerb.STOP)]
     (finished,) = [call[1] for call in rest.calls if call[0] == "put"]
-    assert (finished.service, finished.outcome) == ("svc2", ActionResult.NOT_BEGUN)
+    assert (finished.service, finished.outcome) == ("svc2", ActionResult.NOT_RUN)
     assert finished.detail == "not begun: the guardian does not answer: it is being started again"
 
 
@@ -736,26 +740,26 @@ def test_the_last_order_is_settled_before_the_daemon_may_end():
     assert hands.exit_reason == "done"
 
 
-def test_what_the_inbox_brings_for_the_guardian_reaches_it():
+def test_inbox_items_for_guardian_are_delivered():
     """Another guardian comes with an event for core; new knowledge with none."""
 
     class Taker:
         def __init__(self):
             self.took = []
 
-        def reached(self, connection):
+        def on_connected(self, connection):
             self.took.append(connection)
 
-        def learn(self, know):
-            self.took.append(know)
+        def configure(self, config):
+            self.took.append(config)
 
     taker = Taker()
-    monitor = Monitor(None, None, None, None, None, None, taker)
+    monitor = EventLoop(None, None, None, None, None, None, taker)
     connection = GuardianConnection(None, 5, 1)
     event = GuardianActed((), "another one")
     know = wire.Know(0, ("stop",), "/", {}, "none")
-    assert monitor._unwrap(Reached(connection, event)) is event
-    assert monitor._unwrap(Learned(know)) is None
+    assert monitor._unwrap(GuardianUp(connection, event)) is event
+    assert monitor._unwrap(GuardianUpdate(know)) is None
     assert monitor._unwrap(Ticked()) == Ticked()
     assert taker.took == [connection, know]
 
@@ -773,7 +777,7 @@ def test_a_lease_that_is_demanded_needs_a_slot_of_every_node():
     """The line that is missing is named, with the node it is for."""
 
     def found(links, lease=LeasePolicy.YES, nodes=NODES):
-        return [str(error) for error in _without_lease("monitor", nodes, links, lease)]
+        return [str(error) for error in _missing_slot_errors("monitor", nodes, links, lease)]
 
     assert found(NET + DISK) == []
     assert found(NET, LeasePolicy.AUTO) == []
@@ -792,17 +796,17 @@ def test_nodes_that_disagree_on_the_lease_have_different_configurations():
     assert len(digests[1]) == len(digests[0])
 
 
-def test_what_a_service_holds_is_kept_while_its_file_is_bad(tmp_path):
+def test_holdings_are_kept_while_service_file_is_invalid(tmp_path):
     """An editor's half-written file must not end the guard of a mounted file system."""
     (tmp_path / "etc/opensvc").mkdir(parents=True)
     (tmp_path / "etc/opensvc/svc1.env").touch()
     service = Service("svc1", "svc1", NODES)
     mount = (Holding(HoldingKind.MOUNT_POINT, "/srv"),)
 
-    before = Loaded(compose("n1", files(), (service,)), files(), (), held={"svc1": mount})
+    before = Loaded(compose("n1", files(), (service,)), files(), (), holdings={"svc1": mount})
 
     def loaded(answer):
-        return combine(Root(tmp_path), "n1", files(), answer, before).held
+        return combine(Root(tmp_path), "n1", files(), answer, before).holdings
 
     address = (Holding(HoldingKind.ADDRESS, "192.0.2.1"),)
     assert loaded(Declared((service,), (), {"svc1": address})) == {"svc1": address}
@@ -812,29 +816,29 @@ def test_what_a_service_holds_is_kept_while_its_file_is_bad(tmp_path):
     assert loaded(NotEvaluated("", "the agent hangs")) == {"svc1": mount}
 
 
-def test_a_keeper_that_finds_no_way_to_a_guardian_says_why(tmp_path):
+def test_keeper_reports_why_guardian_is_unreachable(tmp_path):
     """The daemon goes on, and nothing that needs a guardian starts."""
-    keeper = GuardianKeeper(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue())
-    problem = keeper.reach()
+    keeper = GuardianSupervisor(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue())
+    problem = keeper.connect_or_start()
     assert isinstance(problem, str)
     assert "No such file or directory" in problem
 
 
-class FailsOnce(GuardianKeeper):
+class FailsOnce(GuardianSupervisor):
     """Looks for a guardian, and the first time something fails that nobody thought of."""
 
     def __init__(self, found, inbox):
         super().__init__(Root(Path("/nowhere")), {}, inbox)
         self.answers = [RuntimeError("unforeseen"), found]
 
-    def reach(self, *_):
+    def connect_or_start(self, *_):
         answer = self.answers.pop(0)
         if isinstance(answer, Exception):
             raise answer
         return answer
 
     def end(self):
-        wait_for(lambda: self._reading is not None, "the keeper listens")
+        wait_for(lambda: self._socket is not None, "the keeper listens")
         self.close()
 
 
@@ -843,16 +847,16 @@ def a_guardian(generation):
     return FoundGuardian(GuardianConnection(ours, 5, generation), None, ()), theirs
 
 
-def test_a_keeper_whose_search_fails_says_so_and_goes_on(caplog):
+def test_keeper_logs_failed_search_and_continues(caplog):
     """Nobody else looks for a guardian, and without one nothing starts."""
     inbox = queue.Queue()
     found, theirs = a_guardian(1)
     keeper = FailsOnce(found, inbox)
     keeper.start("no such file")
-    assert inbox.get(timeout=LIMIT_S).what == "no guardian: no such file: nothing can start"
+    assert inbox.get(timeout=LIMIT_S).text == "no guardian: no such file: nothing can start"
     reached = inbox.get(timeout=LIMIT_S)
     assert reached.connection is found.connection
-    assert reached.event.what == "there was no guardian (no such file); process 5 is the guardian now"
+    assert reached.event.text == "there was no guardian (no such file); process 5 is the guardian now"
     assert "RuntimeError: unforeseen" in caplog.text
     keeper.end()
     theirs.close()
@@ -875,9 +879,9 @@ def test_a_keeper_that_fails_while_it_listens_gives_the_guardian_up(caplog):
     keeper.start(first)
     reached = inbox.get(timeout=LIMIT_S)
     assert reached.connection is second.connection
-    assert reached.event.what == "the guardian, process 5, was given up; process 5 is the guardian now"
+    assert reached.event.text == "the guardian, process 5, was given up; process 5 is the guardian now"
     assert keeper.confirmations.get(timeout=LIMIT_S) == (1, LOST)
-    assert first.connection.end.fileno() == -1
+    assert first.connection.sock.fileno() == -1
     assert "RuntimeError: no room" in caplog.text
     keeper.end()
     for end in (speaks, theirs):
@@ -887,13 +891,13 @@ def test_a_keeper_that_fails_while_it_listens_gives_the_guardian_up(caplog):
 # -- a guardian that is short of descriptors ---------------------------------------------------------
 
 
-def test_the_door_pauses_when_a_connection_cannot_be_taken_and_then_takes_it(tmp_path):
+def test_listener_pauses_after_failed_accept_and_then_retries(tmp_path):
     """Its listener stays readable: asked at once, it would fail at once, for ever."""
     now = 100.0
     with selectors.DefaultSelector() as selector, socket.socket(socket.AF_UNIX) as listener:
         with_address(str(tmp_path / "door"), listener.bind)
         listener.listen(8)
-        door = Door(listener, selector, lambda *_: None, lambda _: None, lambda: now)
+        door = GuardianServer(listener, selector, lambda *_: None, lambda _: None, lambda: now)
 
         def turn():
             ready = selector.select(0)
@@ -906,12 +910,12 @@ def test_the_door_pauses_when_a_connection_cannot_be_taken_and_then_takes_it(tmp
             with short_of_descriptors():
                 assert (turn(), door.next_at) == (1, now + ACCEPT_PAUSE_S)
                 assert turn() == 0
-            door.work(now)
-            assert (turn(), door.is_in_use) == (0, False)
-            door.work(now + ACCEPT_PAUSE_S)
-            assert (turn(), door.is_in_use, door.next_at) == (1, True, None)
+            door.resume_accepting(now)
+            assert (turn(), door.has_connections) == (0, False)
+            door.resume_accepting(now + ACCEPT_PAUSE_S)
+            assert (turn(), door.has_connections, door.next_at) == (1, True, None)
         turn()
-        assert not door.is_in_use
+        assert not door.has_connections
 
 
 SHORT = """
@@ -934,9 +938,9 @@ if what == "log":
     log = Log(selector, f"{top}/log", time.monotonic)
     before = descriptors()
     with short_of_descriptors():
-        log.say("one")
+        log.write("one")
         log.flush()
-    log.say("two")
+    log.write("two")
     def is_written():
         log.flush()
         selector.select(0)
@@ -952,8 +956,8 @@ elif what == "called off":
     before = descriptors()
     for _ in range(20):
         stops.add("svc1", "svc1", 600.0)
-        stops.work(know)
-        stops.call_off({"svc1"})
+        stops.advance(know)
+        stops.cancel({"svc1"})
         while stops.busy:
             [(key, _)] = selector.select(30)[:1]
             key.data()
@@ -965,10 +969,10 @@ else:
     before = descriptors()
     stops.add("svc1", "svc1", 60.0)
     with short_of_descriptors(room=int(what)):
-        stops.work(know)
+        stops.advance(know)
     [end] = ended
     print(end.service, end.status, end.last_words, stops.busy, stops.next_at())
-    wait_for(lambda: stops.work(know) or not has_children(), "the end of what was begun")
+    wait_for(lambda: stops.advance(know) or not has_children(), "the end of what was begun")
 assert not has_children()
 assert descriptors() == before
 assert len(selector.get_map()) == 0
@@ -985,22 +989,22 @@ def run_short(what, tmp_path):
 
 
 @pytest.mark.parametrize("room", ["0", "1", "2"])
-def test_a_stop_action_that_cannot_be_begun_ends_with_the_reason(tmp_path, room):
+def test_stop_action_that_cannot_be_spawned_fails_with_reason(tmp_path, room):
     """Without a pipe, or without a handle of its process: nothing of it is left, and it is not lost."""
     assert run_short(room, tmp_path) == "svc1 1 no process: Too many open files False None"
 
 
-def test_a_stop_action_can_be_called_off_as_soon_as_it_is_begun(tmp_path):
+def test_stop_action_can_be_cancelled_right_after_spawn(tmp_path):
     """Its process may not lead a group of its own yet; nobody is told of its end."""
     assert run_short("called off", tmp_path) == "[]"
 
 
-def test_a_writer_of_the_log_without_a_handle_writes_and_is_followed_by_the_next(tmp_path):
+def test_log_writer_without_process_handle_still_writes(tmp_path):
     """One at a time, and its lines do not count as lost."""
     assert run_short("log", tmp_path) == "['one', 'two']"
 
 
-def test_a_line_that_is_no_hurry_is_written_with_the_next_one_or_a_little_later(monkeypatch):
+def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
     """A writer takes a processor from the start that the line tells of; an end does not wait for it."""
     now, begun = [10.0], []
 
@@ -1010,18 +1014,18 @@ def test_a_line_that_is_no_hurry_is_written_with_the_next_one_or_a_little_later(
 
     monkeypatch.setattr(guardian_stops, "fork", no_process)
     log = guardian_stops.Log(selectors.DefaultSelector(), "/nowhere", lambda: now[0])
-    log.say("one", hurry=False)
+    log.write("one", urgent=False)
     log.flush()
     assert (begun, log.next_at()) == ([], 10.0 + guardian_stops.LINGER_S)
     now[0] += guardian_stops.LINGER_S
     log.flush()
     assert (begun, log.next_at()) == ([10.25], None)
-    log.say("two", hurry=False)
+    log.write("two", urgent=False)
     now[0] = 10.3
-    log.say("three")
+    log.write("three")
     assert log.next_at() == 10.3
     log.flush()
     assert begun == [10.25, 10.3]
-    log.say("four", hurry=False)
+    log.write("four", urgent=False)
     log.close()
     assert begun == [10.25, 10.3, 10.3]

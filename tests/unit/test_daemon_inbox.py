@@ -26,7 +26,7 @@ def reported(name):
     return ResourcesReported(name, Avail.UP)
 
 
-def test_what_links_have_heard_waits_behind_no_crowd():
+def test_link_events_have_priority_over_commands():
     """A lease is renewed by beats: a thousand commands before them would cost it."""
     inbox = Inbox()
     crowd = [reported(f"svc{number}") for number in range(5)]
@@ -37,7 +37,7 @@ def test_what_links_have_heard_waits_behind_no_crowd():
     assert inbox.take(0.0) == []
 
 
-def test_nothing_that_a_link_says_comes_before_the_daemons_start():
+def test_link_events_are_not_delivered_before_daemon_start_event():
     """Core knows no links before it: that one cannot listen is said once."""
     inbox = Inbox()
     began = DaemonStarted(make_config(), Stored(), booted=False)
@@ -47,7 +47,7 @@ def test_nothing_that_a_link_says_comes_before_the_daemons_start():
     assert inbox.take(60.0) == [items[0], items[2], items[1]]
 
 
-def test_an_item_wakes_who_waits_for_it():
+def test_put_wakes_waiting_consumer():
     """Whoever puts it, and whatever it is."""
     inbox = Inbox()
     taken = []
@@ -58,7 +58,7 @@ def test_an_item_wakes_who_waits_for_it():
     assert taken == [Ticked()]
 
 
-def test_what_new_links_say_comes_behind_their_configuration():
+def test_events_of_new_links_follow_their_configuration_event():
     """Core knows none of them before: that a new one cannot listen would be lost."""
     inbox = Inbox()
     changed = Reconfigured(ConfigurationChanged(make_config()), links=object())
@@ -68,7 +68,7 @@ def test_what_new_links_say_comes_behind_their_configuration():
     assert inbox.take(60.0) == [changed, failed, reported("svc1")]
 
 
-def test_something_that_cannot_wait_ends_the_rest():
+def test_urgent_item_ends_idle_wait():
     """An idle node takes in at once what a beat brings on all its links; an order is not kept waiting."""
     inbox = Inbox()
     copies = [BeatReceived(link, None) for link in ("eth1", "eth2", "disk")]
@@ -86,7 +86,7 @@ def test_something_that_cannot_wait_ends_the_rest():
     assert gathered == [*copies, Ticked()]
 
 
-def test_what_was_gathered_in_vain_is_taken_next():
+def test_inbox_loses_no_item_after_empty_gather():
     """Nothing is lost between two waits, and none of them is longer than it was to be."""
     inbox = Inbox()
     assert inbox.gather(0.001, lambda _item: True) == []

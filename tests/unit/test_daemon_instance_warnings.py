@@ -15,13 +15,13 @@ NOWHERE = "svc1 runs on no node that is heard: see hbmgr status"
 
 
 def pair(own, theirs, wish=None, links=("net",), **of_peer):
-    config, instance = make_config(links=links), make_instance(own, wish=wish)
+    config, instance = make_config(links=links), make_instance(own, target=wish)
     peer = make_peer(config, [] if theirs is None else [make_entry(theirs)], **of_peer)
     return make_node(config, [instance], peer), instance
 
 
 @pytest.mark.parametrize(("until", "is_lost"), [(NOW + 1, False), (NOW - 1, True), (None, False)])
-def test_a_lost_lease_is_a_line(until, is_lost):
+def test_lost_lease_gives_warning_line(until, is_lost):
     """A new daemon does not know its lease yet."""
     state, instance = pair(State.STOPPED, State.STARTED, links=("net", "dio"))
     lines = list(warnings_of(replace(state, lease=Lease(until)), instance))
@@ -38,7 +38,7 @@ def test_a_lost_lease_is_a_line(until, is_lost):
         (State.STARTED, None, Liveness.UNKNOWN, ["deb2 is silent", NOWHERE]),
     ],
 )
-def test_a_service_that_should_run_and_runs_nowhere_is_a_line(theirs, wish, liveness, lines):
+def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wish, liveness, lines):
     """The last report of a silent node does not count."""
     assert list(warnings_of(*pair(State.FROZEN_STOP, theirs, wish, liveness=liveness))) == lines
 

@@ -76,7 +76,7 @@ def test_an_entry_is_one_line_with_its_rule_reason_and_inputs(path):
     assert path.stat().st_mode & 0o007 == 0
 
 
-def test_what_is_written_is_read(path):
+def test_written_entries_are_read_back_in_order(path):
     """What was written is read, oldest first."""
     writer = writer_of(path)
     for number in range(6):
@@ -97,7 +97,7 @@ def test_a_journal_that_cannot_be_read_is_an_error_that_names_it(path):
         read_entries(path)
 
 
-def test_a_file_without_an_end_is_no_journal():
+def test_endless_file_is_refused_as_journal():
     """An operator names a copy, and may mistype."""
     with pytest.raises(JournalUnreadable, match="it is longer than 64 MiB, as no journal is"):
         read_entries(Path("/dev/zero"))
@@ -261,7 +261,7 @@ def test_a_disk_that_fills_in_the_middle_of_a_line_loses_nothing(path):
     assert resource.getrlimit(resource.RLIMIT_FSIZE)[0] == resource.RLIM_INFINITY
 
 
-def test_the_thread_writes_what_was_put_in_order(path):
+def test_journal_thread_writes_entries_in_order(path):
     """Entries put from several places are written in the order in which they were put."""
     thread = JournalThread(writer_of(path))
     thread.put(thread.stamp(entry(0)))
@@ -273,7 +273,7 @@ def test_the_thread_writes_what_was_put_in_order(path):
     assert thread.statistics() == JournalStatistics(0, 0)
 
 
-def test_who_is_about_to_read_is_called_when_all_is_written(path):
+def test_flush_callback_runs_when_all_entries_are_written(path):
     """Also where nothing waits; it is the file that other processes read."""
     thread = JournalThread(writer_of(path))
     thread.start()
@@ -286,7 +286,7 @@ def test_who_is_about_to_read_is_called_when_all_is_written(path):
     thread.stop()
 
 
-def test_a_slow_disk_never_holds_up_who_puts(path):
+def test_slow_disk_never_blocks_put(path):
     """While the disk hangs, put returns at once; beyond a bound the oldest entries are dropped, counted."""
     hanging, release = threading.Event(), threading.Event()
 
@@ -337,7 +337,7 @@ def test_stop_does_not_wait_for_a_hanging_disk(path):
     release.set()
 
 
-def test_an_entry_on_its_way_to_the_disk_is_no_trouble(path):
+def test_briefly_pending_entry_is_not_reported_as_problem(path):
     """One that waits for seconds is, as is one that could not be written."""
     now_s = [100.0]
     thread = JournalThread(JournalWriter(path, "deb1", clock=lambda: now_s[0]))
@@ -354,7 +354,7 @@ def test_the_trouble_ends_when_the_journal_is_written_again():
     assert not JournalStatistics(0, 7).is_in_trouble
 
 
-def test_statistics_show_what_waits_for_space(path):
+def test_statistics_show_entries_waiting_for_space(path):
     """What the thread could not write shows in its statistics."""
     path.parent.write_text("no directory")
     thread = JournalThread(writer_of(path))
@@ -369,14 +369,14 @@ def test_statistics_show_what_waits_for_space(path):
     assert numbers(read_entries(path)) == [0]
 
 
-def test_a_quiet_node_says_that_it_lives_in_one_line(path):
+def test_idle_node_keeps_one_liveness_line_in_journal(path):
     """Which is written over, until another entry stands behind it."""
     moments = iter(range(10, 20))
     writer = JournalWriter(path, "n1", clock=lambda: float(next(moments)), wall_clock=lambda: "now")
     writer.write(entry(1))
     for _ in range(3):
-        writer.sign()
+        writer.write_alive()
     assert [(record.kind, record.at_s) for record in read_entries(path)] == [("takeover", 10), ("alive", 13)]
     writer.write(entry(2))
-    writer.sign()
+    writer.write_alive()
     assert [record.at_s for record in read_entries(path)] == [10, 13, 14, 15]

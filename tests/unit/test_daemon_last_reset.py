@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.core.guardian import KILL_SHARE, NOTICE_SHARE, RESET_COMES, GuardOrder
+from opensvc_hb.core.guardian import KILL_SHARE, NOTICE_SHARE, RESET_NOTICE, GuardOrder
 from opensvc_hb.daemon.journal import JournalRecord, encode_record
 from opensvc_hb.daemon.last_reset import last_reset
-from opensvc_hb.guardian.notice import ResetNotice, reason
+from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 
 T = 10.0
 WHY = "8.5 s after the last renewal something is still held here: mount point /srv/web of web"
@@ -24,19 +24,19 @@ def entry(at_s, text):
     [((), True), ((0.1, (1 - NOTICE_SHARE) * T), True), ((0.1, T), False)],
     ids=["the last word", "some more until it came", "life went on"],
 )
-def test_a_journal_that_ends_behind_the_notice_tells_of_a_reset(tmp_path, later_s, was_reset):
+def test_journal_ending_after_reset_notice_indicates_reset(tmp_path, later_s, was_reset):
     """What was held at the notice and ended in time leaves a journal that goes on."""
     journal = tmp_path / "hb.journal"
-    entries = [entry(50.0, f"{RESET_COMES}: {WHY}"), *(entry(50.0 + late_s, "later") for late_s in later_s)]
+    entries = [entry(50.0, f"{RESET_NOTICE}: {WHY}"), *(entry(50.0 + late_s, "later") for late_s in later_s)]
     journal.write_bytes(b"".join(map(encode_record, entries)) + b'{"torn')
     found = last_reset(journal, tmp_path / "guardian.log", T)
     assert (found is not None) == was_reset
     if found is not None:
-        assert found.what == f"this node was reset by its guardian at 2026-12-21T07:50:56.815Z: {WHY}"
+        assert found.text == f"this node was reset by its guardian at 2026-12-21T07:50:56.815Z: {WHY}"
         assert (found.services, found.alarm) == ((), True), "nothing is ended for it"
 
 
-def test_a_journal_that_is_missing_or_empty_tells_of_none(tmp_path):
+def test_missing_or_empty_journal_indicates_no_reset(tmp_path):
     """A new node, or one whose log was removed."""
     journal, log = tmp_path / "hb.journal", tmp_path / "guardian.log"
     assert last_reset(journal, log, T) is None
@@ -45,10 +45,10 @@ def test_a_journal_that_is_missing_or_empty_tells_of_none(tmp_path):
     assert last_reset(journal, log, T) is None
 
 
-def test_a_reset_names_the_service_where_nobody_could_look_at_what_it_holds():
+def test_reset_names_service_whose_holdings_could_not_be_checked():
     """A node that stood still is reset as soon as it goes on."""
     order = GuardOrder(106.0, T, (("web", "web"),))
-    assert reason(order, {"web": ()}, order.at(1.0)).endswith("here: web, whose end nobody has seen")
+    assert reset_reason(order, {"web": ()}, order.at(1.0)).endswith("here: web, whose end nobody has seen")
 
 
 class Guardian:
@@ -67,14 +67,14 @@ class Guardian:
 
     def looks(self, share, held=True):
         found = {"web": ("mount point /srv/web",)} if held else {}
-        self.notice.look(self.order, found, not held, self.order.at(share))
+        self.notice.update(self.order, found, not held, self.order.at(share))
 
     def last_reset(self):
         found = last_reset(self.journal, self.log, T)
-        return None if found is None else found.what
+        return None if found is None else found.text
 
 
-def test_the_log_of_the_guardian_tells_of_a_reset_where_no_daemon_was_left(tmp_path):
+def test_guardian_log_indicates_reset_when_no_daemon_was_running(tmp_path):
     """It says so as soon as the kill has left something: a slow disk has a tenth of the timeout for it."""
     guardian = Guardian(tmp_path)
     guardian.looks(KILL_SHARE - 0.01)
@@ -94,7 +94,7 @@ def test_the_log_of_the_guardian_tells_of_a_reset_where_no_daemon_was_left(tmp_p
     assert guardian.last_reset() is None, "it was told after the boot before"
 
 
-def test_a_reset_that_did_not_come_is_none(tmp_path):
+def test_announced_reset_that_did_not_happen_is_not_reported(tmp_path):
     """What was held ended late, the daemon came back, or the node may not be reset."""
     guardian = Guardian(tmp_path)
     guardian.looks(KILL_SHARE + 0.02)
@@ -102,7 +102,7 @@ def test_a_reset_that_did_not_come_is_none(tmp_path):
     assert guardian.last_reset() is None
     guardian.looks(KILL_SHARE + 0.06)
     assert guardian.last_reset() is not None
-    guardian.notice.call_off("the daemon has renewed its order")
+    guardian.notice.cancel("the daemon has renewed its order")
     assert guardian.last_reset() is None
     unable = Guardian(tmp_path, refusal="reset = none")
     unable.looks(KILL_SHARE + 0.02)

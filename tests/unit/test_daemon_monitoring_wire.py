@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.events import ResourceReport
 from opensvc_hb.core.states import ProbeStatus
-from opensvc_hb.runner.monitoring_wire import FROZEN_HERE, IN_HAND, reports_of
+from opensvc_hb.runner.monitoring_wire import ACTION_RUNNING, FROZEN_HERE, resource_reports
 
 
 def document(status, log="", **rest):
@@ -13,36 +13,36 @@ def document(status, log="", **rest):
 
 
 def answer(**words):
-    [report] = reports_of(document(**words))
+    [report] = resource_reports(document(**words))
     return report
 
 
-def test_only_up_and_down_are_answers():
+def test_statuses_other_than_up_and_down_are_unknown():
     """A warning, nothing, and a probe that broke off are unknown."""
-    assert answer(status="up").answer is ProbeStatus.UP
-    assert answer(status="stdby up").answer is ProbeStatus.UP
-    assert answer(status="down").answer is ProbeStatus.DOWN
+    assert answer(status="up").status is ProbeStatus.UP
+    assert answer(status="stdby up").status is ProbeStatus.UP
+    assert answer(status="down").status is ProbeStatus.DOWN
     for status in ("warn", "n/a", "undef", "todo", "nonsense"):
-        assert answer(status=status).answer is ProbeStatus.UNKNOWN, status
-    assert answer(status="down", unknown=["app#1"]).answer is ProbeStatus.UNKNOWN
+        assert answer(status=status).status is ProbeStatus.UNKNOWN, status
+    assert answer(status="down", unknown=["app#1"]).status is ProbeStatus.UNKNOWN
 
 
-def test_what_somebody_has_in_hand_is_not_down():
+def test_resource_under_manual_action_is_not_reported_down():
     """An operator's action, or svcmgr freeze: what is up is up all the same."""
-    assert answer(status="down", in_hand=True) == ResourceReport("app#1", ProbeStatus.UNKNOWN, IN_HAND)
+    assert answer(status="down", in_hand=True) == ResourceReport("app#1", ProbeStatus.UNKNOWN, ACTION_RUNNING)
     assert answer(status="down", frozen=True) == ResourceReport("app#1", ProbeStatus.UNKNOWN, FROZEN_HERE)
-    assert answer(status="up", in_hand=True).answer is ProbeStatus.UP
+    assert answer(status="up", in_hand=True).status is ProbeStatus.UP
 
 
-def test_a_resource_says_why():
+def test_resource_report_includes_first_message():
     """Its first message, without the level."""
     words = answer(status="down", log="info: docker daemon is not running\ninfo: more\n")
     assert words.detail == "docker daemon is not running"
 
 
-def test_what_is_not_monitored_or_disabled_is_not_reported():
+def test_unmonitored_or_disabled_resource_is_not_reported():
     """Nothing is said of it."""
     found = document(status="down")
     found["resources"]["app#1"]["disable"] = True
     found["resources"]["fs#1"] = {"status": "down", "monitor": False}
-    assert reports_of(found) == ()
+    assert resource_reports(found) == ()

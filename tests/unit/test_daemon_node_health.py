@@ -9,15 +9,15 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_instance, make_node, make_peer
 
-from opensvc_hb.cli.hbmgr.check.command import ailing
+from opensvc_hb.cli.hbmgr.check.command import degraded_nodes
 from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import CardsSeen, NodeAils
+from opensvc_hb.core.events import MacAddressesSeen, NodeHealthChanged
 from opensvc_hb.core.node_state import AcquiredLease, Liveness
 from opensvc_hb.core.snapshot import make_beat
 from opensvc_hb.core.states import State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.report import instance_document
 from opensvc_hb.daemon.node_health import NodeHealth
 from opensvc_hb.links.carrier import LinkRole
@@ -28,14 +28,14 @@ from opensvc_hb.paths import Root
 WHY = "/var is full: free some space"
 
 
-def test_what_lasts_is_told_once_and_what_passes_is_not():
+def test_lasting_problem_is_reported_once_and_transient_one_never():
     """Its words may change with each look; what counts is whether something is wrong."""
     answers = iter(["", "slow", "", WHY, "another", "a third", "", "", ""])
     told = []
     health = NodeHealth(lambda: next(answers), lambda writable: writable, told.append)
     for _ in range(9):
-        health.look()
-    assert told == [NodeAils("another"), NodeAils("")]
+        health.check()
+    assert told == [NodeHealthChanged("another"), NodeHealthChanged("")]
 
 
 def test_a_node_that_cannot_fork_reports_it(monkeypatch):
@@ -48,24 +48,24 @@ def test_a_node_that_cannot_fork_reports_it(monkeypatch):
     health = NodeHealth(lambda: "", lambda _room: health.processes, told.append)
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", refuse)
-        health.look()
-        health.look()
-    sight = AlarmInput(make_node(make_config()), NOW, Notices(processes=health.processes))
+        health.check()
+        health.check()
+    sight = AlarmInput(make_node(make_config()), NOW, DaemonProblems(processes=health.processes))
     assert "cannot-fork" in [alarm.id for alarm in alarms(sight)]
-    health.look()
-    health.look()
+    health.check()
+    health.check()
     assert [bool(event.why) for event in told] == [True, False]
 
 
-def test_hardware_addresses_are_told_when_they_change():
+def test_mac_addresses_are_reported_when_they_change():
     """The beats have them: a hung node is known by its answers."""
     cards, told = iter([b"first.", b"first.", b"second"]), []
     health = NodeHealth(lambda: "", lambda writable: writable, told.append, lambda: next(cards))
     for _ in range(3):
-        health.look()
-    assert told == [CardsSeen(b"first."), CardsSeen(b"second")]
+        health.check()
+    assert told == [MacAddressesSeen(b"first."), MacAddressesSeen(b"second")]
     state, _effects = step(make_node(make_config()), told[-1], NOW)
-    assert make_beat(state).cards == b"second"
+    assert make_beat(state).macs == b"second"
 
 
 @pytest.mark.parametrize(
@@ -75,29 +75,29 @@ def test_hardware_addresses_are_told_when_they_change():
         ({"liveness": Liveness.UNKNOWN, "taken": AcquiredLease(3, (1, 1))}, True),
         ({"liveness": Liveness.UNKNOWN, "confirmed_dead": True}, True),
         ({"liveness": Liveness.LEFT}, True),
-        ({"liveness": Liveness.ALIVE, "taken": AcquiredLease(3, (1, 1), is_back=True)}, False),
+        ({"liveness": Liveness.ALIVE, "taken": AcquiredLease(3, (1, 1), resumed=True)}, False),
     ],
 )
-def test_a_node_is_gone_where_that_is_proven(known, is_gone):
+def test_node_counts_as_gone_only_with_proof(known, is_gone):
     """Then what its hardware address answers is no objection to taking an address; silence proves nothing."""
     config = make_config()
-    peer = replace(make_peer(config), cards=bytes.fromhex("020000000001020000000002"), **known)
+    peer = replace(make_peer(config), mac_addresses=bytes.fromhex("020000000001020000000002"), **known)
     state = make_node(config, [make_instance(State.STOPPED)], peer)
     [first, second] = instance_document(state, state.instances["svc1"])["cards"].items()
     assert first == ("02:00:00:00:00:01", {"node": peer.node, "gone": is_gone, "leaves": False})
     assert second[0] == "02:00:00:00:00:02"
 
 
-def test_the_peers_hear_what_ails_this_node_at_once():
+def test_degraded_node_is_announced_to_peers_at_once():
     """The beat has a flag; an older node reads over it."""
-    state, effects = step(make_node(make_config()), NodeAils(WHY), NOW)
-    assert [effect.beat.ails for effect in effects if isinstance(effect, fx.SendNow)] == [True]
-    _, effects = step(state, NodeAils(""), NOW)
-    assert [effect.beat.ails for effect in effects if isinstance(effect, fx.SendNow)] == [False]
+    state, effects = step(make_node(make_config()), NodeHealthChanged(WHY), NOW)
+    assert [effect.beat.node_degraded for effect in effects if isinstance(effect, fx.SendNow)] == [True]
+    _, effects = step(state, NodeHealthChanged(""), NOW)
+    assert [effect.beat.node_degraded for effect in effects if isinstance(effect, fx.SendNow)] == [False]
 
 
 @pytest.mark.parametrize(("liveness", "count"), [(Liveness.ALIVE, 1), (Liveness.UNKNOWN, 0)])
-def test_a_peer_that_says_so_is_an_alarm_while_it_is_heard(liveness, count):
+def test_degraded_peer_raises_alarm_while_heard(liveness, count):
     """Of a dead node nobody knows what ails it."""
     state = make_node(make_config())
     peers = {name: replace(peer, ails=True, liveness=liveness) for name, peer in state.peers.items()}
@@ -119,17 +119,19 @@ def test_links_that_fail_are_one_alarm_for_each_cause():
 
 def test_each_cause_is_an_alarm_of_its_own():
     """With the file system that is meant."""
-    notices = Notices(room=WHY, spared="hb.store: cannot be written")
+    notices = DaemonProblems(folders=WHY, memory_only="hb.store: cannot be written")
     texts = [alarm.line for alarm in alarms(AlarmInput(make_node(make_config()), NOW, notices))]
     assert any(WHY in text for text in texts)
     assert any("kept in memory alone" in text for text in texts)
 
 
-def test_a_check_tells_it_with_a_daemon_and_without(tmp_path):
+def test_check_reports_degraded_node_with_and_without_daemon(tmp_path):
     """An obstacle: the exit code says that a takeover may fail."""
     place = Root(tmp_path)
-    assert ailing(place, {}) == []
-    [here, there] = ailing(place, {"ails": WHY, "peers": {"n2": {"ails": True}, "n3": {"ails": False}}})
+    assert degraded_nodes(place, {}) == []
+    [here, there] = degraded_nodes(
+        place, {"ails": WHY, "peers": {"n2": {"ails": True}, "n3": {"ails": False}}}
+    )
     assert WHY in here
     assert "start on n2" in there
 
@@ -140,8 +142,8 @@ def test_a_check_tells_it_with_a_daemon_and_without(tmp_path):
 )
 def test_a_full_or_read_only_file_system_is_named(tmp_path, place, value, words):
     """A folder that is not there yet is on the file system of the nearest above it."""
-    assert writable.complaint([tmp_path / "not/there/yet"]) == ""
+    assert writable.write_problem([tmp_path / "not/there/yet"]) == ""
     facts = list(os.statvfs(tmp_path))
     facts[5] = max(facts[5], 1)
     facts[place] = value
-    assert words in writable.complaint([tmp_path], lambda _path: os.statvfs_result(facts))
+    assert words in writable.write_problem([tmp_path], lambda _path: os.statvfs_result(facts))

@@ -12,9 +12,9 @@ from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.config import Protocol, Service, TakeoverPolicy
 from opensvc_hb.core.events import ConfigurationChanged
-from opensvc_hb.core.node_state import Legacy
+from opensvc_hb.core.node_state import OpenHaPeer
 from opensvc_hb.daemon.advice import guard_notes
-from opensvc_hb.daemon.configuration.composing import combine, compose, too_much
+from opensvc_hb.daemon.configuration.composing import combine, compose, protocol_errors
 from opensvc_hb.daemon.configuration.file_check import FileCheck
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.reloading import Configuration
@@ -62,7 +62,7 @@ def services(count):
 
 
 @pytest.mark.parametrize("protocol", Protocol)
-def test_openha_the_protocol_of_hb_conf_is_in_force(site, protocol):
+def test_protocol_from_hb_conf_takes_effect(site, protocol):
     """With either of C's formats there is no lease, and what both nodes must agree on is something else."""
     files = read(site(f"protocol = {protocol.value}"))
     config = compose("n1", files, services(1))
@@ -72,7 +72,7 @@ def test_openha_the_protocol_of_hb_conf_is_in_force(site, protocol):
     assert (config.digest == native.digest) == (protocol is Protocol.NATIVE)
 
 
-def test_openha_what_c_cannot_do_is_refused_with_all_else(site):
+def test_all_settings_unsupported_by_c_program_are_refused_together(site):
     """Every line that the C program cannot live with, at once, in the order of the file."""
     monitor = "n1 net lo 239.131.50.10 5010 0.5\nn2 net lo ff15::1 5012 10\nn1 dio /dev/none 0 10\n"
     root = site("protocol = both\nlease = yes", monitor + "n2 dio /dev/none 15 10\n")
@@ -87,13 +87,13 @@ def test_openha_what_c_cannot_do_is_refused_with_all_else(site):
     ]
 
 
-def test_openha_an_unknown_protocol_is_refused(site):
+def test_unknown_protocol_is_refused(site):
     """With those that there are."""
     with pytest.raises(ConfigurationErrors, match="'serial' is not one of native, openha, both"):
         read(site("protocol = serial"))
 
 
-def test_openha_a_disk_without_room_for_both_is_noted(site):
+def test_disk_without_room_for_both_formats_gives_note(site):
     """It is accepted: the structure alone is written there."""
     close = MONITOR.replace("/dev/none 40", "/dev/none 19")
     [note] = read(site("protocol = both", close)).notes
@@ -101,15 +101,15 @@ def test_openha_a_disk_without_room_for_both_is_noted(site):
     assert read(site("protocol = openha", close)).notes == ()
 
 
-def test_openha_more_services_than_fit_are_told(site):
+def test_too_many_services_for_openha_packet_are_reported(site):
     """128 fit; native beats carry any number."""
     root = site("protocol = openha")
     files = read(root)
-    assert too_much(root, files, compose("n1", files, services(128))) == ()
-    [error] = too_much(root, files, compose("n1", files, services(129)))
+    assert protocol_errors(root, files, compose("n1", files, services(128))) == ()
+    [error] = protocol_errors(root, files, compose("n1", files, services(129)))
     assert "openha carries 128 services, this node has 129" in str(error)
     files = read(site())
-    assert too_much(root, files, compose("n1", files, services(129))) == ()
+    assert protocol_errors(root, files, compose("n1", files, services(129))) == ()
 
 
 @pytest.mark.parametrize(("hb_conf", "within_s"), [("", 3000.0), ("leave_within = 30", 30.0)])
@@ -119,20 +119,20 @@ def test_a_node_that_leaves_waits_for_the_longest_stop_timeout(site, hb_conf, wi
     assert compose("n1", read(site(hb_conf)), slow).policies.leave_within_s == within_s
 
 
-def test_openha_the_missing_guard_is_told_with_what_helps(site):
+def test_missing_guard_with_openha_protocol_is_reported_with_remedy(site):
     """A disk link would not help as long as the protocol knows no lease."""
     [note] = guard_notes(compose("n1", read(site("protocol = both")), services(1)))
     assert "leave protocol = both, which knows no lease" in note
     assert "lease on /dev/none" in guard_notes(compose("n1", read(site()), services(1)))[0]
 
 
-def test_openha_nobody_knows_what_a_c_node_hears():
+def test_links_to_openha_peer_are_never_one_way():
     """Our sending ends are UP while they send: that it does not acknowledge makes none of them one-way."""
     config = replace(make_config("deb1"), protocol=Protocol.BOTH)
     [link] = config.links_from("deb1")
     counters = LinkCounters(link.id, LinkRole.SENDER, sent=1, last_at=NOW)
-    for legacy, status, deaf in ((None, "ONE-WAY", ["deb2"]), (Legacy(speaks=True), "UP", [])):
-        state = make_node(config, peer=make_peer(config, hears={}, legacy=legacy))
+    for legacy, status, deaf in ((None, "ONE-WAY", ["deb2"]), (OpenHaPeer(is_active=True), "UP", [])):
+        state = make_node(config, peer=make_peer(config, acked_links={}, openha=legacy))
         document = link_document(state, link, counters, NOW)
         assert (document["status"], document["not_heard_by"]) == (status, deaf)
 
@@ -148,7 +148,7 @@ class NotedLinks:
         """Note the order."""
         self.log.append(("order", tuple(names)))
 
-    def give_up(self, link_ids):
+    def erase_later(self, link_ids):
         """Note what is no line any more."""
         self.given_up = link_ids
 
@@ -211,7 +211,7 @@ def running(site):
     made.close()
 
 
-def test_openha_a_changed_protocol_begins_with_new_links(running):
+def test_protocol_change_restarts_links(running):
     """The old ones end, the new ones speak the new format, and core is told."""
     reload, log, inbox = running
     loaded = reload("protocol = both")
@@ -225,16 +225,16 @@ def test_openha_a_changed_protocol_begins_with_new_links(running):
     assert log == [("order", ("svc000", "svc001", "svc002"))]
 
 
-def test_a_reload_that_takes_protection_away_needs_a_word(running):
+def test_reload_that_removes_protection_needs_confirmation(running):
     """Nothing changes before that; the line says what would be lost."""
     reload, _, inbox = running
     reload("takeover = ask")
     assert inbox.get(timeout=LIMIT_S).event.config.policies.takeover is TakeoverPolicy.ASK
     loaded = reload("takeover = automatic")
-    assert (loaded.refused, len(loaded.lost)) == (True, 1)
+    assert (loaded.refused, len(loaded.losses)) == (True, 1)
     assert "takeover = ask would be lost" in loaded.problems[-1]
     assert inbox.empty()
-    assert reload("takeover = automatic", is_final=True).lost == ()
+    assert reload("takeover = automatic", is_final=True).losses == ()
     assert inbox.get(timeout=LIMIT_S).event.config.policies.takeover is TakeoverPolicy.AUTOMATIC
 
 
@@ -302,7 +302,7 @@ def test_a_service_that_was_removed_is_not_waited_for(running):
     assert list(reload("", count=1, removed=("svc001",)).config.services) == ["svc000"]
 
 
-def test_openha_a_reload_beyond_the_limits_changes_nothing(running):
+def test_reload_beyond_openha_limits_changes_nothing(running):
     """One service too many: the daemon goes on as it was, and says why."""
     reload, log, inbox = running
     reload("protocol = both")
@@ -316,7 +316,7 @@ def test_openha_a_reload_beyond_the_limits_changes_nothing(running):
     assert inbox.empty()
 
 
-def test_other_holdings_have_only_the_services_read_again(running, site):
+def test_changed_holdings_reload_only_services(running, site):
     """An operator may be preparing the cluster's files, to reload them on both nodes at once."""
     reload, log, inbox = running
     site("[hb]\nprotocol = both\n", "".join(MONITOR.splitlines(keepends=True)[:2]))

@@ -11,7 +11,7 @@ from waiting import wait_for
 from opensvc_hb.core.config import Link, LinkType
 from opensvc_hb.core.events import BeatReceived
 from opensvc_hb.core.messages import Beat
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Notices
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import removed_but_running
 from opensvc_hb.daemon.removed_nodes import former_links
 from opensvc_hb.links import keyring
@@ -77,7 +77,7 @@ def test_a_removed_node_hears_us_and_is_reported_but_the_core_ignores_it(tmp_pat
     def reported(now):
         counters = {each.link_id: each for each in ours.counters()}
         state = replace(make_node(make_config()), config=cluster(1))
-        sight = AlarmInput(state, now, Notices(former_links=former), counters)
+        sight = AlarmInput(state, now, DaemonProblems(former_links=former), counters)
         return [alarm.subject for alarm in removed_but_running(sight)]
 
     def have_met():

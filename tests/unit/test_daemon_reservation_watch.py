@@ -13,14 +13,14 @@ import pytest
 from core_builders import make_config, make_instance, make_node
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.agent.disk_watch import Watch, follow_kernel
-from opensvc_hb.core.events import DisksGivenBack, DisksTaken, ReplicaTold
+from opensvc_hb.agent.disk_watch import WatcherSet, follow_kernel_log
+from opensvc_hb.core.events import DisksReleased, DisksTaken, ReplicaReported
 from opensvc_hb.core.instance import Freeze, Replica
-from opensvc_hb.core.reservations_lost import WATCH
+from opensvc_hb.core.reservations_lost import BY_WATCH
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.advice import guard_notes
-from opensvc_hb.daemon.failure_forecast import grade
-from opensvc_hb.daemon.reservation_watch import DiskKeys, WatchedDisks, wanted_now
+from opensvc_hb.daemon.failure_forecast import forecast
+from opensvc_hb.daemon.reservation_watch import ReservationWatch, WatchedDisks, disks_to_watch
 from opensvc_hb.errors import HbError
 
 SAYS = """
@@ -41,15 +41,15 @@ def node(*states, reserves=True):
     return make_node(replace(config, services=services), instances)
 
 
-def test_the_check_names_what_protects_a_service():
+def test_check_names_protection_of_each_service():
     """The one with reserved disks has a line of its own."""
     config = node(State.STARTED, State.STOPPED).config
     services = dict(config.services, svc0=replace(config.services["svc0"], reserves=False))
     mixed = replace(config, services=services)
-    bare, reserved = grade(mixed).guards
-    assert (bare.services, bare.by) == (("svc0",), "NOTHING keeps it from running twice")
+    bare, reserved = forecast(mixed).guards
+    assert (bare.services, bare.protection) == (("svc0",), "NOTHING keeps it from running twice")
     assert reserved.services == ("svc1",)
-    assert reserved.by.startswith("its disks take writes of one node alone (reservation)")
+    assert reserved.protection.startswith("its disks take writes of one node alone (reservation)")
     assert [note.partition(":")[0] for note in guard_notes(mixed)] == ["reserved disks (svc1)", "no guard"]
     assert [note.partition(":")[0] for note in guard_notes(config)] == ["reserved disks (svc0, svc1)"]
 
@@ -61,7 +61,7 @@ def keys():
 
     def make(text):
         told = queue.Queue()
-        made.append(DiskKeys(told.put, {}, (sys.executable, "-c", text), again_s=0.01))
+        made.append(ReservationWatch(told.put, {}, (sys.executable, "-c", text), retry_s=0.01))
         made[-1].start()
         return made[-1], told
 
@@ -70,36 +70,36 @@ def keys():
         each.close()
 
 
-def test_what_is_watched_has_its_disks_here():
+def test_only_services_with_local_reservations_are_watched():
     """What starts may not have them yet; what is stopped, or has none that are reserved, is left out."""
     state = node(State.STARTED, State.STARTING, State.STOPPED, State.STOPPING, State.FROZEN_START)
-    wanted = wanted_now(state, sorted(state.instances))
+    wanted = disks_to_watch(state, sorted(state.instances))
     assert wanted.services == (
         ("svc0", "svc0", 3, "started"),
         ("svc1", "svc1", 3, "starting"),
         ("svc4", "svc4", 3, "started"),
     )
     assert wanted.every_s == state.config.beat_interval_s
-    assert wanted_now(node(State.STOPPED), ["svc0"]) == WatchedDisks()
+    assert disks_to_watch(node(State.STOPPED), ["svc0"]) == WatchedDisks()
 
 
-def test_another_nodes_key_is_told_to_core(keys):
+def test_foreign_reservation_key_is_reported_to_core(keys):
     """With the service's name in the heartbeat, and the epoch that had the disks."""
     watch, told = keys(SAYS % (True, "deb2 has it"))
     watch.follow(node(State.STARTED))
     assert told.get(timeout=LIMIT_S) == DisksTaken("svc0", 3, "deb2 has it")
-    assert watch.troubles == {}
+    assert watch.problems == {}
 
 
-def test_disks_that_no_other_node_has_any_more_are_told(keys):
+def test_released_disks_are_reported_for_blocked_service(keys):
     """Of a service that stays away from here for that, and of no other that is frozen."""
     state = node(State.FROZEN_STOP)
-    assert wanted_now(state, ["svc0"]) == WatchedDisks()
-    away = replace(state.instances["svc0"], freeze=Freeze(WATCH, "deb2 has them", ""))
+    assert disks_to_watch(state, ["svc0"]) == WatchedDisks()
+    away = replace(state.instances["svc0"], freeze=Freeze(BY_WATCH, "deb2 has them", ""))
     state = replace(state, instances={"svc0": away})
     watch, told = keys(SAYS % (True, ""))
     watch.follow(state)
-    assert told.get(timeout=LIMIT_S) == DisksGivenBack("svc0", 3)
+    assert told.get(timeout=LIMIT_S) == DisksReleased("svc0", 3)
 
 
 def replicating(state, replica=None):
@@ -112,33 +112,33 @@ def replicating(state, replica=None):
 
 def test_replicated_disks_are_watched_wherever_the_service_runs():
     """With whether this node's copy is given up."""
-    given_up = Replica(ReplicaTold("svc0", is_cut=True), is_given_up=True)
-    assert wanted_now(replicating(State.STOPPED), ["svc0"]).services == (("svc0", "svc0", 7, "copy"),)
-    assert wanted_now(replicating(State.STARTED, given_up), ["svc0"]).services[0][3] == "old"
+    given_up = Replica(ReplicaReported("svc0", is_cut=True), must_outdate=True)
+    assert disks_to_watch(replicating(State.STOPPED), ["svc0"]).services == (("svc0", "svc0", 7, "copy"),)
+    assert disks_to_watch(replicating(State.STARTED, given_up), ["svc0"]).services[0][3] == "old"
 
 
-def test_what_is_seen_of_a_copy_is_told_to_core(keys):
+def test_replica_state_is_reported_to_core(keys):
     """A disk that does not answer for a while tells nothing: its copy stays as it was seen last."""
     seen = json.dumps({"lacks": "it is old", "is_cut": False})
     again = f'        said["what"] = {seen!r}\n        print(json.dumps(said), flush=True)\n'
     watch, told = keys(SAYS % (False, "it does not answer") + again)
     watch.follow(replicating(State.STOPPED))
     said = told.get(timeout=LIMIT_S)
-    assert said == ReplicaTold("svc0", "it is old", wall=said.wall)
+    assert said == ReplicaReported("svc0", "it is old", wall=said.wall)
     assert said.wall
 
 
-def test_what_cannot_be_told_is_an_alarm_as_long_as_the_service_runs(keys):
+def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
     """Nothing ends for that."""
     watch, told = keys(SAYS % (False, "/dev/sdb does not answer"))
     watch.follow(node(State.STARTED))
-    assert wait_for(lambda: watch.troubles, "the trouble to be told") == {"svc0": "/dev/sdb does not answer"}
+    assert wait_for(lambda: watch.problems, "the trouble to be told") == {"svc0": "/dev/sdb does not answer"}
     watch.follow(node(State.STOPPED))
-    assert watch.troubles == {}
+    assert watch.problems == {}
     assert told.empty()
 
 
-def test_a_watch_that_ends_is_begun_anew(keys, tmp_path):
+def test_exited_watch_process_is_restarted(keys, tmp_path):
     """It is an alarm meanwhile."""
     ends_once = (
         f"""
@@ -152,7 +152,7 @@ if not place.exists():
     )
     watch, told = keys(ends_once)
     watch.follow(node(State.STARTED))
-    assert told.get(timeout=LIMIT_S).what == "deb2 has it"
+    assert told.get(timeout=LIMIT_S).detail == "deb2 has it"
 
 
 def test_without_reserved_disks_there_is_no_process(keys):
@@ -178,8 +178,8 @@ def test_a_disk_that_hangs_holds_up_no_other():
             raise HbError("its file is wrong\nand more")
         return [(lambda: (hangs.wait(), "")) if svcname == "slow" else (lambda: (True, "deb2 has it"))]
 
-    watch = Watch(looks, lambda line: said.put(json.loads(line)))
-    watch.use(orders(slow=1, wrong=1))
+    watch = WatcherSet(looks, lambda line: said.put(json.loads(line)))
+    watch.update(orders(slow=1, wrong=1))
     assert said.get(timeout=LIMIT_S) == {
         "svcname": "wrong",
         "epoch": 1,
@@ -187,7 +187,7 @@ def test_a_disk_that_hangs_holds_up_no_other():
         "is_news": False,
         "what": "its file is wrong",
     }
-    watch.use(orders(slow=1, web=7))
+    watch.update(orders(slow=1, web=7))
     for _ in range(2):  # again and again, as long as it is so
         assert said.get(timeout=LIMIT_S) == {
             "svcname": "web",
@@ -196,20 +196,20 @@ def test_a_disk_that_hangs_holds_up_no_other():
             "is_news": True,
             "what": "deb2 has it",
         }
-    watch.use(orders())
+    watch.update(orders())
     hangs.set()
 
 
-def test_a_refused_write_in_the_kernels_log_is_a_reason_to_look(tmp_path):
+def test_refused_write_in_kernel_log_triggers_check(tmp_path):
     """Whatever came before is old; a log that nobody may read is no matter."""
     refused = threading.Event()
     log = tmp_path / "kmsg"
     os.mkfifo(log)
-    thread = threading.Thread(target=follow_kernel, args=(refused.set, str(log)), daemon=True)
+    thread = threading.Thread(target=follow_kernel_log, args=(refused.set, str(log)), daemon=True)
     thread.start()
     with log.open("wb", buffering=0) as kernel:
         kernel.write(b"3,1,5,-;sd 2:0:0:1: [sdb] tag#1 reservation conflict\n")
         assert refused.wait(LIMIT_S)
     thread.join(LIMIT_S)
     assert not thread.is_alive()
-    follow_kernel(refused.set, str(tmp_path / "nothing"))
+    follow_kernel_log(refused.set, str(tmp_path / "nothing"))

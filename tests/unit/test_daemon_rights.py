@@ -16,9 +16,9 @@ from core_builders import NOW, make_config, make_instance, make_node
 from opensvc_hb.core.effects import Journal
 from opensvc_hb.core.events import CommandGiven, OrderGiven
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.control.answers import NAMES_MAX, Answers, Sources
+from opensvc_hb.daemon.control.answers import NAMES_MAX, RequestHandler, Sources
 from opensvc_hb.daemon.control.connection import PeerCredentials
-from opensvc_hb.daemon.control.rights import READ, ROOT_ALONE, Rights, share
+from opensvc_hb.daemon.control.rights import READ, ROOT_ONLY, Rights, restrict_access
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.journal import JournalWriter
 from opensvc_hb.errors import ExitCode
@@ -51,14 +51,14 @@ def folder():
     shutil.rmtree(made)
 
 
-def answers(inbox, rights=ROOT_ALONE):
+def answers(inbox, rights=ROOT_ONLY):
     config = make_config(services=("svc1", "svc2"))
     state = make_node(config, [make_instance(State.STARTED, name) for name in config.services])
     sources = Sources(lambda: state, dict, None, None, lambda: NOW, lambda done, _is_final, _removed: None)
-    return Answers(inbox, sources, rights)
+    return RequestHandler(inbox, sources, rights)
 
 
-def told(request, peer=ROOT, rights=ROOT_ALONE):
+def told(request, peer=ROOT, rights=ROOT_ONLY):
     """Return what a request is answered at once, and what it puts into the monitor's inbox."""
     said, inbox = [], SimpleQueue()
     answers(inbox, rights).handle(request, peer, said.append)
@@ -74,12 +74,12 @@ def told(request, peer=ROOT, rights=ROOT_ALONE):
         (Rights(LOOKS, ACTS), ACTS, ["0", "8"]),
         (Rights(LOOKS, ACTS), OTHER, ["kept out"] * 2),
         (Rights(LOOKS), LOOKS, ["0", "8"]),
-        (Rights(acts=ACTS), ACTS, ["0", "8"]),
-        (Rights(acts=ACTS), LOOKS, ["kept out"] * 2),
-        (ROOT_ALONE, LOOKS, ["kept out"] * 2),
+        (Rights(admin_group=ACTS), ACTS, ["0", "8"]),
+        (Rights(admin_group=ACTS), LOOKS, ["kept out"] * 2),
+        (ROOT_ONLY, LOOKS, ["kept out"] * 2),
     ],
 )
-def test_members_of_a_group_do_what_it_may(folder, rights, group, met):
+def test_group_members_get_rights_of_their_group(folder, rights, group, met):
     """5 is a refusal; an order that is taken reaches the monitor, for which 8 stands here."""
     path = folder / "hb.sock"
 
@@ -104,16 +104,16 @@ def test_members_of_a_group_do_what_it_may(folder, rights, group, met):
     assert finished.stdout.splitlines() == met, finished.stderr
 
 
-def test_who_is_connected_loses_his_rights_with_the_next_word():
+def test_connected_user_loses_revoked_rights_at_next_request():
     """`control_group` is taken out of hb.conf, and reloaded."""
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("status", "journal", "reload"):
-        said, events = told({"request": request}, peer, ROOT_ALONE)
+        said, events = told({"request": request}, peer, ROOT_ONLY)
         assert not events
         assert (said[0]["code"], "may not ask any more" in said[0]["error"]) == (ExitCode.REFUSED, True)
 
 
-def test_who_may_only_look_is_told_who_may_act():
+def test_refusal_for_read_only_user_names_control_group():
     """One line, with the keyword; nothing reaches the monitor."""
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("command", "confirm-dead", "leave", "reload", "monitor"):
@@ -134,7 +134,7 @@ def test_who_may_only_look_is_told_who_may_act():
         ({"request": "monitor", "service": "svc1", "avail": "down"}, "resources of svc1 reported"),
     ],
 )
-def test_an_order_without_an_event_of_its_own_names_who_gave_it(request_, what):
+def test_command_without_own_event_is_journaled_with_its_user(request_, what):
     """The journal is told before the order is carried out."""
     _, events = told(request_, PeerCredentials(1, 65534, ACTS), Rights(LOOKS, ACTS))
     assert events[0] == OrderGiven(what, "nobody")
@@ -184,7 +184,7 @@ def test_a_name_that_is_given_twice_counts_once():
         {"request": "command", "verb": "off", "services": [f"{n}x\n" * 10_000 for n in range(99)]},
     ],
 )
-def test_what_was_wrong_is_said_in_one_line_that_can_be_read(request_):
+def test_request_error_is_one_readable_line(request_):
     """However much of it there was."""
     (answer,), events = told(request_)
     assert not events
@@ -193,13 +193,13 @@ def test_what_was_wrong_is_said_in_one_line_that_can_be_read(request_):
 
 
 @as_root
-def test_the_journal_is_open_to_who_may_look_and_to_nobody_who_no_longer_may(folder):
+def test_journal_permissions_follow_current_groups(folder):
     """A group taken out of hb.conf reads neither the new entries nor the old ones."""
     path = folder / "hb.journal"
     old = path.with_name("hb.journal.1")
     for file in (path, old):
         file.write_text("")
-        share(file, (OTHER,), READ)
+        restrict_access(file, (OTHER,), READ)
     writer = JournalWriter(path, "n1", readers=Rights(LOOKS, ACTS).groups)
     writer.write(Journal("svc1", "operator", "", "off by root", ""))
     for file in (path, old):
@@ -212,9 +212,9 @@ def test_the_journal_is_open_to_who_may_look_and_to_nobody_who_no_longer_may(fol
         assert os.listxattr(file) == []
 
 
-def test_nobody_else_is_in_an_empty_set_of_groups():
+def test_without_groups_only_root_and_daemon_user_may_act():
     """Root, and the user who runs the daemon, may always act."""
-    assert ROOT_ALONE.groups == ()
-    assert ROOT_ALONE.may_act(PeerCredentials(1, 0, 0))
-    assert ROOT_ALONE.may_act(PeerCredentials(1, os.geteuid(), 65534))
-    assert not ROOT_ALONE.may_act(PeerCredentials(1, 65534, 65534)) or os.geteuid() == 65534
+    assert ROOT_ONLY.groups == ()
+    assert ROOT_ONLY.may_act(PeerCredentials(1, 0, 0))
+    assert ROOT_ONLY.may_act(PeerCredentials(1, os.geteuid(), 65534))
+    assert not ROOT_ONLY.may_act(PeerCredentials(1, 65534, 65534)) or os.geteuid() == 65534

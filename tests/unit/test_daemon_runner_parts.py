@@ -15,12 +15,12 @@ from waiting import LIMIT_S, wait_for
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import ActionVerb, Avail
 from opensvc_hb.linux.lines import LineSplitter
-from opensvc_hb.linux.processes import Process, list_processes, look_at, signal_process
+from opensvc_hb.linux.processes import Process, list_processes, read_pid, signal_process
 from opensvc_hb.linux.scope import enter_scope
 from opensvc_hb.runner.commands import Commands
 from opensvc_hb.runner.job import Job
 from opensvc_hb.runner.orders import Report, read_report
-from opensvc_hb.runner.sessions import EndingState, Session, SessionEnd, members_of
+from opensvc_hb.runner.sessions import Session, SessionTerminator, TerminationState, session_members
 from opensvc_hb.runner.wire import (
     Cancel,
     Channel,
@@ -74,12 +74,12 @@ def test_lines_are_cut_wherever_the_reads_fall():
     splitter = LineSplitter(longest=4)
     lines = [line for byte in b"ab\n\nabcdefghi\nxyz" for line in splitter.feed(bytes([byte]))]
     assert lines == [b"ab", b"", b"abcd", b"efgh", b"i"]
-    assert splitter.rest() == b"xyz"
-    assert splitter.rest() == b""
+    assert splitter.take_partial() == b"xyz"
+    assert splitter.take_partial() == b""
     assert LineSplitter(longest=4).feed(b"ab\n\nabcdefghi\n") == [b"ab", b"", b"abcd", b"efgh", b"i"]
 
 
-def test_a_channel_waits_for_nobody():
+def test_channel_send_never_blocks():
     """With an end that does not read, messages wait in the queue, and later arrive in order."""
     left, right = socket.socketpair()
     with left, right:
@@ -87,29 +87,29 @@ def test_a_channel_waits_for_nobody():
         for number in range(20000):
             sender.send(Ping(number))
         sender.flush()
-        assert sender.waiting_bytes > 0
+        assert sender.queued_bytes > 0
         received = []
         while len(received) < 20000:
             received += receiver.receive()
             sender.flush()
         assert received == [Ping(number) for number in range(20000)]
-        assert sender.waiting_bytes == 0
+        assert sender.queued_bytes == 0
 
 
-def test_a_channel_tells_half_from_whole_silence():
+def test_channel_distinguishes_half_close_from_full_close():
     """An end that says no more still hears; one that is closed does not."""
     left, right = socket.socketpair()
     with left, right:
         ours, theirs = Channel(left), Channel(right)
-        theirs.say_no_more()
+        theirs.close_write()
         assert ours.receive() == []
         assert ours.at_end
-        assert ours.is_heard()
+        assert ours.is_open()
         ours.send(Pong(1))
         ours.flush()
         assert theirs.receive() == [Pong(1)]
         theirs.close()
-        assert not ours.is_heard()
+        assert not ours.is_open()
         ours.send(Pong(2))
         ours.flush()
 
@@ -134,42 +134,42 @@ def test_only_processes_of_this_very_session_are_its_members():
     leader, child = Process(10, 10, 100, True), Process(11, 10, 105, True)
     zombie, other = Process(12, 10, 106, False), Process(13, 13, 107, True)
     everyone = {process.pid: process for process in (leader, child, zombie, other)}
-    assert members_of(session, everyone) == (leader, child)
+    assert session_members(session, everyone) == (leader, child)
     del everyone[10]
-    assert members_of(session, everyone) == (child,)
+    assert session_members(session, everyone) == (child,)
     everyone[10] = Process(10, 10, 999, True)
-    assert members_of(session, everyone) == ()
+    assert session_members(session, everyone) == ()
 
 
-def test_a_session_that_obeys_is_gone_at_the_next_look():
+def test_session_that_obeys_sigterm_is_gone_at_next_poll():
     """Each process is asked once to end, and woken in case it was stopped."""
     bed = Bed(Process(10, 10, 100, True), Process(11, 10, 101, True))
-    end = SessionEnd(Session(10, 100), 0.0, send=bed.send)
-    assert end.step(0.0, bed.processes) is EndingState.GOING
+    end = SessionTerminator(Session(10, 100), 0.0, send=bed.send)
+    assert end.step(0.0, bed.processes) is TerminationState.IN_PROGRESS
     assert bed.sent == [(10, "SIGTERM"), (10, "SIGCONT"), (11, "SIGTERM"), (11, "SIGCONT")]
-    assert end.look_at_s == pytest.approx(0.05)
-    assert end.step(0.05, bed.processes) is EndingState.GONE
+    assert end.poll_at == pytest.approx(0.05)
+    assert end.step(0.05, bed.processes) is TerminationState.GONE
 
 
 def test_a_process_that_ignores_the_request_is_killed_after_the_grace():
     """SIGTERM is sent once, SIGKILL from the end of the grace on."""
     bed = Bed(Process(10, 10, 100, True))
     bed.immune.add(10)
-    end = SessionEnd(Session(10, 100), 0.0, grace_s=5.0, send=bed.send)
+    end = SessionTerminator(Session(10, 100), 0.0, grace_s=5.0, send=bed.send)
     for now in (0.0, 2.0, 4.9, 5.0):
-        assert end.step(now, bed.processes) is EndingState.GOING
+        assert end.step(now, bed.processes) is TerminationState.IN_PROGRESS
     assert [name for _, name in bed.sent] == ["SIGTERM", "SIGCONT", "SIGKILL"]
 
 
-def test_what_survives_the_kill_is_left_behind_but_never_the_leader():
+def test_unkillable_processes_are_abandoned_except_leader():
     """Past the bound others are named and left; the action's own process is waited for."""
     bed = Bed(Process(10, 10, 100, True), Process(11, 10, 101, True))
     bed.immune = {10, 11}
-    end = SessionEnd(Session(10, 100), 0.0, grace_s=5.0, bound_s=10.0, send=bed.send)
-    assert end.step(1000.0, bed.processes) is EndingState.GOING
-    assert end.look_at_s == 1001.0
+    end = SessionTerminator(Session(10, 100), 0.0, grace_s=5.0, kill_wait_s=10.0, send=bed.send)
+    assert end.step(1000.0, bed.processes) is TerminationState.IN_PROGRESS
+    assert end.poll_at == 1001.0
     del bed.processes[10]
-    assert end.step(1001.0, bed.processes) is EndingState.LEFT_BEHIND
+    assert end.step(1001.0, bed.processes) is TerminationState.LEFT_BEHIND
     assert [process.pid for process in end.remaining] == [11]
 
 
@@ -186,10 +186,10 @@ def test_a_process_lives_as_long_as_one_of_its_threads():
     try:
         status = Path(f"/proc/{child.pid}/stat")
         wait_for(lambda: b") Z " in status.read_bytes(), "the end of its first thread")
-        assert look_at(child.pid).lives
+        assert read_pid(child.pid).alive
         child.kill()
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-        assert not look_at(child.pid).lives
+        assert not read_pid(child.pid).alive
     finally:
         child.kill()
         child.wait()
@@ -201,13 +201,13 @@ def test_a_real_process_is_found_and_signalled_and_no_other_by_its_number():
     child = subprocess.Popen(["sleep", "600"], start_new_session=True)
     try:
         process = list_processes()[child.pid]
-        assert (process.session, process.lives) == (child.pid, True)
+        assert (process.session, process.alive) == (child.pid, True)
         signal_process(Process(child.pid, child.pid, process.started_ticks + 1, True), signal.SIGKILL)
         assert child.poll() is None
         signal_process(process, signal.SIGKILL)
         assert child.wait(LIMIT_S) == -signal.SIGKILL
         signal_process(process, signal.SIGKILL)  # gone: no matter
-        assert look_at(child.pid) is None
+        assert read_pid(child.pid) is None
     finally:
         if child.poll() is None:
             child.kill()
@@ -218,7 +218,7 @@ def test_later_lines_of_a_report_add_to_earlier_ones():
     """A report grows field by field."""
     job = Job(request_of(1, ActionVerb.STOP, "svc1", 60.0), 160.0)
     for told in (Report(exit_status=0), Report(avail="up"), Report(complete=True)):
-        job.take(read_report(told.encode()))
+        job.merge_report(read_report(told.encode()))
     assert job.report == Report(exit_status=0, avail="up", complete=True)
 
 
@@ -235,7 +235,7 @@ def busctl(status=0, stderr=b"", error=None):
     return run, calls
 
 
-def test_a_scope_is_asked_for_and_waited_for():
+def test_scope_is_requested_and_awaited():
     """systemd is asked to put this process into opensvc.slice; the kernel says when it is there."""
     run, calls = busctl()
     groups = iter(["0::/system.slice/opensvc-hb.service\n", "0::/opensvc.slice/opensvc-a_b.c-42.scope\n"])
@@ -257,7 +257,7 @@ def test_a_scope_is_asked_for_and_waited_for():
     ],
     ids=["refused", "mute", "absent", "hangs"],
 )
-def test_a_scope_that_cannot_be_had_is_one_line(answer, words):
+def test_unavailable_scope_gives_one_line_reason(answer, words):
     """Without a scope the action goes on, and the reason is known."""
     run, _calls = busctl(**answer)
     warning = enter_scope("svc1", 42, run=run, own_group=lambda: pytest.fail("not asked"))
@@ -266,7 +266,7 @@ def test_a_scope_that_cannot_be_had_is_one_line(answer, words):
     assert "\n" not in warning
 
 
-def test_what_is_asked_wakes_the_runner_thread_until_it_is_taken():
+def test_pending_command_wakes_runner_thread_until_taken():
     """Also what is added while that takes the commands before it."""
     commands = Commands()
 
@@ -298,5 +298,5 @@ def test_the_reason_below_a_heading_is_the_cause():
         "06:30:30 ERROR   WEB.IP#1    failed",
         "06:30:30 ERROR   WEB         'start' action stopped on execution error",
     ):
-        job.hear(line)
-    assert job.complaint == "WEB.IP#1 stderr: SIOCSIFNETMASK: Invalid argument"
+        job.scan_output(line)
+    assert job.error_text == "WEB.IP#1 stderr: SIOCSIFNETMASK: Invalid argument"

@@ -19,19 +19,19 @@ from waiting import LIMIT_S, growing_limits, wait_for
 from opensvc_hb.core.effects import CancelAction, RunAction
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.states import ActionVerb, Avail
-from opensvc_hb.linux.processes import Process, boottime, look_at
-from opensvc_hb.runner.begun_log import Book
-from opensvc_hb.runner.client import READERS
+from opensvc_hb.linux.processes import Process, boottime, read_pid
+from opensvc_hb.runner.begun_log import InflightLog
+from opensvc_hb.runner.client import PREFETCH_WORKERS
 from opensvc_hb.runner.job import Job
 from opensvc_hb.runner.leftovers import Leftovers
 from opensvc_hb.runner.listener import WorkerListener
 from opensvc_hb.runner.monitoring_wire import read_status
 from opensvc_hb.runner.orders import Report
-from opensvc_hb.runner.pace import BUSY_S, LOOK_EVERY_S, LOOK_SELDOM_S, Pace
-from opensvc_hb.runner.sessions import Session, members_of
-from opensvc_hb.runner.waiting import LOOK_BACK_WITHIN_S, OVERTAKEN_MAX, Waiting
+from opensvc_hb.runner.pace import BUSY_S, POLL_S, SLOW_POLL_S, Throttle
+from opensvc_hb.runner.sessions import Session, session_members
+from opensvc_hb.runner.waiting import OVERTAKEN_MAX, START_CHECK_WITHIN_S, RequestQueue
 from opensvc_hb.runner.wire import Finished, Ready
-from opensvc_hb.runner.workers import EXPECTED_S, FREE_S, Worker, Workers
+from opensvc_hb.runner.workers import IDLE_S, PREFETCH_S, Worker, WorkerPool
 
 pytestmark = pytest.mark.patient
 
@@ -113,7 +113,7 @@ def stop():
 """
 
 
-def test_a_worker_that_asked_in_threads_takes_another_action(world, caplog):
+def test_worker_that_probed_in_threads_is_reused(world, caplog):
     """Each stop ends with such a look. With its first thread a process handles one more signal."""
     pids = Pids(world, caplog)
     stops = [(svcname, ASKS_IN_A_THREAD) for svcname in ("svc1", "svc2", "svc3")]
@@ -152,13 +152,13 @@ def test_a_worker_that_left_a_process_takes_no_other_action(world, caplog, forks
     pids = Pids(world, caplog)
     first = pids.stop("svc1", text)
     left = world.held_pid("left")
-    wait_for(lambda: look_at(first) is None, "the worker to end")
+    wait_for(lambda: read_pid(first) is None, "the worker to end")
     assert (
         pids.stop("svc2", "import signal\ndef stop(): signal.pause()\n", ActionResult.TIMED_OUT, 0.3) is None
     )
     assert pids.stop("svc3") not in (None, first)
     assert not is_gone(left)
-    assert look_at(left).parent != first
+    assert read_pid(left).parent != first
 
 
 @pytest.mark.parametrize(
@@ -190,7 +190,7 @@ def test_a_worker_that_left_a_process_takes_no_other_action(world, caplog, forks
         "unknown",
     ],
 )
-def test_a_worker_that_is_not_as_it_was_takes_no_other_action(world, caplog, text, outcome):
+def test_failed_or_altered_worker_is_not_reused(world, caplog, text, outcome):
     """What failed, or changed its process for good, is the last action of its worker."""
     begin = (
         "import io, os, resource, signal, sys, threading\n"
@@ -206,7 +206,7 @@ def test_a_worker_that_is_not_as_it_was_takes_no_other_action(world, caplog, tex
     assert pids.stop("svc2") not in (None, first)
 
 
-def test_what_can_be_put_back_is(world, caplog):
+def test_process_settings_are_restored_after_action(world, caplog):
     """Working directory, umask, variables, signals, timers and priority of an action end with it."""
     tells = (
         "import json, os, signal\n"
@@ -231,7 +231,7 @@ def test_what_can_be_put_back_is(world, caplog):
     assert pids.said("svc2", "state") == ["/", 0o022, None, "n1", 0, 0, 0.0, 0, "0"]
 
 
-def test_the_work_of_an_idle_machine_is_done_in_the_background(world, caplog):
+def test_status_queries_run_at_background_priority(world, caplog):
     """A question weighs less than an action, also where each session has a weight of its own."""
     world.service(
         "svc1",
@@ -251,7 +251,7 @@ def test_the_work_of_an_idle_machine_is_done_in_the_background(world, caplog):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
-def test_what_a_starting_daemon_waits_for_comes_before_other_programs(world):
+def test_startup_queries_run_at_raised_priority(world):
     """The runner, and the question which services there are: what runs here may end meanwhile."""
     world.service(
         "declare",
@@ -286,7 +286,7 @@ def test_a_burst_is_done_by_few_workers_and_each_is_answered_once(world, caplog)
     assert world.inbox.empty()
 
 
-def test_a_hundred_slow_actions_hold_nobody(world):
+def test_hundred_slow_actions_block_no_other_action(world):
     """All that wait for something run at once; what is asked for behind them is done meanwhile."""
     names = [f"slow{number}" for number in range(100)]
     for name in names:
@@ -321,7 +321,7 @@ def test_an_idle_worker_that_is_killed_is_replaced(bare):
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
-def test_the_very_worker_that_was_asked_in_advance_takes_the_next_action(bare):
+def test_prepared_worker_takes_next_action(bare):
     """A new process would take its time to begin, and would have read nothing."""
     expected = idle_worker(bare)
     bare.ask(1, ActionVerb.STOP, "svc1")
@@ -332,18 +332,18 @@ def test_the_very_worker_that_was_asked_in_advance_takes_the_next_action(bare):
 def test_a_start_is_done_by_a_worker_that_has_read_in_advance(world, caplog):
     """Services are dealt out to a few workers, which outlast a question and wait for the starts."""
     pids = Pids(world, caplog)
-    names = [f"svc{number}" for number in range(2 * READERS)]
+    names = [f"svc{number}" for number in range(2 * PREFETCH_WORKERS)]
     says = "import os\ndef ahead(): print('read', os.getpid())\ndef start(): print('pid', os.getpid())\n"
     for name in names:
         world.service(name, says)
-    pids.runner.ask_ahead(names)
+    pids.runner.prefetch(names)
 
     def readers():
         lines = [(record.name, record.getMessage()) for record in caplog.records]
         return {name: int(line.split()[1]) for name, line in lines if line.startswith("read ")}
 
-    wait_for(lambda: len(readers()) == READERS, "all to be read")
-    assert len(set(readers().values())) == READERS
+    wait_for(lambda: len(readers()) == PREFETCH_WORKERS, "all to be read")
+    assert len(set(readers().values())) == PREFETCH_WORKERS
     answers = []
     pids.runner.status(["svc0"], answers.append)
     wait_for(lambda: answers, "the status")
@@ -427,17 +427,17 @@ def request(number, verb=ActionVerb.START, limit_s=60.0):
     return request_of(number, verb, f"svc{number}", limit_s)
 
 
-def test_a_look_back_waits_behind_starts_but_not_for_ever():
+def test_post_start_probe_yields_to_starts_but_not_forever():
     """It comes when nothing else is to be begun; when it has waited for long, it takes turns with starts."""
     clock = Clock()
-    waiting = Waiting(clock)
+    waiting = RequestQueue(clock)
     job, other = Job(request(1), clock.now + 60.0), Job(request(2), clock.now + 60.0)
-    waiting.add_look_back(job)
-    waiting.add_look_back(other)
+    waiting.add_start_check(job)
+    waiting.add_start_check(other)
     for number in range(3, 8):
         waiting.add(request(number))
     assert waiting.next(True).request_id == 3
-    clock.now += LOOK_BACK_WITHIN_S
+    clock.now += START_CHECK_WITHIN_S
     assert waiting.next(True) is job
     assert waiting.next(True).request_id == 4
     assert waiting.next(True) is other
@@ -445,12 +445,12 @@ def test_a_look_back_waits_behind_starts_but_not_for_ever():
     assert waiting.next(True) is None
 
 
-def test_a_look_back_waits_for_no_more_than_half_of_what_is_left():
+def test_post_start_probe_waits_at_most_half_of_remaining_time():
     """A service with a short time limit does not spend it on waiting."""
     clock = Clock()
-    waiting = Waiting(clock)
+    waiting = RequestQueue(clock)
     job = Job(request(1), clock.now + 1.0)
-    waiting.add_look_back(job)
+    waiting.add_start_check(job)
     waiting.add(request(2))
     waiting.add(request(3))
     clock.now += 0.4
@@ -459,32 +459,32 @@ def test_a_look_back_waits_for_no_more_than_half_of_what_is_left():
     assert waiting.next(True) is job
 
 
-def test_a_worker_that_hangs_after_a_start_takes_nothing_of_its_limit():
+def test_worker_hanging_after_start_does_not_use_up_its_limit():
     """The look at what became of the start has the time that the request has left."""
     job = Job(request(1), limit_at=160.0)
-    job.take(Report(exit_status=0, complete=True, hangs=True))
+    job.merge_report(Report(exit_status=0, complete=True, hangs=True))
     job.deadline = 101.0
-    assert job.begin_second_half(now=101.0)
+    assert job.begin_start_check(now=101.0)
     assert (job.deadline, job.hangs, job.order.was_started) == (160.0, False, True)
 
 
-def test_what_may_not_act_holds_no_other_kind():
+def test_action_limit_does_not_block_other_request_kinds():
     """Where no more actions may run, second halves and questions are begun all the same."""
-    waiting = Waiting(Clock())
+    waiting = RequestQueue(Clock())
     waiting.add(request(1))
     waiting.add(request(2, ActionVerb.STATUS))
     assert not waiting.is_empty(may_act=False)
     assert waiting.next(may_act=False).request_id == 2
     assert waiting.is_empty(may_act=False)
     assert waiting.next(may_act=False) is None
-    assert waiting.take_out(1).request_id == 1
+    assert waiting.remove(1).request_id == 1
     assert waiting.is_empty(may_act=True)
 
 
-def test_the_site_is_told_when_nothing_else_is_to_be_begun():
+def test_notification_runs_when_nothing_else_is_queued():
     """A notification delays no start; one that takes long is not waited for in a loop."""
     clock = Clock()
-    waiting = Waiting(clock)
+    waiting = RequestQueue(clock)
     for number, verb in enumerate(
         (ActionVerb.NOTIFY, ActionVerb.NOTIFY, ActionVerb.STATUS, ActionVerb.START)
     ):
@@ -492,9 +492,9 @@ def test_the_site_is_told_when_nothing_else_is_to_be_begun():
     assert [waiting.next(True).request_id for _ in range(3)] == [3, 2, 0]
     assert waiting.is_empty(True)
     assert waiting.next(True) is None
-    clock.now = waiting.later_at()
+    clock.now = waiting.next_due_at()
     assert not waiting.is_empty(True)
-    assert waiting.later_at() is None
+    assert waiting.next_due_at() is None
     assert waiting.next(True).request_id == 1
 
 
@@ -521,7 +521,7 @@ class Pipes:
 
     def hears(self):
         """Let the listener hear what they listen to now, and return it."""
-        self.listener.hear_more()
+        self.listener.stream_due()
         for key, mask in self._selector.select(0):
             key.data(mask)
         heard, self.heard = self.heard, []
@@ -536,7 +536,7 @@ def test_reports_are_heard_at_once_and_output_a_moment_later():
         os.write(pipes.result, b"first\n")
         os.write(pipes.output, b"printed\n")
         assert pipes.hears() == [b"first"]
-        pipes.clock.now = pipes.listener.hears_more_at()
+        pipes.clock.now = pipes.listener.next_stream_at()
         assert pipes.hears() == [b"printed"]
         os.write(pipes.output, b"more\n")
         assert pipes.hears() == [b"more"], "from then on as it comes"
@@ -552,23 +552,23 @@ def test_reports_on_many_services_are_heard_several_at_a_time():
     """Each would wake this process and three threads of the daemon, and nobody waits for it."""
     with contextlib.ExitStack() as stack:
         pipes = Pipes(stack)
-        pipes.listener.expect(pipes.worker, is_patient=True)
+        pipes.listener.expect(pipes.worker, is_batched=True)
         for number in range(2):
             os.write(pipes.result, b"one\n")
             assert pipes.hears() == []
             os.write(pipes.result, b"two\n")
-            pipes.clock.now = pipes.listener.hears_more_at()
+            pipes.clock.now = pipes.listener.next_stream_at()
             assert pipes.hears() == [b"one", b"two"], number
         os.write(pipes.result, b"last\n")
         pipes.listener.drain(pipes.worker)
-        assert (pipes.heard, pipes.listener.hears_more_at()) == ([b"last"], None)
+        assert (pipes.heard, pipes.listener.next_stream_at()) == ([b"last"], None)
         pipes.listener.expect(pipes.worker)
         os.write(pipes.result, b"at once\n")
         pipes.heard.clear()
         assert pipes.hears() == [b"at once"]
 
 
-class UnforkedWorkers(Workers):
+class UnforkedWorkers(WorkerPool):
     """Workers that are no processes."""
 
     def _fork(self, is_early=False):
@@ -581,55 +581,55 @@ def test_free_workers_are_kept_for_a_moment_and_an_idle_node_has_none():
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
     first, second = workers.take(), workers.take()
     workers.set_free(first)
-    now[0] = FREE_S / 2
+    now[0] = IDLE_S / 2
     workers.set_free(second)
     workers.retire()
     assert workers.take() is second
     workers.set_free(second)
-    assert workers.retires_at() == FREE_S
-    now[0] = FREE_S
+    assert workers.retires_at() == IDLE_S
+    now[0] = IDLE_S
     workers.retire()
     assert workers.has_free
     now[0] = workers.retires_at()
     workers.retire()
     assert (workers.has_free, workers.retires_at()) == (False, float("inf"))
-    workers.set_free(workers.take(), has_read=["svc1"])
-    assert workers.retires_at() == now[0] + EXPECTED_S + FREE_S
+    workers.set_free(workers.take(), prefetched=["svc1"])
+    assert workers.retires_at() == now[0] + PREFETCH_S + IDLE_S
 
 
-def test_a_worker_that_has_read_services_is_kept_for_their_starts():
+def test_worker_with_read_ahead_is_kept_for_starts():
     """No question takes it while another can be forked, and it goes before one that was free later."""
     now = [0.0]
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
     reader = workers.take(for_action=False)
-    workers.set_free(reader, has_read=["svc1"])
+    workers.set_free(reader, prefetched=["svc1"])
     other = workers.take(for_action=False)
     assert other is not reader
     assert workers.take() is reader
     workers.set_free(reader)
-    now[0] = FREE_S / 2
+    now[0] = IDLE_S / 2
     workers.set_free(other)
-    assert workers.next_has_read == {"svc1"}
+    assert workers.next_prefetched == {"svc1"}
     assert workers.take() is reader
 
 
-def test_a_worker_that_has_read_takes_a_question_if_no_other_can_be_forked(monkeypatch):
+def test_worker_with_read_ahead_takes_query_if_fork_fails(monkeypatch):
     """The site is told of a takeover even if the node is short of memory."""
     workers = UnforkedWorkers(None, None, 8, 4, lambda: 0.0, None)
     reader = workers.take()
-    workers.set_free(reader, has_read=["svc1"])
+    workers.set_free(reader, prefetched=["svc1"])
     monkeypatch.setattr(workers, "_fork", lambda: os.close(-1))  # raises OSError
     assert workers.take(for_action=False) is reader
 
 
-def test_questions_for_a_thousand_addresses_do_not_leave_a_thousand_workers():
+def test_probing_thousand_addresses_does_not_leave_thousand_workers():
     """Each worker costs 5 MiB, so those that have read are used again when enough of them are free."""
     workers = UnforkedWorkers(None, None, 2000, 4, lambda: 0.0, None)
     used = set()
     for number in range(1000):
         worker = workers.take(for_action=False)
         used.add(worker)
-        workers.set_free(worker, has_read=[f"svc{number}"])
+        workers.set_free(worker, prefetched=[f"svc{number}"])
     assert len(used) == 4
 
 
@@ -641,61 +641,61 @@ def test_questions_for_a_thousand_addresses_do_not_leave_a_thousand_workers():
         ([ActionVerb.START] * OVERTAKEN_MAX, "svc0"),
     ],
 )
-def test_a_start_that_was_read_goes_before_a_few_other_starts_and_before_no_stop(before, expected):
+def test_prepared_start_overtakes_few_starts_and_no_stop(before, expected):
     """A stop may be urgent, and no start may wait for all others."""
-    waiting = Waiting(lambda: 0.0)
+    waiting = RequestQueue(lambda: 0.0)
     for number, verb in enumerate(before):
         waiting.add(request_of(number, verb, f"svc{number}"))
     waiting.add(request_of(999, ActionVerb.START, "read"))
     assert waiting.next(True, {"read"}).svcname == expected
-    assert waiting.actions == len(before)
+    assert waiting.action_count == len(before)
 
 
-def test_few_are_busy_at_once_and_what_takes_long_counts_no_more():
+def test_busy_workers_are_limited_and_slow_ones_stop_counting():
     """With two processors four are begun; another when one has ended, or has taken its time."""
     clock, running = Clock(), [9]
-    pace = Pace(clock, processors=2, running=lambda: running[0])
+    pace = Throttle(clock, processors=2, running=lambda: running[0])
     for number in range(4):
         assert pace.has_room()
-        pace.began(number)
+        pace.on_begin(number)
     assert not pace.has_room()
-    pace.ended(2)
+    pace.on_finish(2)
     assert pace.has_room()
-    pace.began(4)
+    pace.on_begin(4)
     assert not pace.has_room()
     assert pace.changes_at() == pytest.approx(clock.now + pace.pause_s)
     clock.now += BUSY_S
     assert pace.has_room()
 
 
-def test_an_idle_processor_takes_another_at_once():
+def test_idle_processor_admits_another_worker_at_once():
     """While a processor has nothing to do nobody waits; the kernel is asked now and then."""
     clock, running = Clock(), [1]
-    pace = Pace(clock, processors=2, running=lambda: running[0])
+    pace = Throttle(clock, processors=2, running=lambda: running[0])
     for number in range(4):
-        pace.began(number)
+        pace.on_begin(number)
     assert pace.has_room()
-    pace.began(4)
+    pace.on_begin(4)
     assert pace.has_room()
-    pace.began(5)
+    pace.on_begin(5)
     assert not pace.has_room()
     running[0] = 3
-    clock.now += LOOK_EVERY_S
+    clock.now += POLL_S
     assert not pace.has_room()
 
 
-def test_busy_processors_are_looked_at_less_often():
+def test_busy_processors_are_polled_less_often():
     """Each look takes one of them from a start; once one is idle they are looked at as often as before."""
     clock, running = Clock(), [9]
-    pace = Pace(clock, processors=2, running=lambda: running[0])
+    pace = Throttle(clock, processors=2, running=lambda: running[0])
     for number in range(4):
-        pace.began(number)
+        pace.on_begin(number)
     pauses = []
     for running[0] in (9, 9, 1):
         pace.has_room()
         pauses.append(pace.pause_s)
         clock.now += pace.pause_s
-    assert pauses == [2 * LOOK_EVERY_S, LOOK_SELDOM_S, LOOK_EVERY_S]
+    assert pauses == [2 * POLL_S, SLOW_POLL_S, POLL_S]
 
 
 class Kernel:
@@ -713,16 +713,16 @@ class Kernel:
         births = Leftovers(
             pid=50,
             ancestors=frozenset({1, 20}),
-            last=lambda: self.last,
+            last_pid=lambda: self.last,
             session=self.session_of,
-            look=self.processes.get,
+            process_of=self.processes.get,
             clock=clock or (lambda: 0.0),
         )
         births.begin("svc1")
         return births
 
 
-def test_a_process_of_somebody_who_lived_before_is_not_ours():
+def test_descendant_of_older_process_is_not_ours():
     """A session from before, and lines of parents that lead to an older process, are others'."""
     kernel = Kernel(Process(60, 60, 1, True, 1))
     births = kernel.births()
@@ -731,7 +731,7 @@ def test_a_process_of_somebody_who_lived_before_is_not_ours():
     kernel.processes[102] = Process(102, 60, 9, True, 101)
     kernel.processes[103] = Process(103, 103, 9, False, 1)
     kernel.processes[104] = Process(104, 104, 9, True, 60)
-    assert not births.may_be_left()
+    assert not births.may_exist()
 
 
 @pytest.mark.parametrize(
@@ -743,31 +743,31 @@ def test_a_process_of_somebody_who_lived_before_is_not_ours():
     ],
     ids=["our-session", "our-child", "adopted"],
 )
-def test_a_process_of_ours_is_left(process):
+def test_leftover_process_of_action_is_detected(process):
     """One of our session, of our own, or without a parent of its own and unmarked."""
     kernel = Kernel(last=process.pid - 1)
     births = kernel.births()
     kernel.last = process.pid
     kernel.processes[process.pid] = process
-    assert births.may_be_left()
+    assert births.may_exist()
 
 
-def test_what_cannot_be_told_may_be_left():
+def test_uncertain_scan_assumes_leftover_processes():
     """Numbers all round, too many of them, too long a time, or a kernel that tells nothing."""
     now = [0.0]
     for last in (99, 5000, None):
         kernel = Kernel()
         births = kernel.births()
         kernel.last = last
-        assert births.may_be_left()
+        assert births.may_exist()
     births = Kernel().births(lambda: now[0])
     now[0] = 1.0
-    assert not births.may_be_left()
+    assert not births.may_exist()
     now[0] = 10.0
-    assert births.may_be_left()
+    assert births.may_exist()
 
 
-def test_a_look_is_repeated_for_what_was_born_meanwhile():
+def test_scan_is_repeated_for_newly_forked_processes():
     """A process that forks and ends while it is looked for does not escape."""
     kernel = Kernel()
 
@@ -780,10 +780,10 @@ def test_a_look_is_repeated_for_what_was_born_meanwhile():
     kernel.session_of = session_of
     births = kernel.births()
     kernel.last = 101
-    assert births.may_be_left()
+    assert births.may_exist()
 
 
-def test_what_is_older_than_an_action_is_none_of_its_session():
+def test_process_older_than_action_is_not_in_its_session():
     """A leader is known by its start; others of its session only from the begin of the action on."""
     session = Session(10, 100, since_ticks=200)
     leader, older, younger = (
@@ -791,17 +791,17 @@ def test_what_is_older_than_an_action_is_none_of_its_session():
         Process(11, 10, 199, True),
         Process(12, 10, 200, True),
     )
-    assert members_of(session, {p.pid: p for p in (leader, older, younger)}) == (leader, younger)
+    assert session_members(session, {p.pid: p for p in (leader, older, younger)}) == (leader, younger)
 
 
 def test_a_real_child_is_seen_and_a_real_stranger_is_not():
     """The kernel's own numbers and list tell a child of ours from nobody."""
     births = Leftovers(os.getpid(), frozenset({1}))
     births.begin("svc1")
-    assert not births.may_be_left()
+    assert not births.may_exist()
     child = subprocess.Popen(["sleep", "600"], start_new_session=True)
     try:
-        assert births.may_be_left()
+        assert births.may_exist()
     finally:
         child.kill()
         child.wait()
@@ -816,7 +816,7 @@ BURST = (
 )
 
 
-def test_what_a_killed_worker_had_not_begun_is_done_by_others(world, caplog):
+def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
     """It has its next starts already; only the one that it was at has failed."""
     caplog.set_level(logging.INFO)
     world.service("killed", "import os, signal\ndef start(): os.kill(os.getpid(), signal.SIGKILL)\n")
@@ -849,7 +849,7 @@ def test_a_burst_whose_runner_is_killed_is_answered(world):
     assert set(outcomes.values()) <= {ActionResult.DONE, ActionResult.FAILED}
 
 
-def test_a_start_that_waits_in_a_workers_hands_can_be_cancelled(world):
+def test_start_queued_in_worker_can_be_cancelled(world):
     """It never begins, and the others do."""
     world.holding("svc0")
     names = [f"svc{number}" for number in range(1, 40)]
@@ -886,7 +886,7 @@ def test_a_start_that_is_cancelled_takes_no_other_with_it(world):
     assert others == {ActionResult.DONE}
 
 
-def test_what_was_started_is_only_looked_at_when_its_runner_dies(world):
+def test_finished_start_is_only_probed_after_runner_dies(world):
     """It runs, and has not failed; nor is it started once more, or what it left running ended."""
     world.service(
         "svc1",
@@ -960,7 +960,7 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 
 def test_an_order_taken_as_the_runner_dies_is_not_obeyed(tmp_path):
     """Who read the book a moment before has another process do it."""
-    book = Book()
+    book = InflightLog()
     try:
         command = [sys.executable, "-c", ALONE, str(book.descriptor), str(tmp_path / "acted")]
         subprocess.run(command, pass_fds=[book.descriptor], check=True, cwd=REPOSITORY, timeout=LIMIT_S)

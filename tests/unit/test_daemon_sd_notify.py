@@ -13,7 +13,7 @@ from opensvc_hb.core.node_state import Phase
 from opensvc_hb.core.records import replace
 from opensvc_hb.daemon.logging_setup import LEVELS, change_level, is_journald, set_up_logging
 from opensvc_hb.daemon.sd_notify import Notifier
-from opensvc_hb.daemon.systemd_status import Outward
+from opensvc_hb.daemon.systemd_status import SystemdStatus
 
 
 @pytest.fixture(params=["path", "abstract"])
@@ -35,7 +35,7 @@ def said(receiver):
     return receiver.recv(65536).decode().splitlines()
 
 
-def test_the_manager_hears_each_step_of_a_life(manager):
+def test_systemd_is_notified_of_each_lifecycle_step(manager):
     """Ready, status, reloading, ready again, watchdog, stopping: each is one message."""
     receiver, address = manager
     notifier = Notifier(address, watchdog_s=10.0)
@@ -59,7 +59,7 @@ def test_the_manager_hears_each_step_of_a_life(manager):
 def test_systemd_does_not_kill_a_daemon_whose_services_still_stop(manager):
     """`leave_within` may be longer than the limit in the daemon's unit."""
     receiver, address = manager
-    Outward(Notifier(address)).tell(replace(make_node(make_config()), phase=Phase.LEAVING))
+    SystemdStatus(Notifier(address)).report(replace(make_node(make_config()), phase=Phase.LEAVING))
     assert said(receiver) == ["EXTEND_TIMEOUT_USEC=60000000"]
 
 
@@ -96,7 +96,7 @@ def test_without_a_manager_nothing_happens(tmp_path):
         notifier.stopping()
 
 
-def test_a_manager_that_does_not_listen_holds_up_nobody(manager):
+def test_unresponsive_systemd_does_not_block_daemon(manager):
     """A manager whose queue is full is not waited for."""
     _, address = manager
     notifier = Notifier(address, 1.0)
@@ -120,7 +120,7 @@ def logger():
     made.handlers.clear()
 
 
-def test_people_get_time_level_name_and_text(pipe, logger):
+def test_plain_log_line_has_time_level_name_and_text(pipe, logger):
     """Without journald a line begins with the local time and the level."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)
@@ -155,7 +155,7 @@ def test_journald_is_known_by_its_very_stream(pipe):
     assert not is_journald(-1, {"JOURNAL_STREAM": "1:2"})
 
 
-def test_a_log_reader_that_stalls_holds_up_nobody(pipe, logger):
+def test_stalled_log_reader_does_not_block_daemon(pipe, logger):
     """When nobody reads the log, lines are dropped at once, and counted when somebody reads again."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)

@@ -23,7 +23,7 @@ def test_without_any_file_the_defaults_hold(tmp_path):
     assert settings.policies.takeover is TakeoverPolicy.AUTOMATIC
 
 
-def test_what_a_running_daemon_does_not_take_up_is_named():
+def test_settings_that_need_restart_are_named():
     """Everything else is in force after a reload."""
     now = Settings(status_interval_s=5.0, max_parallel=2, openha_tree=Path("/usr/local/cluster"))
     assert waiting_for_restart(now, Settings()) == ("status_interval", "max_parallel")
@@ -94,7 +94,7 @@ def test_a_reset_that_would_hit_more_or_less_than_the_node_is_refused(tmp_path, 
 
 
 @pytest.mark.parametrize("line", ["reset = process1", "reset = none", "reset = auto", "watchdog ="])
-def test_a_node_under_a_root_of_its_own_may_name_what_hits_only_itself(tmp_path, line):
+def test_node_with_own_root_may_use_reset_that_affects_only_itself(tmp_path, line):
     """Such as its own process 1."""
     (tmp_path / "hb.conf").write_text(f"[hb]\n{line}\n")
     read_settings(tmp_path, under_root=True)
@@ -110,21 +110,21 @@ def test_a_node_under_a_root_of_its_own_may_name_what_hits_only_itself(tmp_path,
         ("reset = process1", True, True),
     ],
 )
-def test_who_names_a_watchdog_has_a_node_reset_that_was_taken_over_from(tmp_path, lines, under_root, resets):
+def test_configured_watchdog_enables_reset_on_poison_pill(tmp_path, lines, under_root, resets):
     """Not by the device alone, which the daemon does not have."""
     (tmp_path / "hb.conf").write_text(f"[hb]\n{lines}\n")
     assert read_settings(tmp_path, under_root).policies.resets_at_once is resets
 
 
 @pytest.mark.parametrize("text", ["[hb]\nping = 192.0.2.1\n", "[arbitrator#1]\nname = 192.0.2.1\n"])
-def test_what_answers_both_nodes_is_refused_as_a_guard_by_name(tmp_path, text):
+def test_guard_that_both_nodes_could_pass_is_refused(tmp_path, text):
     """Both would win, where only the way between them is cut."""
     (tmp_path / "hb.conf").write_text(text)
     with pytest.raises(ConfigurationErrors, match="is no guard: it answers both nodes, so both would run"):
         read_settings(tmp_path)
 
 
-def test_all_errors_are_told_at_once_with_file_line_and_keyword(tmp_path):
+def test_all_errors_are_reported_together_with_file_line_and_keyword(tmp_path):
     """One look, one mending."""
     (tmp_path / "hb.conf").write_text(
         "[hb]\nwait_for_pear = 3\nheal = maybe\nrestart_within = 0\n[other]\nx = 1\n"
@@ -171,10 +171,10 @@ def no_web_user(monkeypatch):
     monkeypatch.setattr("opensvc_hb.daemon.control.rights.WEB_USER", "")
 
 
-def test_a_group_that_is_not_known_now_keeps_no_daemon_off(tmp_path):
+def test_unknown_group_does_not_block_daemon_start(tmp_path):
     """Its directory server may be late after a power cut; nobody is let in meanwhile, as nobody's member."""
     (tmp_path / "hb.conf").write_text("[hb]\ncontrol_group = root\ncontrol_admin_group = no-such\n")
-    settings = read_settings(tmp_path, takes_late=True)
+    settings = read_settings(tmp_path, allows_late=True)
     [late] = settings.late
     assert late.startswith(f"{tmp_path}/hb.conf:3: hb.control_admin_group: there is no group 'no-such'")
     rights = rights_of(settings.control_group, settings.control_admin_group)
@@ -202,12 +202,12 @@ def test_a_directory_server_that_hangs_holds_up_no_daemon(tmp_path, directory):
     """Beats first, names later: each of its files is read again until all names are known."""
     text = "[hb]\ncontrol_group = ops\ncontrol_admin_group = chiefs\nnotify_user = pager\n"
     (tmp_path / "hb.conf").write_text(text)
-    settings = read_settings(tmp_path, takes_late=True)
+    settings = read_settings(tmp_path, allows_late=True)
     assert len(settings.late) == 3
     assert "hb.conf:2: hb.control_group: group 'ops' has no rights yet" in settings.late[0]
     assert rights_of(settings.control_group, settings.control_admin_group).groups == ()
     directory.set()
-    wait_for(lambda: not read_settings(tmp_path, takes_late=True).late, "all names are known")
+    wait_for(lambda: not read_settings(tmp_path, allows_late=True).late, "all names are known")
     assert rights_of("ops", "chiefs").groups == (6, 3)
     directory.clear()
     assert rights_of("ops", "chiefs").groups == (6, 3), "who had rights before keeps them meanwhile"

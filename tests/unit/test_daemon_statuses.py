@@ -9,7 +9,7 @@ import pytest
 from waiting import LIMIT_S
 
 from opensvc_hb.core.config import Service
-from opensvc_hb.core.health import parts_of
+from opensvc_hb.core.health import probes_of
 from opensvc_hb.core.states import Avail
 from opensvc_hb.daemon.status_schedule import StatusSchedule
 from opensvc_hb.daemon.statuses import Statuses
@@ -29,7 +29,7 @@ def play(schedule, until, took=0.0, now=0.0):
         done.append((now, " ".join(group)))
         for name in group:
             now += took
-            schedule.ended(name, now)
+            schedule.on_result(name, now)
 
 
 def test_each_service_is_evaluated_once_per_interval_evenly_spread():
@@ -58,7 +58,7 @@ def test_a_group_shares_a_process_and_stays_together():
     assert {later - moment for moment, later in zip(moments, moments[1:])} == {60.0}
 
 
-def test_who_is_quick_waits_for_nobody_who_is_slow():
+def test_slow_probe_does_not_delay_other_probes():
     """Quick looks share one process, however many; slow ones are few together, as all are at first."""
     names = [f"{number:03}" for number in range(100)]
     took_s = {name: 0.5 if name in names[10:50] else 0.002 for name in names}
@@ -72,7 +72,7 @@ def test_who_is_quick_waits_for_nobody_who_is_slow():
             found.append(schedule.take_due(now))
             for name in found[-1]:
                 now += took_s[name]
-                schedule.ended(name, now)
+                schedule.on_result(name, now)
         return found
 
     assert [len(group) for group in groups(until=59.0)] == [32, 32, 32, 4]
@@ -81,7 +81,7 @@ def test_who_is_quick_waits_for_nobody_who_is_slow():
     assert [len(slow), len(rest)] == [32, 8]
 
 
-def test_those_that_are_watched_are_evaluated_together():
+def test_monitored_services_are_evaluated_together():
     """However many groups all services make: each look is a process."""
     schedule = StatusSchedule(60.0, group_max=4, watch_interval_s=10.0)
     schedule.set_services([f"{number:02}" for number in range(30)], 0.0)
@@ -93,7 +93,7 @@ def test_those_that_are_watched_are_evaluated_together():
         assert moments[-6:] == [60.0, 70.0, 80.0, 90.0, 100.0, 110.0]
 
 
-def test_no_more_run_at_once_than_allowed():
+def test_concurrent_evaluations_are_limited():
     """A thousand services due at once are taken in two groups; the next when one of them is done."""
     schedule = StatusSchedule(60.0, parallel=2, group_max=2)
     schedule.set_services([f"svc{n:03}" for n in range(1000)], 0.0)
@@ -101,13 +101,13 @@ def test_no_more_run_at_once_than_allowed():
     assert schedule.take_due(60.0) == ("svc002", "svc003")
     assert schedule.take_due(60.0) == ()
     assert schedule.next_at() is None
-    schedule.ended("svc000", 61.0)
+    schedule.on_result("svc000", 61.0)
     assert schedule.take_due(61.0) == ()
-    schedule.ended("svc001", 61.0)
+    schedule.on_result("svc001", 61.0)
     assert schedule.take_due(61.0) == ("svc004", "svc005")
 
 
-def test_what_is_late_is_not_made_up_for():
+def test_missed_evaluations_are_not_made_up():
     """When evaluations take longer than the interval, each service still has its turn."""
     schedule = StatusSchedule(10.0, parallel=1, group_max=1)
     schedule.set_services(["a", "b", "c"], 0.0)
@@ -117,7 +117,7 @@ def test_what_is_late_is_not_made_up_for():
     assert schedule.next_at() is None or schedule.next_at() <= 5010.0
 
 
-def test_an_action_brings_an_evaluation_at_once_and_none_meanwhile():
+def test_service_is_evaluated_right_after_action_and_not_during_it():
     """While an action runs the service is not evaluated; when it ends the service is next."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b"], 0.0)
@@ -128,7 +128,7 @@ def test_an_action_brings_an_evaluation_at_once_and_none_meanwhile():
     assert schedule.take_due(200.0) == ("b",)
 
 
-def test_what_an_action_has_changed_waits_for_no_company():
+def test_services_are_evaluated_right_after_their_actions():
     """Services whose actions have ended are evaluated together, and not behind others."""
     schedule = StatusSchedule(60.0)
     schedule.set_services([f"{number:02}" for number in range(60)], 0.0)
@@ -139,7 +139,7 @@ def test_what_an_action_has_changed_waits_for_no_company():
     assert schedule.take_due(59.5) == ("07", "40")
 
 
-def test_one_slow_look_parts_nobody_from_the_quick():
+def test_one_slow_probe_does_not_move_service_to_slow_group():
     """A busy node is slow for a moment; who is slow again has a group of its own."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b"], 0.0)
@@ -147,24 +147,24 @@ def test_one_slow_look_parts_nobody_from_the_quick():
     for took_s in (0.01, 5.0, 0.01, 5.0, 5.0, 0.01):
         began = schedule.next_at()
         looks.append(schedule.take_due(began))
-        schedule.ended("a", began + took_s)
+        schedule.on_result("a", began + took_s)
         if "b" not in looks[-1]:
             looks.append(schedule.take_due(began + took_s))
-        schedule.ended("b", began + took_s)
+        schedule.on_result("b", began + took_s)
     assert looks == [("a", "b")] * 5 + [("a",), ("b",)]
 
 
-def test_a_service_that_may_have_spoilt_its_group_is_asked_alone():
+def test_service_suspected_of_blocking_its_group_is_probed_alone():
     """One that was not reached is evaluated at once, alone; after that in company again."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b", "c"], 0.0)
     assert schedule.take_due(2.0) == ("a", "b", "c")
-    assert schedule.ended("a", 3.0) == 2.0
-    assert schedule.ended("b", 30.0, again_alone=True) is None
-    assert schedule.ended("c", 30.0, again_alone=True) is None
+    assert schedule.on_result("a", 3.0) == 2.0
+    assert schedule.on_result("b", 30.0, retry_alone=True) is None
+    assert schedule.on_result("c", 30.0, retry_alone=True) is None
     assert schedule.take_due(30.0) == ("b",)
     assert schedule.take_due(30.0) == ("c",)
-    assert (schedule.ended("b", 60.0), schedule.ended("c", 31.0)) == (30.0, 30.0)
+    assert (schedule.on_result("b", 60.0), schedule.on_result("c", 31.0)) == (30.0, 30.0)
     assert sorted(schedule.take_due(125.0)) == ["a", "b", "c"]
 
 
@@ -182,17 +182,17 @@ def test_watched_services_have_a_pace_of_their_own():
     assert later.count("b") in (2, 3)
 
 
-def test_who_is_to_be_looked_at_again_is_next():
+def test_service_with_requested_probe_is_evaluated_next():
     """An evaluation that runs at that moment does not count: it may have looked too early."""
     schedule = StatusSchedule(60.0, group_max=1)
     schedule.set_services(["a", "b"], 0.0)
     play(schedule, until=5.0)
-    schedule.look_again("b", 6.0)
+    schedule.probe_next("b", 6.0)
     assert schedule.take_due(6.0) == ("b",)
-    schedule.look_again("b", 6.5)
-    assert schedule.ended("b", 7.0) is None
+    schedule.probe_next("b", 6.5)
+    assert schedule.on_result("b", 7.0) is None
     assert schedule.take_due(7.0) == ("b",)
-    assert schedule.ended("b", 8.0) == 7.0
+    assert schedule.on_result("b", 8.0) == 7.0
 
 
 def test_an_evaluation_that_an_action_overlapped_is_thrown_away():
@@ -202,9 +202,9 @@ def test_an_evaluation_that_an_action_overlapped_is_thrown_away():
     assert schedule.take_due(0.0) == ("a",)
     schedule.action_began("a")
     schedule.action_ended("a", 2.0)
-    assert schedule.ended("a", 3.0) is None
+    assert schedule.on_result("a", 3.0) is None
     assert schedule.take_due(3.0) == ("a",)
-    assert schedule.ended("a", 4.0) == 3.0
+    assert schedule.on_result("a", 4.0) == 3.0
 
 
 def test_services_come_and_go():
@@ -213,11 +213,11 @@ def test_services_come_and_go():
     schedule.set_services(["a"], 0.0)
     assert schedule.take_due(0.0) == ("a",)
     schedule.set_services(["b", "c"], 1.0)
-    assert schedule.ended("a", 2.0) is None
+    assert schedule.on_result("a", 2.0) is None
     assert schedule.take_due(2.0) == ("b", "c")
     schedule.set_services([], 3.0)
-    schedule.ended("b", 3.0)
-    schedule.ended("c", 3.0)
+    schedule.on_result("b", 3.0)
+    schedule.on_result("c", 3.0)
     assert schedule.next_at() is None
 
 
@@ -283,11 +283,11 @@ def test_an_evaluated_service_is_reported_and_served_with_its_age(bench):
     assert "svc2" not in fresh
 
 
-def test_what_a_resource_wants_looked_at_is_an_alarm(bench):
+def test_resource_warning_raises_alarm(bench):
     """Whatever its status; it is no reason why the resource is down."""
     log = "info: alarm: /etc/fstab:3 mounts it\ninfo: not here\n"
     document = {**DOWN, "resources": {"fs#1": {"status": "down", "log": log}, "ip#1": {"status": "down"}}}
-    assert [part.detail for part in parts_of(document)] == ["not here", ""]
+    assert [part.detail for part in probes_of(document)] == ["not here", ""]
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", document))
     bench.next_report()
@@ -296,7 +296,7 @@ def test_what_a_resource_wants_looked_at_is_an_alarm(bench):
     ]
 
 
-def test_what_says_the_same_is_told_again_and_has_its_own_age(bench):
+def test_unchanged_status_is_reported_again_with_new_age(bench):
     """Nothing of it is read anew; its time is, and so is a service that has another name since."""
     bench.statuses.set_services(services("svc1"))
     for made_at in (10.0, 20.0):
@@ -304,7 +304,7 @@ def test_what_says_the_same_is_told_again_and_has_its_own_age(bench):
         assert bench.next_report() == ("hb-svc1", Avail.UP)
         assert bench.statuses.fresh()["svc1"].document == {**UP, "mtime": made_at}
         bench.now_s += 60.0
-        bench.statuses.look_again("svc1")
+        bench.statuses.probe_next("svc1")
     bench.statuses.set_services([Service("other", "svc1", ("n1", "n2"))])
     bench.next_question("svc1")(evaluated("svc1", {**UP, "mtime": 30.0}))
     assert bench.next_report() == ("other", Avail.UP)
@@ -332,18 +332,18 @@ def test_a_service_that_cannot_be_evaluated_is_unknown_and_keeps_its_old_documen
     ]
 
 
-def test_a_node_that_tells_of_no_service_is_blind(bench):
+def test_node_that_can_evaluate_no_service_is_reported_blind(bench):
     """One that can be evaluated is enough, and so is one that has come since."""
     bench.statuses.set_services(services("svc1", "svc2"))
     answer = bench.next_question("svc1", "svc2")
     for svcname, blind in (("svc1", ""), ("svc2", "no Python")):
         answer(NotEvaluated(svcname, "no Python"))
         assert bench.next_report() == (f"hb-{svcname}", Avail.UNKNOWN)
-        assert bench.statuses.blind == blind
-    bench.statuses.look_again("svc1")
+        assert bench.statuses.common_error == blind
+    bench.statuses.probe_next("svc1")
     bench.next_question("svc1")(evaluated("svc1", UP))
     assert bench.next_report() == ("hb-svc1", Avail.UP)
-    assert bench.statuses.blind == ""
+    assert bench.statuses.common_error == ""
 
 
 def test_a_forgotten_service_is_no_longer_served(bench):
@@ -359,7 +359,7 @@ def test_a_forgotten_service_is_no_longer_served(bench):
     assert list(bench.statuses.fresh()) == ["svc3"]
 
 
-def test_a_document_that_came_with_a_start_is_as_old_as_that(bench):
+def test_status_from_start_is_aged_from_that_start(bench):
     """What the runner knew already is aged from the moment at which it was true."""
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", UP, age_s=3.0))
@@ -367,7 +367,7 @@ def test_a_document_that_came_with_a_start_is_as_old_as_that(bench):
     assert bench.statuses.fresh()["svc1"].age_s == 3.0
 
 
-def test_a_service_without_an_answer_among_others_is_asked_alone(bench, caplog):
+def test_service_without_result_in_group_is_probed_alone(bench, caplog):
     """Nobody is told that it is unknown before it was asked alone."""
     bench.statuses.set_services(services("svc1", "svc2"))
     callback = bench.next_question("svc1", "svc2")

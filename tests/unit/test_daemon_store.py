@@ -45,13 +45,15 @@ def record(incarnation, services=2, reason="maintenance of the pump"):
                 frozen_wall="10:00",
                 frozen_taken="/dev/sdb is reserved by deb2" if number else "",
                 until_on=number == 1,
-                wish=TargetOrder(TargetState.HELD, 5, "deb1", "root", reason, "10:00") if number else None,
+                target=TargetOrder(TargetState.HELD, 5, "deb1", "root", reason, "10:00") if number else None,
                 ends_as=State.STOPPED if number else None,
             )
             for number in range(services)
         },
         peers={
-            "deb2": StoredPeer(incarnation=9, restarting_for_s=12.5, maintenance=("svc0",), unended=("svc0",))
+            "deb2": StoredPeer(
+                incarnation=9, restarting_for_s=12.5, maintenance=("svc0",), failed_to_stop=("svc0",)
+            )
         },
     )
 
@@ -88,7 +90,7 @@ def test_every_block_of_the_file_is_there_before_the_first_write(path):
     assert status.st_blocks * 512 >= status.st_size
 
 
-def test_what_was_written_is_read_by_the_next_daemon(path):
+def test_written_record_is_read_by_next_daemon(path):
     """What was written is read by the next daemon, in whichever of the copies it is."""
     for incarnation in range(1, 6):
         with closing(Store.open(path, 2)) as store:
@@ -156,7 +158,7 @@ def test_a_copy_with_any_byte_changed_does_not_count():
         assert isinstance(decode_copy(bytes(spoiled)), Unreadable)
 
 
-def test_a_store_without_a_readable_copy_says_so_and_works_on(path):
+def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
     """A store with no readable copy reports the damage, gives an empty record and can be written."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
@@ -189,7 +191,7 @@ def test_a_copy_of_another_version_never_wins_over_ours_later(path):
 
 
 @pytest.mark.parametrize("size", [1, 100, 5000, copy_bytes_for(2), copy_bytes_for(2) + 100])
-def test_a_file_cut_short_is_damage_and_is_made_whole(path, size):
+def test_truncated_file_is_reported_and_repaired(path, size):
     """A file cut short is reported, what is left of it is used, and the file is made whole."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
@@ -301,7 +303,7 @@ def test_a_store_whose_file_was_removed_makes_it_again(path):
         assert reread(path) == record(3)
 
 
-def test_a_place_that_cannot_be_written_is_an_error_that_names_it(tmp_path):
+def test_unwritable_store_path_gives_error_naming_it(tmp_path):
     """A store that cannot be made is one error with its path."""
     (tmp_path / "var").write_text("a file, no directory")
     with pytest.raises(StoreError, match=r"var/store: "):

@@ -9,7 +9,7 @@ import pytest
 
 from opensvc_hb.core.events import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.states import State
-from opensvc_hb.core.write_barrier import is_covered
+from opensvc_hb.core.write_barrier import can_lose
 from opensvc_hb.daemon.store.spare import RETRY_S, SpareStore
 from opensvc_hb.daemon.store.store_file import StoreError
 
@@ -40,11 +40,11 @@ def record(incarnation, state=State.STOPPED, **of_peer):
     return Stored(incarnation, {"web": StoredInstance(state, 1, 1, 1)}, {"n2": StoredPeer(7, **of_peer)})
 
 
-def test_a_disk_that_takes_all_needs_no_spare(node):
+def test_working_disk_needs_no_spare(node):
     """What was written is read by the next daemon, from the disk."""
     store = node.open()
     store.write(record(1))
-    assert (store.spared, store.damaged, node.spare.exists()) == ("", None, False)
+    assert (store.disk_problem, store.damaged, node.spare.exists()) == ("", None, False)
     assert node.open().read() == record(1)
 
 
@@ -54,17 +54,17 @@ def test_a_read_only_disk_costs_no_state(node):
     store.write(record(1))
     node.is_read_only = True
     store.write(record(1, State.STARTED))
-    assert "Read-only" in store.spared
+    assert "Read-only" in store.disk_problem
     restarted = node.open()
     assert restarted.read() == record(1, State.STARTED)
-    assert "Read-only" in restarted.spared
+    assert "Read-only" in restarted.disk_problem
     restarted.write(record(2, State.STARTED))
     node.is_read_only = False
     restarted.write(record(2, State.STOPPING))
-    assert restarted.spared, "the disk is not tried with each record"
+    assert restarted.disk_problem, "the disk is not tried with each record"
     node.now += RETRY_S
     restarted.write(record(2, State.STOPPED))
-    assert (restarted.spared, node.spare.exists()) == ("", False)
+    assert (restarted.disk_problem, node.spare.exists()) == ("", False)
     assert node.open().read() == record(2)
 
 
@@ -83,7 +83,7 @@ def test_a_spare_that_a_killed_daemon_left_is_older_than_the_disk(node):
     assert not node.spare.exists()
 
 
-def test_who_removes_the_store_is_obeyed(node):
+def test_removing_store_also_discards_spare(node):
     """The way to have a node forget its states is to remove that file."""
     store = node.open()
     node.is_read_only = True
@@ -93,7 +93,7 @@ def test_who_removes_the_store_is_obeyed(node):
     assert node.open().read() == Stored()
 
 
-def test_what_another_node_relies_on_is_not_kept_in_memory_alone(node):
+def test_state_that_peer_relies_on_is_not_kept_only_in_memory(node):
     """After a power cut this node would start what is frozen started there."""
     store = node.open()
     store.write(record(1))
@@ -109,20 +109,20 @@ def test_what_another_node_relies_on_is_not_kept_in_memory_alone(node):
         ({}, {}, True),
         ({"maintenance": ("web",)}, {}, True),
         ({}, {"maintenance": ("web",)}, False),
-        ({"maintenance": ("web",)}, {"maintenance": ("web",), "unended": ("web",)}, True),
-        ({"maintenance": ("web",), "unended": ("web",)}, {"maintenance": ("web",)}, False),
+        ({"maintenance": ("web",)}, {"maintenance": ("web",), "failed_to_stop": ("web",)}, True),
+        ({"maintenance": ("web",), "failed_to_stop": ("web",)}, {"maintenance": ("web",)}, False),
         ({"restarting_for_s": 60.0}, {}, True),
         ({}, {"restarting_for_s": 60.0}, False),
         ({"longest_timeout_s": 10.0}, {"longest_timeout_s": 4.0}, True),
         ({"longest_timeout_s": 4.0}, {"longest_timeout_s": 10.0}, False),
     ],
 )
-def test_an_older_record_must_be_as_careful_towards_the_peers(kept, new, covered):
+def test_disk_record_covers_new_record_only_if_as_safe_for_peers(kept, new, covered):
     """To hold back too long harms nobody; to forget what a peer counts on may start a service twice."""
-    assert is_covered(record(1, **kept), record(2, State.STARTED, **new)) is covered
+    assert can_lose(record(1, **kept), record(2, State.STARTED, **new)) is covered
 
 
-def test_a_full_memory_is_an_error(node):
+def test_full_spare_file_system_is_error(node):
     """Then nothing is announced, as ever when a state is stored nowhere."""
     store = node.open()
     node.is_read_only = True
@@ -144,10 +144,10 @@ def test_a_failed_write_may_have_reached_the_disk(node, is_restarted):
         store.write(record(1, maintenance=("web",)))
     node.is_read_only = False
     store.write(record(1, maintenance=("web",)))
-    assert store.spared == ""
+    assert store.disk_problem == ""
 
 
-def test_a_daemon_that_is_killed_before_its_first_record_has_forgotten_all_the_same(node):
+def test_spare_of_removed_store_is_discarded_before_first_record(node):
     """The store was removed: the spare goes with it, at once."""
     store = node.open()
     node.is_read_only = True

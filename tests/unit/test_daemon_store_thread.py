@@ -78,7 +78,7 @@ def make(disk, told, quick_s, clock=lambda: 0.0):
     return thread
 
 
-def test_a_quick_write_is_waited_for_and_told_to_nobody(disk, told):
+def test_fast_write_completes_without_event(disk, told):
     """The answer is there at once: no event, no second turn."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release()
@@ -89,7 +89,7 @@ def test_a_quick_write_is_waited_for_and_told_to_nobody(disk, told):
     assert told.events == []
 
 
-def test_a_slow_write_is_told_and_of_what_came_meanwhile_the_newest_counts(disk, told, caplog):
+def test_slow_write_is_reported_and_only_newest_queued_record_is_written(disk, told, caplog):
     """The record in between is never written; the operator hears which disk is slow."""
     now = [100.0]
     thread = make(disk, told, 0.0, lambda: now[0])
@@ -138,7 +138,7 @@ def test_a_slow_write_that_fails_is_tried_again_with_the_next_beat_and_not_at_on
     assert (told.events, thread.answer()) == ([], (0, 1))
 
 
-def test_room_is_made_before_what_needs_it_and_a_full_disk_is_told(disk, told, caplog):
+def test_store_grows_in_advance_and_full_disk_is_reported(disk, told, caplog):
     """While there is time to make room, not at the takeover."""
     disk.broken = True
     thread = StoreThread(disk, told, 0.0, lambda: 0.0)
@@ -151,7 +151,7 @@ def test_room_is_made_before_what_needs_it_and_a_full_disk_is_told(disk, told, c
     assert any("no room for the states of all services" in line for line in caplog.messages)
 
 
-def test_what_waits_is_written_before_the_end(disk, told):
+def test_pending_record_is_written_before_exit(disk, told):
     """A daemon that ends leaves nothing unsaid."""
     thread = make(disk, told, 0.0)
     thread.write(1, record(1))
@@ -160,7 +160,7 @@ def test_what_waits_is_written_before_the_end(disk, told):
     assert (disk.written, disk.is_closed) == ([record(1)], True)
 
 
-def test_a_record_written_again_holds_up_nobody_and_shows_a_disk_that_fails(disk, told):
+def test_periodic_rewrite_blocks_nothing_and_detects_failing_disk(disk, told):
     """No number is asked for, nobody hears of its end, and a new state may follow at once."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release()

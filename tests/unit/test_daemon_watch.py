@@ -6,11 +6,11 @@ import threading
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.daemon.configuration import watch as watch_module
-from opensvc_hb.daemon.configuration.watch import DirectoryWatch, look_of
+from opensvc_hb.daemon.configuration.watch import DirectoryWatch, directory_state
 from opensvc_hb.paths import Root
 
 
-def test_a_change_is_told_once_its_burst_is_over(tmp_path):
+def test_change_is_reported_after_burst_of_writes(tmp_path):
     """An editor writes a file in several steps: it is read when they are done."""
     told = threading.Event()
     watch = DirectoryWatch((tmp_path,), told.set)
@@ -24,7 +24,7 @@ def test_a_change_is_told_once_its_burst_is_over(tmp_path):
     watch.close()
 
 
-def test_a_watch_that_fails_says_what_reads_the_configuration_from_now_on(tmp_path, caplog):
+def test_failed_watch_logs_how_to_reload_configuration(tmp_path, caplog):
     """The daemon goes on, and the operator need not wonder why a change does nothing."""
 
     def fail():
@@ -44,29 +44,29 @@ def test_a_watch_that_fails_says_what_reads_the_configuration_from_now_on(tmp_pa
     assert "RuntimeError: unforeseen" in caplog.text
 
 
-def test_what_came_before_the_watch_began_is_found(tmp_path):
+def test_change_before_watch_started_is_detected(tmp_path):
     """A file that is copied while the daemon starts: it was read too early, and no change of it is told."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)
-    before = look_of(root)
+    before = directory_state(root)
     (root.etc / "svc1.env").write_text("[DEFAULT]")
     found = queue.SimpleQueue()
-    watch = DirectoryWatch((root.etc,), lambda: None, lambda: found.put(look_of(root) != before))
+    watch = DirectoryWatch((root.etc,), lambda: None, lambda: found.put(directory_state(root) != before))
     watch.start()
     assert found.get(timeout=LIMIT_S)
     watch.close()
-    now = look_of(root)
-    assert now == look_of(root)
+    now = directory_state(root)
+    assert now == directory_state(root)
     (root.etc / "svc1.env").write_text("[DEFAULT]\nnodes = n1")
-    assert look_of(root) != now
-    assert look_of(Root(tmp_path / "nowhere")) == frozenset()
+    assert directory_state(root) != now
+    assert directory_state(Root(tmp_path / "nowhere")) == frozenset()
 
 
 def test_a_namespace_that_is_made_later_is_watched(tmp_path):
     """Agent 2.1 makes its directory with the first service."""
     root, changes = Root(tmp_path), queue.SimpleQueue()
     root.etc.mkdir(parents=True)
-    tell = lambda: changes.put(look_of(root))  # noqa: E731
+    tell = lambda: changes.put(directory_state(root))  # noqa: E731
     watch = DirectoryWatch((root.etc,), tell, tell, root.namespace_folders)
     watch.start()
     changes.get(timeout=LIMIT_S)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.command import RUNS, understood
+from opensvc_hb.cli.hbmgr.command import HANDLERS, reorder_arguments
 from opensvc_hb.cli.svcmgr_options import read_command_line
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -17,15 +17,15 @@ from documented import PAGES, commands
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_a_documented_command_can_be_typed(page, capsys):
+def test_documented_command_and_options_exist(page, capsys):
     """Whoever is woken copies it."""
-    parser = make_parser(RUNS)
+    parser = make_parser(HANDLERS)
     wrong = []
     for typed in dict.fromkeys(commands(page)):
         program, *words = shlex.split(typed)
         try:
             if program == "hbmgr":
-                parser.parse_args(understood(words, parser.texts))
+                parser.parse_args(reorder_arguments(words, parser.texts))
             else:
                 read_command_line(words)
         except (SystemExit, Exception) as refused:  # whatever it is refused by

@@ -66,7 +66,7 @@ def without_time(text):
     return re.sub(r"in \d:\d\d:\d\d\.\d{6}", "in T", text)
 
 
-def test_start_logs_what_the_agent_logged(tmp_path, launcher):
+def test_start_logs_same_lines_as_opensvc_agent(tmp_path, launcher):
     """A start says what is spawned, how long it took, its exit status and where its output is."""
     recorder = Recorder()
     app(tmp_path, recorder, script=str(launcher), start="10", check="50").start()
@@ -96,7 +96,7 @@ def test_a_start_that_takes_a_while_is_in_the_log_while_it_runs(tmp_path):
     assert [text.split()[0] for text in recorder.texts("INFO")] == ["spawn:", "start"]
 
 
-def test_commands_stand_for_the_launcher(tmp_path, launcher):
+def test_command_keywords_replace_launcher_script(tmp_path, launcher):
     """As files of agent 2.1 have them, with their arguments."""
     called = {"start": f"{launcher} start 'a b'", "stop": f"{launcher} stop", "check": f"{launcher} status"}
     recorder = Recorder()
@@ -110,7 +110,7 @@ def test_commands_stand_for_the_launcher(tmp_path, launcher):
     assert sorted([resource.sort_key, app(tmp_path, recorder, script="/x", start="3").sort_key])[0][0] == 3
 
 
-def test_a_command_that_is_the_application_is_up_as_long_as_it_runs(tmp_path):
+def test_simple_app_is_up_while_its_command_runs(tmp_path):
     """`type = simple`: nobody waits for its end, and a stop needs no command."""
     resource = app(tmp_path, Recorder(), type="simple", start="/bin/sleep 1000")
     assert resource.status() is Status.DOWN
@@ -179,21 +179,21 @@ def test_status_is_the_exit_code(tmp_path, code, status, messages):
     assert resource.messages == messages
 
 
-def test_status_without_check_keyword(tmp_path, launcher):
+def test_status_is_not_applicable_without_check_keyword(tmp_path, launcher):
     """Without `check` the script is not run and the status is n/a."""
     resource = app(tmp_path, Recorder(), script=str(launcher), start="1")
     assert (resource.status(), resource.messages) == (Status.NA, ["check disabled"])
     assert calls(tmp_path) == []
 
 
-def test_status_without_script(tmp_path):
+def test_status_is_not_applicable_without_script(tmp_path):
     """A missing script is n/a, with the agent's two messages."""
     resource = app(tmp_path, Recorder(), script="/nowhere/db", check="50")
     assert resource.status() is Status.NA
     assert resource.messages == ["script /nowhere/db does not exist", "script does not exist"]
 
 
-def test_status_of_a_script_without_interpreter(tmp_path):
+def test_script_without_interpreter_gives_warning_status(tmp_path):
     """A script without a #! line is a warning that says so."""
     resource = app(tmp_path, Recorder(), script=str(script(tmp_path, "exit 0\n")), check="50")
     assert resource.status() is Status.WARN
@@ -247,7 +247,7 @@ def test_environment_reaches_the_script(tmp_path):
     assert resource.log_path.read_text() == f"svc1 {os.environ['PATH']}\n"
 
 
-def test_daemon_left_behind_delays_nobody(tmp_path):
+def test_start_does_not_wait_for_daemon_left_by_script(tmp_path):
     """A start ends with its script, though the daemon that it left behind lives and holds the log."""
     pid_file = tmp_path / "pid"
     path = script(tmp_path, f"#!/bin/sh\nsleep 300 &\necho $! > {pid_file}\n")
@@ -266,14 +266,14 @@ def test_daemon_left_behind_delays_nobody(tmp_path):
         os.kill(pid, 9)
 
 
-def test_stop_ends_what_the_launcher_left_running(tmp_path):
+def test_stop_kills_processes_that_launcher_left_running(tmp_path):
     """Held are the processes of this launcher's start, and no others; a stop ends them, and says so."""
     left = script(tmp_path, '#!/bin/sh\ntest "$1" = start && sleep 300 &\n')
     other = script(tmp_path, "#!/bin/sh\nsleep 300 &\n", "other")
     recorder = Recorder()
     one = app(tmp_path, recorder, script=str(left), start="1", stop="1")
     two = app(tmp_path, Recorder(), rid="app#2", script=str(other), start="1")
-    one.leave_s = two.leave_s = 0.1
+    one.exit_s = two.exit_s = 0.1
     one.start()
     two.start()
     wait_for(lambda: "(sleep)" in "".join(two.held()), "the other launcher's program")
@@ -288,7 +288,7 @@ def test_stop_ends_what_the_launcher_left_running(tmp_path):
     assert two.held() == ()
 
 
-def test_what_saves_its_data_has_the_time_of_the_stop(tmp_path, monkeypatch):
+def test_exiting_process_gets_full_stop_timeout(tmp_path, monkeypatch):
     """The launcher only sends the signal; ten seconds later the database was killed as it wrote."""
     saves = (
         "trap 'trap : TERM; sleep 1; touch {0}/saved; exit' TERM; touch {0}/up; while :; do sleep 0.1; done"
@@ -296,7 +296,7 @@ def test_what_saves_its_data_has_the_time_of_the_stop(tmp_path, monkeypatch):
     server = script(tmp_path, f"#!/bin/bash\n{saves.format(tmp_path)}\n", "server")
     path = script(tmp_path, f"#!/bin/sh\ntest $1 = stop && pkill -f ^/bin/bash.{server} || {server} &\n")
     resource = app(tmp_path, Recorder(), script=str(path), start="1", stop="1")
-    resource.leave_s = 0.1
+    resource.exit_s = 0.1
     monkeypatch.setattr(sys.modules[type(resource).__module__], "TERM_GRACE_S", 0.1)
     resource.start()
     wait_for((tmp_path / "up").exists, "the server")
@@ -306,25 +306,25 @@ def test_what_saves_its_data_has_the_time_of_the_stop(tmp_path, monkeypatch):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
-def test_what_a_launcher_began_with_a_new_environment_ends_with_the_others(tmp_path):
+def test_process_started_with_clean_environment_is_stopped_too(tmp_path):
     """As `su -` begins it: another mark tells of it, which is there for the time of the action."""
     left = script(tmp_path, '#!/bin/sh\ntest "$1" = start && env -i setsid sleep 300 &\n')
     one = app(tmp_path, Recorder(), script=str(left), start="1", stop="1")
-    one.leave_s = 0.1
-    lasting_mark.put(one.context.runtime, one.context.svcname, "start", one.rid)
+    one.exit_s = 0.1
+    lasting_mark.set_tag(one.context.runtime, one.context.svcname, "start", one.rid)
     one.start()
-    lasting_mark.take_off()
+    lasting_mark.stop_tagging()
     wait_for(lambda: "(sleep)" in "".join(one.held()), "the program that the launcher has left running")
     one.stop()
     assert one.held() == ()
 
 
-def test_what_ends_by_itself_is_left_alone(tmp_path):
+def test_process_that_exits_by_itself_is_not_killed(tmp_path):
     """A launcher may return before its program has ended; that program gets time."""
     path = script(tmp_path, '#!/bin/sh\ntest "$1" = start && sleep 0.5 &\n')
     recorder = Recorder()
     resource = app(tmp_path, recorder, script=str(path), start="1", stop="1")
-    resource.leave_s = 60.0
+    resource.exit_s = 60.0
     resource.start()
     resource.stop()
     assert recorder.texts("WARNING") == []
@@ -356,7 +356,7 @@ def test_failing_stop_on_a_standby_node_is_a_warning(tmp_path):
         ("#!/bin/sh\n", 0o755, None),
     ],
 )
-def test_script_that_cannot_be_run_is_told_before(tmp_path, text, mode, expected):
+def test_unrunnable_script_is_reported_in_advance(tmp_path, text, mode, expected):
     """Each with its remedy; nothing where the script lies on a file system that another node has."""
     path = tmp_path / "srv/db"
     path.parent.mkdir()
@@ -422,7 +422,7 @@ def test_unwritable_log_does_not_stop_a_start(tmp_path, launcher):
     assert recorder.texts("WARNING")[0].startswith("the output of db is lost")
 
 
-def test_order_is_by_number(tmp_path):
+def test_launchers_are_ordered_by_number(tmp_path):
     """Launchers are sorted by start number, for a stop by stop number, those without one last."""
     apps = [
         app(tmp_path, Recorder(), rid="app#1", script="/a", start="20", stop="5"),
@@ -434,7 +434,7 @@ def test_order_is_by_number(tmp_path):
 
 
 @pytest.mark.parametrize(("keyword", "text"), [("timeout", "0"), ("start", "ten"), ("run_as", "nobody")])
-def test_refused_values(tmp_path, keyword, text):
+def test_invalid_values_are_refused(tmp_path, keyword, text):
     """Values that cannot be meant are refused with a reason."""
     with pytest.raises(ValueError, match="not"):
         app(tmp_path, Recorder(), script="/a", **{keyword: text})

@@ -9,11 +9,11 @@ from driver_loader import Recorder, context, converted, driver, module
 from fake_engine import FakeContainer, FakeEngine, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
-from opensvc_hb.core.health import answer_of_down
+from opensvc_hb.core.health import down_status
 from opensvc_hb.core.states import ProbeStatus
-from opensvc_hb.core.watching import WatchedResource, answered
+from opensvc_hb.core.watching import WatchedResource, record_probe
 from opensvc_hb.linux import containers, external_manager
-from opensvc_hb.linux.processes import look_at
+from opensvc_hb.linux.processes import read_pid
 
 OWN = {"com.docker.compose.project": "svc1-1"}
 PLUGIN = ("docker compose version", (0, "", ""))
@@ -71,7 +71,7 @@ def shop():
         engine.close()
 
 
-def test_it_is_up_while_one_runs_and_none_has_failed(shop):
+def test_project_is_up_while_one_container_runs_and_none_failed(shop):
     """One that has done its work, and ended well, is missed by nobody."""
     engine, make, file = shop
     assert make().status() is Status.DOWN
@@ -111,7 +111,7 @@ def test_compose_gets_the_files_and_options_of_its_user(shop, present, written, 
     _, make, file = shop
     for name, text in present.items():
         file.with_name(name).write_text(text)
-    command = make([PLUGIN], **written).thing.compose.command("up")
+    command = make([PLUGIN], **written).managed.compose.command("up")
     assert " ".join(command) == call(file, "up", options.format(file.parent))
 
 
@@ -145,7 +145,7 @@ def test_a_database_gets_its_signal_after_its_application(shop, monkeypatch, ver
         del web.labels["com.docker.compose.depends_on"]
     web.stop_timeout = 5 if ends == "after its grace" else 100
     monkeypatch.setattr(engine, "act", lambda *_: None)
-    project, now = make().thing, 0.0
+    project, now = make().managed, 0.0
     monkeypatch.setattr(containers, "boottime", lambda: now)
     project.begin_stop(60.0)
     project.order_stop()
@@ -161,16 +161,16 @@ def test_a_database_gets_its_signal_after_its_application(shop, monkeypatch, ver
 @pytest.mark.parametrize(
     ("code", "answer"), [(143, ProbeStatus.UPGRADING), (1, ProbeStatus.DOWN), (137, ProbeStatus.DOWN)]
 )
-def test_an_upgrade_of_docker_ends_its_containers_and_is_no_failure(shop, monkeypatch, code, answer):
+def test_docker_upgrade_stopping_containers_is_not_failure(shop, monkeypatch, code, answer):
     """One that died meanwhile has failed. What is down behind the upgrade is started again where it was."""
     engine, make, _ = shop
-    monkeypatch.setattr(module("container.compose"), "at_work", lambda: "dpkg")
+    monkeypatch.setattr(module("container.compose"), "busy_packager", lambda: "dpkg")
     engine.named("web").exit_code = code
     resource = make()
     assert resource.status() is Status.DOWN
-    assert answer_of_down("".join(resource.messages[:1])) is answer
-    known = answered(answered(WatchedResource("container#1"), answer), ProbeStatus.DOWN)
-    assert known.answer is (ProbeStatus.STOPPED if code == 143 else ProbeStatus.DOWN)
+    assert down_status("".join(resource.messages[:1])) is answer
+    known = record_probe(record_probe(WatchedResource("container#1"), answer), ProbeStatus.DOWN)
+    assert known.status is (ProbeStatus.STOPPED if code == 143 else ProbeStatus.DOWN)
 
 
 def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):
@@ -226,7 +226,7 @@ def test_the_container_of_a_service_that_was_renamed_goes_before_the_start(shop,
     assert [it for it in engine.requests if it.startswith("DELETE")] == [f"DELETE /containers/{web.id}"]
 
 
-def test_what_runs_already_is_taken_as_well(shop):
+def test_start_removes_restart_policy_of_already_running_containers(shop):
     """Else the docker daemon would start it again. A new deployment brings the policy back."""
     engine, make, file = shop
     for each in engine.containers:
@@ -255,7 +255,7 @@ def test_a_stop_needs_no_file(shop):
         make().start()
 
 
-def test_a_container_is_told_to_end_by_the_signal_of_its_image(shop):
+def test_container_is_stopped_with_stop_signal_of_its_image(shop):
     """A plus sign in a query is a blank, and a signal that there is not would end in a kill."""
     engine, make, _ = shop
     engine.named("web").state = "running"
@@ -264,15 +264,15 @@ def test_a_container_is_told_to_end_by_the_signal_of_its_image(shop):
     assert engine.named("web").signals == ["SIGRTMIN+3"]
 
 
-def test_without_its_daemon_dockers_files_tell_what_still_runs(shop, monkeypatch, tmp_path):
+def test_running_containers_are_found_from_files_without_docker_daemon(shop, monkeypatch, tmp_path):
     """Another project's container is not ours; a container that nobody can name makes the answer unknown."""
     engine, make, _ = shop
     resource = make()
     resource.socket = f"{engine.path}.gone"
-    monkeypatch.setattr(external_manager, "_SETTLES_IN_S", ())
-    monkeypatch.setattr(containers, "_RUNNING", str(tmp_path / "moby"))
-    monkeypatch.setattr(containers, "_SETTINGS", str(tmp_path / "daemon.json"))
-    monkeypatch.setattr(containers, "processes_of", lambda ids: (look_at(1),) if ids else ())
+    monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
+    monkeypatch.setattr(containers, "_RUNC_STATE", str(tmp_path / "moby"))
+    monkeypatch.setattr(containers, "_DAEMON_JSON", str(tmp_path / "daemon.json"))
+    monkeypatch.setattr(containers, "processes_of", lambda ids: (read_pid(1),) if ids else ())
     (tmp_path / "daemon.json").write_text(json.dumps({"data-root": str(tmp_path)}))
     assert (resource.status(), resource.held()) == (Status.DOWN, ())
     (tmp_path / "moby/1").mkdir(parents=True)

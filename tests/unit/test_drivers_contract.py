@@ -7,8 +7,8 @@ from disk_of_two_nodes import recording, without_settings
 from driver_loader import DRIVERS, Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
-from opensvc_hb.linux.systemd_unit import question
-from opensvc_hb.linux.unit_graph import query
+from opensvc_hb.linux.systemd_unit import show_argv
+from opensvc_hb.linux.unit_graph import graph_argv
 
 OURS = ("app", "container", "disk", "fs", "ip", "share")
 NAMES = sorted(
@@ -53,8 +53,8 @@ CANNOT_START = sorted(set(NAMES) - {"fs.tmpfs"})
 NO_UNIT = "Id=nowhere.service\nLoadState=not-found\nActiveState=inactive\nSubState=dead\n"
 ANSWERS = {
     "app.unit": {
-        " ".join(question("nowhere.service")): (0, NO_UNIT, ""),
-        " ".join(query(["nowhere.service"])): (0, NO_UNIT, ""),
+        " ".join(show_argv("nowhere.service")): (0, NO_UNIT, ""),
+        " ".join(graph_argv(["nowhere.service"])): (0, NO_UNIT, ""),
     },
     "container.kvm": {
         "virsh --connect qemu:///system domstate nowhere --reason": (
@@ -111,7 +111,7 @@ def made(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_declaration(name):
+def test_driver_declares_group_set_sections_and_types(name):
     """A driver says where it belongs: group, set, sections; and its types are lower case."""
     kind = driver(name)
     assert issubclass(kind, Resource)
@@ -161,7 +161,7 @@ def test_status_has_no_side_effect(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_stop_of_what_is_down(name, tmp_path):
+def test_stop_of_down_resource_succeeds_without_tools(name, tmp_path):
     """A stop of a resource that is down succeeds, runs no tool, and says so in one line."""
     resource, recorder = made(name, tmp_path)
     resource.stop()
@@ -171,13 +171,13 @@ def test_stop_of_what_is_down(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_driver_says_itself_what_it_holds(name):
+def test_driver_implements_its_own_held_check(name):
     """A status tells what is up at its place; what is held may be somewhere else."""
     assert driver(name).held is not Resource.held
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_nothing_is_held_of_what_is_down(name, tmp_path):
+def test_down_resource_holds_nothing(name, tmp_path):
     """What is held is told without a tool while there is nothing."""
     resource, recorder = made(name, tmp_path)
     assert resource.held() == ()
@@ -185,7 +185,7 @@ def test_nothing_is_held_of_what_is_down(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", CANNOT_START)
-def test_impossible_start_is_one_line(name, tmp_path):
+def test_impossible_start_gives_one_line_error(name, tmp_path):
     """A start that cannot be is an ActionError of one line, and leaves nothing to roll back."""
     resource, _ = made(name, tmp_path)
     with pytest.raises(ActionError) as caught:

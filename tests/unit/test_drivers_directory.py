@@ -25,7 +25,7 @@ def made(tmp_path):
     return make
 
 
-def test_a_start_makes_it_and_a_stop_leaves_it(made, tmp_path):
+def test_start_creates_directory_and_stop_leaves_it(made, tmp_path):
     """With its mode and owner; the second start has nothing to do."""
     path = tmp_path / "a/b"
     resource, recorder = made(path=f"{path}/", user=str(os.getuid()), group=str(os.getgid()), perm="1750")
@@ -42,7 +42,7 @@ def test_a_start_makes_it_and_a_stop_leaves_it(made, tmp_path):
     assert resource.held() == ()
 
 
-def test_what_is_otherwise_is_said_and_set_right(made, tmp_path):
+def test_wrong_mode_or_owner_is_reported_and_fixed_by_start(made, tmp_path):
     """A status says it, a start mends it."""
     path = tmp_path / "a"
     path.mkdir(mode=0o700)
@@ -64,7 +64,7 @@ def test_a_start_clears_an_inherited_setgid_bit(made, tmp_path):
     assert stat.S_IMODE(path.stat().st_mode) == 0o755
 
 
-def test_what_cannot_be_is_refused(made, tmp_path):
+def test_invalid_path_owner_or_mode_is_refused(made, tmp_path):
     """A file in its place, an owner that this node does not know, words that are no mode."""
     (tmp_path / "a").write_text("")
     resource, _ = made(path=str(tmp_path / "a"), user="no-such-user")

@@ -37,13 +37,13 @@ class Watcher:
         self.disk = disk
         self.fails = set()
         reservation = node.resources()[0]
-        reservation.ask_disk = self._ask
+        reservation.read_disk = self._ask
         self.look = reservation.watch(was_had)
 
     def _ask(self, path):
         if path in self.fails:
             raise OSError(5, "Input/output error")
-        return reserved_in().shown_by(path, lambda _path, question: told(self.disk, question))
+        return reserved_in().read_reservation(path, lambda _path, question: told(self.disk, question))
 
 
 @pytest.fixture(params=[("sda",), ("sda", "sdb")], ids=["one path", "two paths"])
@@ -74,7 +74,7 @@ def test_a_disk_that_was_taken_and_given_back_is_seen(disk):
     assert watcher.look() == (True, f"{device_of(disk)} was another node's meanwhile")
 
 
-def test_what_this_node_does_itself_ends_nothing(disk):
+def test_own_actions_are_not_reported_as_lost_reservation(disk):
     """Statuses change nothing; a reservation given back by hand is told, and not another node's."""
     deb1 = Node(disk, "deb1")
     start(deb1)
@@ -98,12 +98,12 @@ def test_an_array_that_lost_its_power_has_taken_nothing(disk):
     assert (is_taken, bool(what)) == (False, True)
 
 
-def test_a_node_sees_that_the_other_one_has_given_the_disk_back(disk):
+def test_release_of_disk_by_peer_is_detected(disk):
     """By its stop, or a start that failed; whoever only starts has it, and so may one that nobody can ask."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     reservation = deb1.resources()[0]
     watcher = Watcher(disk, deb1)
-    reservation.ask_disk = watcher._ask
+    reservation.read_disk = watcher._ask
     look = reservation.watch_others()
     start(deb1)
     assert look() == (False, "")
@@ -132,7 +132,7 @@ def test_a_disk_that_does_not_answer_has_taken_nothing(disk):
     assert watcher.look()[1].count("does not answer") == len(disk.paths)
 
 
-def test_while_it_starts_the_disk_may_still_be_the_old_owners(disk):
+def test_previous_owner_key_during_start_is_not_a_loss(disk):
     """What was never this node's was not taken from it; from the first look at its own key on it is."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
@@ -144,7 +144,7 @@ def test_while_it_starts_the_disk_may_still_be_the_old_owners(disk):
     assert watcher.look()[0]
 
 
-def test_disks_that_are_gone_are_looked_for_again(tmp_path, monkeypatch):
+def test_vanished_disks_are_searched_for_again(tmp_path, monkeypatch):
     """A new login gives them other names; LVM is not asked at every look."""
     disk = SharedDisk(tmp_path)
     deb1 = Node(disk, "deb1")
@@ -161,7 +161,7 @@ def test_disks_that_are_gone_are_looked_for_again(tmp_path, monkeypatch):
     assert len(deb1.ran) > asked
 
 
-def test_a_key_that_may_be_its_own_has_taken_nothing(disk):
+def test_possibly_own_key_raises_alarm_but_is_not_a_loss(disk):
     """Somebody has changed `prkey` in node.conf since the start: an alarm, until it is started anew."""
     deb1 = Node(disk, "deb1")
     start(deb1)
@@ -173,15 +173,15 @@ def test_a_key_that_may_be_its_own_has_taken_nothing(disk):
     assert Watcher(disk, deb1).look()[0]
 
 
-def test_answers_of_two_moments_are_asked_again():
+def test_inconsistent_replies_are_queried_again():
     """Somebody registers between the two questions."""
     answers = iter(
         [b"\0\0\0\1" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4)]
     )
-    shown = reserved_in().shown_by("/dev/sda", lambda _device, _question: next(answers))
+    shown = reserved_in().read_reservation("/dev/sda", lambda _device, _question: next(answers))
     assert (shown.generation, shown.keys, shown.holder) == (2, (), None)
 
 
-def test_the_request_is_what_the_kernel_expects():
+def test_sg_io_request_has_size_that_kernel_expects():
     """The size of sg_io_hdr_t where pointers have 8 bytes."""
     assert ctypes.sizeof(reserved_in().SgIo) == 88

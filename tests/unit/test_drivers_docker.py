@@ -14,7 +14,7 @@ from fake_engine import FakeContainer, SilentEngine, image_id, short_directory
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.core.health import answer_of_down
+from opensvc_hb.core.health import down_status
 from opensvc_hb.core.states import ProbeStatus
 from opensvc_hb.linux.kernel_files import command_line
 
@@ -29,7 +29,7 @@ def top():
 
 
 @pytest.mark.parametrize("private", [True, False])
-def test_without_a_daemon_a_container_is_down_and_says_why(top, private):
+def test_container_without_daemon_is_down_with_reason(top, private):
     """Nobody on the socket: down, the reason, and the bare image as label."""
     service = Service(top, private=private, run_image="624a72289d96")
     assert service.first.status() is Status.DOWN
@@ -47,7 +47,7 @@ def test_a_running_container_is_up_and_its_label_has_its_id(top, private):
     assert service.first.label == "111111111111@opensvc/busybox:date"
 
 
-def test_labels_of_images_as_they_are_written(top):
+def test_label_shows_image_as_configured(top):
     """With a colon as it stands; by id without a tag the id; a container that is not there has no id."""
     for text, tags, expected in [
         ("opensvc/busybox:date", ("opensvc/busybox:date",), "111111111111@opensvc/busybox:date"),
@@ -85,12 +85,12 @@ def test_state_of_a_container_is_its_status(top, state, status, messages):
 
 
 @pytest.mark.parametrize(("private", "answer"), [(False, ProbeStatus.UPGRADING), (True, ProbeStatus.DOWN)])
-def test_an_upgrade_of_docker_is_no_failure_of_what_it_runs(top, monkeypatch, private, answer):
+def test_docker_upgrade_is_not_container_failure(top, monkeypatch, private, answer):
     """The service's own daemon is no package's."""
-    monkeypatch.setattr(module("container.docker"), "at_work", lambda: "dpkg")
+    monkeypatch.setattr(module("container.docker"), "busy_packager", lambda: "dpkg")
     service = Service(top, private=private)
     assert service.first.status() is Status.DOWN
-    assert answer_of_down(service.first.messages[0]) is answer
+    assert down_status(service.first.messages[0]) is answer
 
 
 @pytest.mark.parametrize(("recreate", "outcome"), [("true", "the next start replaces it"), ("no", "kept")])
@@ -125,7 +125,7 @@ def test_restart_policies_are_reported_once(top):
 
 
 @pytest.mark.parametrize("state", ["running", "exited"])
-def test_the_nodes_daemon_starts_no_container_of_a_service_again(top, state):
+def test_system_daemon_never_restarts_container_of_service(top, state):
     """Made by hand, or by an agent: it would run beside the other node's. Until a start: an alarm."""
     service = Service(top)
     with engine(service, named(1, state=state, policy="always")) as asked:
@@ -147,7 +147,7 @@ def test_a_containerd_that_has_ended_is_reported_once(top):
     ]
 
 
-def test_one_look_serves_all_containers_of_a_service(top):
+def test_one_query_serves_all_containers_of_service(top):
     """Seven statuses list the containers once, and never all images: that may take many seconds."""
     service = Service(top, count=7)
     with engine(service, *(named(number) for number in range(1, 8))) as asked:
@@ -160,7 +160,7 @@ def test_a_daemon_that_does_not_answer_is_a_warning_and_costs_one_time_out(top):
     """What it runs is not known, so its containers are not down; the others take the first one's word."""
     service = Service(top, count=7)
     for resource in service.containers:
-        resource.look_limit_s = 0.2
+        resource.query_limit_s = 0.2
     silent = SilentEngine(service.socket)
     statuses = {resource.status() for resource in service.containers}
     asked = silent.close()
@@ -172,7 +172,7 @@ def test_a_daemon_that_does_not_answer_is_a_warning_and_costs_one_time_out(top):
 def test_processes_without_their_daemon_are_a_warning(top):
     """Containers that outlived their daemon are no "down": the first resource says what goes on."""
     service = Service(top, count=2, private=True)
-    places = module("container._places").private_places(service.first.context, DATA)
+    places = module("container._places").private_daemon_paths(service.first.context, DATA)
     # a shim, to all appearances: its command line names the daemon's own socket
     address = f"{places.exec_root}/containerd/containerd.sock"
     shim = subprocess.Popen(["sh", "-c", "read line", "shim", "-address", address], stdin=subprocess.PIPE)
@@ -192,7 +192,7 @@ def test_processes_without_their_daemon_are_a_warning(top):
 def test_a_daemon_has_its_socket_in_run_where_var_cannot_be_written(top, monkeypatch):
     """It stays there until that daemon has ended, also when /var is writable again."""
     service = Service(top, private=True)
-    private_places = module("container._places").private_places
+    private_places = module("container._places").private_daemon_paths
 
     def folder():
         places = private_places(service.first.context, DATA)
@@ -220,7 +220,7 @@ def test_a_daemon_has_its_socket_in_run_where_var_cannot_be_written(top, monkeyp
 def test_a_process_whose_first_thread_has_ended_still_lives(top):
     """A zombie by its state, and yet its files are open: it is found by what its other threads tell."""
     service = Service(top, private=True)
-    places = module("container._places").private_places(service.first.context, DATA)
+    places = module("container._places").private_daemon_paths(service.first.context, DATA)
     code = (
         "import ctypes, sys, threading; threading.Thread(target=sys.stdin.read).start(); "
         "print('ready', flush=True); ctypes.CDLL(None).pthread_exit(None)"
@@ -261,7 +261,7 @@ def test_a_container_that_exists_is_started_as_it_is(top):
 def test_a_start_waits_for_a_daemon_that_is_busy(top):
     """A daemon that makes or starts other containers may hold its list back for longer than a look takes."""
     service = Service(top)
-    service.first.look_limit_s = 0.3
+    service.first.query_limit_s = 0.3
     with engine(service, named(1, state="exited")) as asked:
         asked.held_lists = 2
         service.first.start()
@@ -323,14 +323,14 @@ def test_a_container_of_an_image_by_id_is_made_by_the_tag_that_it_has(top, tags,
 def test_run_command_is_one_argument_or_words(top, is_conf, words):
     """One argument in SVC.env, a shell's words in SVC.conf."""
     service = Service(top, is_conf=is_conf, run_command="sh -c true")
-    assert service.first._definition.command_words == words
+    assert service.first._definition.command_args == words
 
 
 @pytest.mark.parametrize("how", ["ends_at_once", "ends_soon"])
 def test_a_container_that_ends_at_once_is_no_start(top, how):
     """Whether or not it was seen running: its exit code, and where its output is."""
     service = Service(top)
-    service.first.settled_s = LIMIT_S  # it is told of its end before, by a thread of a busy process
+    service.first.settle_s = LIMIT_S  # it is told of its end before, by a thread of a busy process
     with (
         engine(service, named(1, state="exited", **{how: 3})),
         pytest.raises(
@@ -375,7 +375,7 @@ def test_the_daemon_is_not_started_while_its_data_are_not_mounted(top):
 
 
 @pytest.mark.parametrize("seen", [(True,) * 9, (True, False, False, True)])
-def test_who_waits_for_a_daemon_looks_seldom_and_believes_no_single_look(top, monkeypatch, seen):
+def test_wait_for_daemon_polls_rarely_and_distrusts_single_poll(top, monkeypatch, seen):
     """A look at all processes takes long on a busy node, and may miss one that becomes another program."""
     daemon = Service(top, private=True).first.daemon
     container = module("container._daemon")
@@ -413,7 +413,7 @@ def test_command_line_of_the_daemon(top):
 def test_configuration_of_its_containerd(top):
     """State beside the daemon's sockets, data in the data directory; nothing of the system's."""
     service = Service(top, private=True)
-    text = module("container._containerd").configuration(service.first.daemon.places)
+    text = module("container._containerd").configuration(service.first.daemon.paths)
     assert 'root = "/nowhere/data/containerd/daemon"\n' in text
     assert f'state = "{top}/run/opensvc/svc1.docker/containerd/daemon"\n' in text
     assert f'[grpc]\naddress = "{top}/run/opensvc/svc1.docker/containerd/containerd.sock"\n' in text
@@ -439,7 +439,7 @@ def test_a_socket_whose_path_is_too_long_is_a_veto(top):
     objection = service.first.may_start()
     assert "bytes longer than the 107 of a socket" in objection
     assert service.first.status() is Status.DOWN
-    places = module("container._places").private_places(service.first.context, DATA)
+    places = module("container._places").private_daemon_paths(service.first.context, DATA)
     assert places.exec_root.startswith("/run/opensvc-docker-")
 
 
@@ -483,10 +483,10 @@ def test_a_paused_container_is_woken_to_be_stopped(top):
     assert acted == ["unpause", "stop"]
 
 
-def test_a_stop_under_a_silent_daemon_of_its_own_ends_it_by_force(top):
+def test_stop_kills_own_daemon_that_does_not_answer(top):
     """Asked for a while first; then nothing of it may be left, whatever it still knows."""
     service = Service(top, private=True)
-    service.first.look_limit_s = service.first.silent_limit_s = 0.1
+    service.first.query_limit_s = service.first.silent_limit_s = 0.1
     silent = SilentEngine(service.socket)
     try:
         service.first.stop()
@@ -500,7 +500,7 @@ def test_a_stop_under_a_silent_daemon_of_its_own_ends_it_by_force(top):
 def test_a_stop_under_a_silent_daemon_of_the_system_fails(top):
     """It is not ours to end."""
     service = Service(top)
-    service.first.look_limit_s = service.first.silent_limit_s = 0.1
+    service.first.query_limit_s = service.first.silent_limit_s = 0.1
     silent = SilentEngine(service.socket)
     try:
         with pytest.raises(ActionError, match=r"does not answer within 0\.1 s"):
@@ -541,7 +541,7 @@ def test_a_container_that_is_down_is_not_stopped(top, containers):
 def test_options_of_docker_run_are_taken_apart(text, words, policy):
     """Short ones together or with their value, long ones with and without a sign; run's own left out."""
     made = module("container._run_options").run_options(text)
-    assert (made.words, made.restart_policy) == (words, policy)
+    assert (made.args, made.restart_policy) == (words, policy)
 
 
 @pytest.mark.parametrize(
@@ -557,7 +557,7 @@ def test_options_of_docker_run_are_taken_apart(text, words, policy):
         ("-e 'A", "cannot be split into words: no closing quotation"),
     ],
 )
-def test_options_that_there_are_not_are_refused(text, what):
+def test_unknown_docker_run_options_are_refused(text, what):
     """One line that names the option."""
     with pytest.raises(ValueError, match=what) as caught:
         module("container._run_options").run_options(text)

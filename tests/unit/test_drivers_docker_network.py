@@ -13,7 +13,7 @@ from opensvc_hb.agent.resource import ActionError
 network = module("container._network")
 settings = module("container._settings")
 
-NAMES = network.Names("dk-1a2b3c4", "DK-1a2b3c4", 7)
+NAMES = network.NetworkNames("dk-1a2b3c4", "DK-1a2b3c4", 7)
 
 ROUTES = """Iface	Destination	Gateway 	Flags	RefCnt	Use	Metric	Mask		MTU	Window	IRTT
 eth0	00000000	0101A8C0	0003	0	0	0	00000000	0	0	0
@@ -60,7 +60,7 @@ COMMIT
 
 def test_routes_are_read_as_the_kernel_writes_them():
     """The default route leads anywhere: it takes no range."""
-    assert network.routes_of(ROUTES) == (IPv4Network("192.168.1.0/24"), IPv4Network("172.17.0.0/16"))
+    assert network.parse_routes(ROUTES) == (IPv4Network("192.168.1.0/24"), IPv4Network("172.17.0.0/16"))
 
 
 def test_a_bridge_gets_a_range_that_the_node_has_no_route_to():
@@ -70,24 +70,24 @@ def test_a_bridge_gets_a_range_that_the_node_has_no_route_to():
         address = network.free_address(7, taken)
         assert not any(address.network.overlaps(other) for other in taken)
         taken.append(address.network.supernet(new_prefix=20))
-    assert taken[0] == next(network.blocks(7))
+    assert taken[0] == next(network.address_blocks(7))
     assert len(set(taken)) == 40
-    assert str(network.free_address(7, ())) == f"{next(network.blocks(7))[1]}/24"
+    assert str(network.free_address(7, ())) == f"{next(network.address_blocks(7))[1]}/24"
 
 
-def test_a_node_with_routes_to_all_private_addresses_needs_a_word():
+def test_no_free_private_range_requires_keyword():
     """The remedy is a keyword that there is."""
-    everything = [IPv4Network(text) for space in network.SPACES for text in space]
+    everything = [IPv4Network(text) for space in network.ADDRESS_SPACES for text in space]
     with pytest.raises(ActionError, match=r"docker_daemon_args = --bip ADDRESS/24"):
         network.free_address(7, everything)
 
 
-def test_names_have_room_and_differ_between_services_and_roots():
+def test_interface_and_chain_names_fit_and_are_unique():
     """An interface's name has 15 characters, a chain's 28; the block is the same on every node."""
-    first = network.names_of("a" * 200, "/run/opensvc")
+    first = network.net_names("a" * 200, "/run/opensvc")
     assert len(first.bridge) <= 15
-    assert len(f"{first.chains}-ISOLATION-STAGE-1") <= 28
-    other = network.names_of("a" * 200, "/elsewhere/run/opensvc")
+    assert len(f"{first.prefix}-ISOLATION-STAGE-1") <= 28
+    other = network.net_names("a" * 200, "/elsewhere/run/opensvc")
     assert first.bridge != other.bridge
     assert first.digest == other.digest
 
@@ -125,9 +125,9 @@ def test_a_container_is_found_as_soon_as_it_is_there(tmp_path, monkeypatch):
 # -- rules -------------------------------------------------------------------------------
 
 
-def test_what_a_daemon_left_in_the_packet_filter_is_removed_and_nothing_else():
+def test_only_packet_filter_rules_of_own_daemon_are_removed():
     """Its rules in the kernel's chains, then its chains; other daemons' and the administrator's stay."""
-    assert [" ".join(words) for words in network.removal(SAVED, NAMES)] == [
+    assert [" ".join(words) for words in network.removal_commands(SAVED, NAMES)] == [
         "-t filter -D FORWARD -j DK-1a2b3c4-ISOLATION-STAGE-1",
         "-t filter -D FORWARD -o br-8f197da8609c -j DK-1a2b3c4",
         "-t filter -D FORWARD -i br-8f197da8609c ! -o br-8f197da8609c -j ACCEPT",
@@ -142,7 +142,7 @@ def test_what_a_daemon_left_in_the_packet_filter_is_removed_and_nothing_else():
         "-t nat -X DK-1a2b3c4",
     ]
     assert network.own_bridges(SAVED, NAMES) == {"dk-1a2b3c4", "br-8f197da8609c"}
-    assert network.removal("", NAMES) == []
+    assert network.removal_commands("", NAMES) == []
 
 
 def test_a_network_is_removed_by_the_tools_that_made_it(tmp_path):
@@ -153,12 +153,12 @@ def test_a_network_is_removed_by_the_tools_that_made_it(tmp_path):
         ("iptables --wait -t nat -X DK-1a2b3c4", ActionError("no answer")),
     ]
     folder = tmp_path / "packet-filter"
-    assert not network.is_left(folder, NAMES)
+    assert not network.has_remains(folder, NAMES)
     network.remove_network(context(tmp_path, recorder), folder, NAMES)
     assert recorder.ran == [], "nothing was there"
     environment = network.filter_environment(folder, NAMES, "/usr/sbin:/sbin")
     assert environment["PATH"] == f"{folder}:/usr/sbin:/sbin"
-    assert network.is_left(folder, NAMES)
+    assert network.has_remains(folder, NAMES)
     network.remove_network(context(tmp_path, recorder), folder, NAMES)
     assert recorder.texts() == ["rules or bridges of the docker daemon are left: no answer"]
 
@@ -174,19 +174,22 @@ def made(tmp_path, *arguments, node=None, own=None):
     if own is not None:
         (tmp_path / "own.json").write_text(own if isinstance(own, str) else json.dumps(own))
         arguments = (*arguments, "--config-file", str(tmp_path / "own.json"))
-    return settings.settings_of(arguments, NAMES, str(node_file))
+    return settings.daemon_settings(arguments, NAMES, str(node_file))
 
 
 def test_a_daemon_has_a_bridge_and_a_block_of_addresses_of_its_own(tmp_path):
     """Nothing needs to be configured for that."""
     found = made(tmp_path)
-    assert (found.arguments, found.bridge, found.address, found.remark) == ((), "dk-1a2b3c4", "", "")
+    assert (found.arguments, found.bridge, found.address, found.warning) == ((), "dk-1a2b3c4", "", "")
     assert found.file["bridge"] == "dk-1a2b3c4"
-    assert found.file["default-address-pools"][0] == {"base": str(next(network.blocks(7))), "size": 24}
+    assert found.file["default-address-pools"][0] == {
+        "base": str(next(network.address_blocks(7))),
+        "size": 24,
+    }
     assert found.uses_packet_filter
 
 
-def test_of_the_nodes_configuration_only_what_holds_for_any_daemon_is_copied(tmp_path):
+def test_only_generic_settings_are_copied_from_node_configuration(tmp_path):
     """Places, sockets and bridges are the node's daemon's; what the service says itself counts more."""
     node = {
         "data-root": "/srv/docker",
@@ -209,11 +212,11 @@ def test_of_the_nodes_configuration_only_what_holds_for_any_daemon_is_copied(tmp
 def test_a_broken_configuration_of_the_node_keeps_no_service_down(tmp_path, text):
     """It is said, and the service's daemon starts without it."""
     found = made(tmp_path, node=text)
-    assert found.remark.startswith(f"{tmp_path}/node.json: not ")
+    assert found.warning.startswith(f"{tmp_path}/node.json: not ")
     assert found.bridge == "dk-1a2b3c4"
 
 
-def test_a_configuration_of_the_administrators_is_taken_whole(tmp_path):
+def test_administrator_configuration_is_used_unmodified(tmp_path):
     """Nothing of the node's is beside it."""
     found = made(
         tmp_path, node={"debug": True}, own={"iptables": False, "live-restore": False, "bridge": "br0"}
@@ -230,7 +233,7 @@ def test_a_configuration_of_the_administrators_is_taken_whole(tmp_path):
         ({"data-root": "/x"}, "data-root is set by the service"),
     ],
 )
-def test_a_wrong_configuration_of_the_administrators_is_refused(tmp_path, own, expected):
+def test_invalid_administrator_configuration_is_refused(tmp_path, own, expected):
     """One line with the file's name."""
     with pytest.raises(ValueError, match=expected) as caught:
         made(tmp_path, own=own)
@@ -250,13 +253,13 @@ def test_a_wrong_configuration_of_the_administrators_is_refused(tmp_path, own, e
         (("--bridge=docker0",), "", "", ()),
     ],
 )
-def test_options_about_the_bridge_go_on_to_work(tmp_path, arguments, bridge, address, left):
+def test_bridge_options_keep_working(tmp_path, arguments, bridge, address, left):
     """Docker refuses a bridge of another name beside --bip: the bridge gets that address."""
     found = made(tmp_path, *arguments)
     assert (found.bridge, found.address, found.arguments) == (bridge, address, left)
 
 
-def test_the_usual_grace_of_a_stop_is_the_configurations(tmp_path):
+def test_default_stop_grace_comes_from_daemon_configuration(tmp_path):
     """Ten seconds where nothing is said."""
     path = tmp_path / "daemon.json"
     assert settings.stop_grace_s(str(path)) == 10

@@ -45,7 +45,7 @@ def digest(service):
     return f"--label=opensvc.definition={service.first._definition.digest}"
 
 
-def test_a_container_of_an_older_image_is_made_anew_at_the_next_start(top):
+def test_container_of_older_image_is_recreated_at_next_start(top):
     """Its own volumes go on in the new one, unless the options say otherwise; the old one is kept aside."""
     service = Service(top, run_args="-v /srv/a:/a")
     volumes = [("volume", "v" * 64, "/no"), ("volume", "ab" * 32, "/data"), ("volume", "cd" * 32, "/a")]
@@ -65,7 +65,7 @@ def test_a_container_of_an_older_image_is_made_anew_at_the_next_start(top):
     assert service.recorder.transcript == []
 
 
-def test_changed_options_are_told_by_the_containers_label(top):
+def test_changed_options_are_detected_by_container_label(top):
     """A container without a label is of an earlier release: only its image can be compared."""
     for labels, expected in [
         ({"opensvc.definition": "of before"}, ["run_args or run_command have changed"]),
@@ -79,7 +79,7 @@ def test_changed_options_are_told_by_the_containers_label(top):
 
 
 @pytest.mark.parametrize(("is_conf", "is_changed"), [(False, False), (True, True)])
-def test_a_command_that_has_become_words_with_the_files_name_is_a_change(top, is_conf, is_changed):
+def test_command_split_differently_after_file_rename_counts_as_change(top, is_conf, is_changed):
     """The container was made from SVC.env, of one argument; as SVC.conf the same text means others."""
     service = Service(top, run_command="httpd -f", is_conf=is_conf)
     labels = {"opensvc.definition": service.first._definition.digest}
@@ -112,7 +112,7 @@ def test_a_container_is_kept_where_no_new_one_may_or_can_be_made(top, case):
     assert len(service.recorder.texts("WARNING")) == (case == "image is not here")
 
 
-def test_a_container_that_cannot_be_made_anew_leaves_the_old_one_in_place(top):
+def test_failed_recreation_keeps_old_container(top):
     """The start fails with docker's reason, and nothing is lost."""
     service = Service(top)
     old = named(1, image=2, state="exited")
@@ -175,7 +175,7 @@ def stranger(path, answer):
         (b'HTTP/1.0 500 Oh\r\n\r\n{"message": "no\\nspace"}', "docker daemon: no space"),
     ],
 )
-def test_a_daemon_that_cannot_be_asked_is_neither_dead_nor_killed(top, answer, reason):
+def test_unreachable_daemon_is_neither_assumed_dead_nor_killed(top, answer, reason):
     """A warning with the cause; no start beside it, and a stop fails and ends nothing."""
     service = Service(top, private=True)
     containerd = top / "run/opensvc/svc1.docker/containerd/containerd.sock"
@@ -207,7 +207,7 @@ def test_a_running_container_is_held_and_named(top):
     kind = module("container._processes")
     shim = kind.EngineProcess(kind.Role.SHIM, Process(7, 7, 1, True, 1, "containerd-shim"))
     for resource in service.containers:
-        resource.living = lambda: (shim,)
+        resource.live_processes = lambda: (shim,)
     with engine(service, named(1), named(2, state="exited")) as asked:
         assert [resource.held() for resource in service.containers] == [("container svc1.container.1",), ()]
         asked.containers[0].state = "exited"
@@ -218,11 +218,11 @@ def test_a_running_container_is_held_and_named(top):
     assert service.containers[1].held() == ("process 7 (containerd-shim) of a docker daemon that is gone",)
 
 
-def test_what_is_held_under_a_silent_daemon_cannot_be_told(top):
+def test_holdings_are_unknown_while_daemon_does_not_answer(top):
     """Then the stop counts as failed."""
     service = Service(top, private=True)
-    service.first.look_limit_s = 0.1
-    service.first.living = lambda: ("something",)
+    service.first.query_limit_s = 0.1
+    service.first.live_processes = lambda: ("something",)
     silent = SilentEngine(service.socket)
     try:
         with pytest.raises(ActionError, match="does not answer"):
@@ -246,7 +246,7 @@ def test_a_missing_image_is_a_concern(top):
         assert Service(top).first.concerns() == ()
 
 
-def test_a_port_that_somebody_else_has_is_a_concern(top):
+def test_port_in_use_by_other_process_is_concern(top):
     """Who has it is named; a running container has its ports itself."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
@@ -286,7 +286,7 @@ def test_options_that_the_daemon_refuses_are_a_concern(top):
     assert service.first.concerns() == ("docker_daemon_args are refused by dockerd: unknown flag: --nosuch",)
 
 
-def test_what_keeps_a_daemon_from_starting_is_a_concern_and_a_veto(top):
+def test_obstacle_to_daemon_start_is_concern_and_veto(top):
     """The same sentence, before anything is touched."""
     service = Service(top, private=True)
     service.defaults["docker_daemon_args"] = ("--config-file=/nowhere/x.json",)
@@ -302,7 +302,7 @@ def test_a_node_without_its_daemon_is_a_concern(top):
     )
 
 
-def test_an_image_by_its_id_is_known(top):
+def test_image_given_by_id_is_found(top):
     """As it stands in the file, 12 digits of it."""
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service):

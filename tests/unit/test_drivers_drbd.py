@@ -5,7 +5,7 @@ import json
 import pytest
 from driver_loader import Recorder, context, converted, driver, module
 
-from opensvc_hb.agent.disk_watch import look_at_copies
+from opensvc_hb.agent.disk_watch import replica_check
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
 
 LOOK = "drbdsetup events2 --now --statistics web"
@@ -89,7 +89,7 @@ def disk(tmp_path):
         (ActionError("drbdsetup: not found"), Status.WARN, "not found"),
     ],
 )
-def test_status(disk, answer, status, text):
+def test_only_primary_is_up_and_replica_problems_warn(disk, answer, status, text):
     """Only the primary is up; what ails the copies is a warning there, and fails nothing."""
     disk.recorder.transcript = [(LOOK, answer)]
     assert disk.status() is status
@@ -97,7 +97,7 @@ def test_status(disk, answer, status, text):
     assert bool(text) is bool(disk.messages)
 
 
-def test_it_becomes_primary_as_soon_as_drbd_lets_it(disk):
+def test_start_becomes_primary_as_soon_as_drbd_allows(disk):
     """After a boot it waits for the other copy; a refusal in passing is tried again."""
     refused = (11, "", "0: State change failed: (-7) Refusing to be Primary while peer is not outdated\n")
     booted = says(disk="Consistent", **LOST)
@@ -140,16 +140,16 @@ def test_a_stop_gives_back_the_right_to_write_and_keeps_the_connection(disk):
         disk.stop()
 
 
-def test_a_primary_without_a_name_may_be_anybodys(disk, tmp_path):
+def test_primary_without_device_name_counts_as_held(disk, tmp_path):
     """Udev may not have made its links: then it counts as held."""
     disk.be(True)
     (tmp_path / "dev/drbd/by-res/web/0").unlink()
     assert disk.held() == ("replicated disk web",)
 
 
-def test_the_watch_tells_whether_a_copy_is_whole_and_since_when_it_is_alone(disk):
+def test_watch_reports_consistency_and_time_of_disconnect(disk):
     """The moment of the last look that found both connected is told with the loss."""
-    look = look_at_copies([disk], are_old=False)
+    look = replica_check([disk], outdate=False)
     disk.recorder.transcript = [(LOOK, says()), (LOOK, says()), (LOOK, says(**LOST)), (LOOK, ABSENT)]
     whole, again, lost, absent = [look() for _ in range(4)]
     assert whole == again, "it is told once"
@@ -159,9 +159,9 @@ def test_the_watch_tells_whether_a_copy_is_whole_and_since_when_it_is_alone(disk
     assert "drbdadm adjust" in json.loads(absent[1])["lacks"]
 
 
-def test_a_copy_is_marked_as_old_only_where_it_is_cut_off(disk):
+def test_replica_is_outdated_only_when_disconnected(disk):
     """A connected one is up to date by that."""
-    look = look_at_copies([disk], are_old=True)
+    look = replica_check([disk], outdate=True)
     disk.recorder.transcript = [(LOOK, says())]
     assert json.loads(look()[1])["lacks"] == ""
     disk.recorder.transcript = [
@@ -178,14 +178,14 @@ def test_a_copy_is_marked_as_old_only_where_it_is_cut_off(disk):
     }
 
 
-def test_a_copy_that_was_forced_is_marked_as_old_too(disk):
+def test_forced_replica_is_outdated_too(disk):
     """DRBD has noted the other one as old then. Not while it is in use here, or they shake hands."""
     forced = {**LOST, "peer": "Outdated"}
     parse = module("disk._drbd").parse
     assert parse(says(**forced)[1]).is_behind
     assert not parse(says("Primary", **forced)[1]).is_behind
     assert not parse(says(**{**forced, "connection": "Connected"})[1]).is_connected
-    look = look_at_copies([disk], are_old=True)
+    look = replica_check([disk], outdate=True)
     disk.recorder.transcript = [
         (LOOK, says(**forced)),
         ("drbdadm outdate web", DONE),
@@ -199,17 +199,17 @@ def test_copies_that_the_boot_did_not_connect_are_connected(disk, tmp_path):
     (tmp_path / "run/opensvc/web.drbd").unlink()
     begin = ("systemctl start drbd@web.target", DONE)
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, ABSENT), (LOOK, ABSENT)]
-    look = look_at_copies([disk], are_old=False)
+    look = replica_check([disk], outdate=False)
     assert [("drbdadm adjust web" in json.loads(look()[1])["lacks"]) for _ in range(2)] == [True, True]
-    disk._again_at = 0.0
+    disk._retry_at = 0.0
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, says())]
     assert json.loads(look()[1])["lacks"] == ""
-    disk._again_at = 0.0
+    disk._retry_at = 0.0
     disk.recorder.transcript = [(LOOK, says()), (LOOK, says()), (LOOK, ABSENT)]
     assert [json.loads(look()[1])["lacks"] != "" for _ in range(2)] == [False, True]
 
 
-def test_a_node_without_systemd_still_tells_what_its_copy_lacks(disk, tmp_path):
+def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
     """Nobody could connect it: then the look has what to type, and not what went wrong with systemctl."""
     (tmp_path / "run/opensvc/web.drbd").unlink()
     run = disk.context.run
@@ -221,10 +221,10 @@ def test_a_node_without_systemd_still_tells_what_its_copy_lacks(disk, tmp_path):
 
     disk.context = disk.context._replace(run=run_without_systemd)
     disk.recorder.transcript = [(LOOK, ABSENT), (LOOK, ABSENT)]
-    assert "drbdadm adjust web" in json.loads(look_at_copies([disk], are_old=False)()[1])["lacks"]
+    assert "drbdadm adjust web" in json.loads(replica_check([disk], outdate=False)()[1])["lacks"]
 
 
-def test_what_drbd_does_not_say_is_no_whole_copy():
+def test_unknown_drbd_state_is_not_consistent():
     """A resource without a disk, or a word of a later release."""
     parse = module("disk._drbd").parse
     assert (
@@ -270,7 +270,7 @@ resource web {
 )
 def test_a_configuration_that_may_lose_data_is_refused(before, now, word):
     """With what to write; the guide's own is right."""
-    objections = module("disk._drbd_settings").objections
+    objections = module("disk._drbd_settings").config_problems
     nodes = ("deb1", "deb2")
     assert list(objections("web", DUMP, nodes)) == []
     dump = DUMP.replace(before, now.replace("; after", ";\n after"))
@@ -279,11 +279,12 @@ def test_a_configuration_that_may_lose_data_is_refused(before, now, word):
     assert word in text
 
 
-def test_advice_on_a_configuration_that_works():
+def test_valid_but_suboptimal_configuration_gets_advice():
     """A start would succeed, later than it could, or on a node of another name."""
     dump = DUMP.replace("on deb2", "on deb2.example.com").replace("ping-int           1;", "")
     texts = [
-        text for text, prevents in module("disk._drbd_settings").objections("web", dump, ("deb1", "deb2"))
+        text
+        for text, prevents in module("disk._drbd_settings").config_problems("web", dump, ("deb1", "deb2"))
     ]
     assert "deb2.example.com is no node" in texts[0]
     assert "ping-int 1" in texts[1]
@@ -309,7 +310,7 @@ def units(*are, wanted=""):
 )
 def test_a_boot_leaves_the_disk_to_the_cluster_and_connects_the_copies(shown, word, prevents):
     """Each thing in one line, with the command; where there is no systemd nothing is said."""
-    at_boot = module("disk._drbd_settings").at_boot
+    at_boot = module("disk._drbd_settings").unit_problems
     assert list(at_boot("web", units())) == list(at_boot("web", "")) == []
     ((text, is_bad),) = at_boot("web", shown)
     assert (word in text, is_bad) == (True, prevents)
@@ -317,7 +318,7 @@ def test_a_boot_leaves_the_disk_to_the_cluster_and_connects_the_copies(shown, wo
 
 def test_lvm_must_not_look_below_drbd(disk, monkeypatch):
     """It would find the service's volume group twice, and write to the wrong one."""
-    monkeypatch.setattr(module("disk.drbd"), "installed", lambda _program: True)
+    monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
     group = driver("disk.vg")
     above = group("disk#2", converted(group, type="lvm", vgname="data"), disk.context)
     disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk, above))
@@ -328,7 +329,7 @@ def test_lvm_must_not_look_below_drbd(disk, monkeypatch):
         lvm = f"pvs --config {module('disk._lvm').REPORT_SETTINGS} --reportformat json -a -o pv_name"
         disk.recorder.transcript = [
             ("drbdadm dump web", (0, DUMP, "")),
-            (" ".join(settings.question("web")), (0, units(), "")),
+            (" ".join(settings.units_argv("web")), (0, units(), "")),
             ("drbdadm sh-ll-dev web", (0, "/dev/sdb\n", "")),
             (lvm, (0, rows, "")),
             (LOOK, says()),

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux import mounts
-from opensvc_hb.linux.ending import is_ours
+from opensvc_hb.linux.ending import is_our_cmd
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
 BLKID = "blkid -c /dev/null -o device -t"
@@ -94,7 +94,7 @@ def image(tmp_path):
 
 
 @pytest.mark.parametrize(("found", "checks"), [("ext3", True), ("xfs", False), ("", False), ("btrfs", None)])
-def test_a_type_that_nobody_wrote_is_found_as_it_is_mounted(machine, image, tmp_path, found, checks):
+def test_unspecified_type_is_detected_at_mount(machine, image, tmp_path, found, checks):
     """An ext file system is checked as ever; one that is told otherwise than by its disk wants its type."""
     mnt = tmp_path / "m"
     transcript = [(f"blkid -p -o value -s TYPE {image}", (0, f"{found}\n", ""))]
@@ -151,7 +151,7 @@ def test_loop_is_added_for_an_image_file(machine, image, written, passed):
 
 
 @pytest.mark.parametrize("code", [0, 1, 32, 33])
-def test_check_accepts_what_the_agents_accept(machine, image, code):
+def test_fsck_accepts_same_exit_codes_as_opensvc_agent(machine, image, code):
     """e2fsck may report a clean or repaired file system."""
     recorder = Recorder([(f"e2fsck -p {image}", (code, "", ""))])
     machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt="/m").check_file_system()
@@ -167,7 +167,7 @@ def test_failed_check_fails_the_start(machine, image, tmp_path, code):
     assert recorder.texts("WARNING") == ["stderr:\nUNEXPECTED INCONSISTENCY\n"]
 
 
-def test_started_twice(machine, image):
+def test_second_start_does_not_mount_again(machine, image):
     """A mounted file system is not mounted again."""
     machine.loop(image)
     machine.write(TABLE + "40 22 7:0 / /m rw - ext4 /dev/loop0 rw\n")
@@ -178,7 +178,7 @@ def test_started_twice(machine, image):
     assert made.activated is False
 
 
-def test_stopped_twice(machine):
+def test_second_stop_does_not_unmount_again(machine):
     """A file system that is not mounted is not unmounted, also when its device is gone."""
     recorder = Recorder()
     machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/nosuch", mnt="/m").stop()
@@ -262,7 +262,7 @@ def test_check_mount_and_unmount_get_the_limits_of_the_service(machine):
     assert recorder.limits_s == [7200.0, 7200.0, 900.0]
 
 
-def test_other_device_on_the_mount_point(machine):
+def test_other_device_on_mount_point_is_left_alone(machine):
     """Another device on our mount point is not ours: down, not mounted over, not unmounted."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/other rw\n")
     recorder = Recorder()
@@ -275,7 +275,7 @@ def test_other_device_on_the_mount_point(machine):
     assert recorder.ran == []
 
 
-def test_mounted_over(machine):
+def test_covered_mount_warns_and_stop_unmounts_cover_first(machine):
     """A file system hidden by another is a warning; its stop unmounts the other one first."""
     machine.write(
         TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 253:8 / /m rw - ext4 /dev/other rw\n"
@@ -288,7 +288,7 @@ def test_mounted_over(machine):
     assert recorder.texts("WARNING") == ["/dev/other is mounted on it, on /m"]
 
 
-def test_out_of_reach(machine):
+def test_mount_hidden_by_parent_mount_is_left_to_operator(machine):
     """What is mounted over a directory above hides it; many others may lie there: a person decides."""
     machine.write(
         TABLE + "40 22 253:9 / /a/m rw - ext4 /dev/gone rw\n41 22 253:8 / /a rw - ext4 /dev/other rw\n"
@@ -300,7 +300,7 @@ def test_out_of_reach(machine):
     assert made.held() == ("/dev/gone mounted on /a/m",)
 
 
-def test_mounted_elsewhere(machine):
+def test_mounts_of_device_elsewhere_are_held_and_unmounted(machine):
     """Bound, moved: every mount of the device is held, and unmounted."""
     machine.write(
         f"{TABLE}40 22 253:9 /www /b rw - ext4 /dev/gone rw\n41 22 253:9 / /c rw - ext4 /dev/gone rw\n"
@@ -314,7 +314,7 @@ def test_mounted_elsewhere(machine):
     assert made.held() == ()
 
 
-def test_disk_that_the_node_runs_from(machine):
+def test_other_mounts_of_system_disk_are_left_alone(machine):
     """Other mounts of the node's own disk are the node's: only our mount point counts."""
     machine.write(
         "22 1 254:0 / / rw - ext4 /dev/gone rw\n"
@@ -328,7 +328,7 @@ def test_disk_that_the_node_runs_from(machine):
 
 
 @pytest.mark.parametrize("through", ["end", "parent"])
-def test_mount_point_through_a_link(machine, tmp_path, through):
+def test_mount_point_behind_symlink_is_recognised(machine, tmp_path, through):
     """The mount table has the real name, wherever the link is in the path."""
     (tmp_path / "real/m").mkdir(parents=True)
     (tmp_path / "link").symlink_to("real" if through == "parent" else "real/m")
@@ -354,7 +354,7 @@ def test_links_are_followed_as_the_kernel_does(tmp_path):
 
 
 @pytest.mark.parametrize("dev", ["LABEL=web", "/dev/disk/by-id/scsi-1"])
-def test_disk_that_lost_its_name(machine, dev):
+def test_mount_is_recognised_after_disk_lost_its_name(machine, dev):
     """A label or a link of udev goes with the disk; what is still mounted on our mount point is unmounted."""
     machine.write(f"{TABLE}40 22 253:9 / /m rw - ext4 /dev/sdx rw\n")
     looked_up = [(f"{BLKID} LABEL=web", (2, "", ""))] if "=" in dev else []
@@ -377,7 +377,7 @@ def test_disk_that_lost_its_name(machine, dev):
         (ActionError("'stat' did not end in time"), Status.WARN, "/m does not answer within 5 s"),
     ],
 )
-def test_xfs_that_the_kernel_has_shut_down(machine, answer, status, message):
+def test_xfs_shut_down_by_kernel_is_detected(machine, answer, status, message):
     """The mount table has no word of it; its root says so, or does not answer."""
     machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     recorder = Recorder([("stat -c %i /m", answer)])
@@ -385,7 +385,7 @@ def test_xfs_that_the_kernel_has_shut_down(machine, answer, status, message):
     assert (made.status(), made.messages) == (status, [message] if message else [])
 
 
-def test_file_system_that_was_shut_down_is_mounted_anew(machine, image):
+def test_shut_down_file_system_is_remounted(machine, image):
     """A start finds it mounted and useless."""
     machine.loop(image)
     line = "40 22 7:0 / /m rw - xfs /dev/loop0 rw"
@@ -406,7 +406,7 @@ def test_file_system_that_was_shut_down_is_mounted_anew(machine, image):
 BUSY = (32, "", "umount: /m: target is busy.\n")
 
 
-def test_busy_without_visible_holder(machine):
+def test_busy_mount_without_visible_holder_gives_error(machine):
     """A busy mount that no process holds ends in an error that says so; the tries are in the log."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     recorder = Recorder([("umount /m", BUSY), ("sync -f /m", (0, "", "")), ("umount /m", BUSY)])
@@ -433,7 +433,7 @@ def test_hanging_write_back_does_not_end_the_stop(machine):
     assert recorder.texts("WARNING")[-1] == str(late)
 
 
-def test_failure_for_another_reason_ends_nobody(machine):
+def test_unmount_failure_other_than_busy_kills_no_process(machine):
     """Only a busy mount starts the ladder."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     recorder = Recorder([("umount /m", (32, "", "umount: /m: must be superuser to unmount.\n"))])
@@ -471,7 +471,7 @@ def test_inner_resource_is_stopped_by_its_own_name(machine):
         made.stop()
 
 
-def test_nfs_server_lets_go(machine, tmp_path):
+def test_stop_makes_nfs_server_release_file_system(machine, tmp_path):
     """Exports by hand, locks, and files that NFSv4 clients have open keep a file system busy."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     nfsd = machine.proc / "fs/nfsd"
@@ -532,7 +532,7 @@ def test_bind_is_recognised_by_the_place_inside_the_file_system(machine):
     assert statuses == [Status.UP, Status.UP, Status.DOWN, Status.DOWN]
 
 
-def test_label_asks_for_the_device(machine):
+def test_label_is_resolved_to_device(machine):
     """The disks are asked for a label; one that none has is a device that does not exist."""
     recorder = Recorder([(f"{BLKID} LABEL=nosuch", (2, "", ""))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="LABEL=nosuch", mnt="/nosuch/m")
@@ -557,7 +557,7 @@ def test_failed_mount_is_one_line(machine, tmp_path):
     assert str(caught.value) == "mount failed with status 32: mount: denied. dmesg(1) may"
 
 
-def test_label_and_order(machine):
+def test_label_is_dev_at_mnt_and_outer_mount_sorts_first(machine):
     """The label is dev@mnt; an outer mount point sorts before an inner one."""
     made = [
         machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt=mnt)
@@ -568,13 +568,13 @@ def test_label_and_order(machine):
 
 
 @pytest.mark.parametrize("text", ["srv", "", "/", "//"])
-def test_refused_mount_points(text):
+def test_invalid_mount_points_are_refused(text):
     """A mount point is an absolute path below the root."""
     with pytest.raises(ValueError, match=r"root of the node|not an absolute path"):
         module("fs._file_system").mount_point(text)
 
 
-def test_mountinfo_fields():
+def test_mountinfo_optional_fields_and_escapes_are_parsed():
     """Optional fields of any number and escaped characters are read as proc(5) says."""
     parse = mounts.parse_mountinfo
     (mount,) = parse(
@@ -582,7 +582,7 @@ def test_mountinfo_fields():
     )
     assert (mount.mount_id, mount.device, mount.root) == (30, "254:1", "/x y")
     assert (mount.mount_point, mount.fs_type, mount.source) == ("/srv\tz", "xfs", "/dev/v\\b")
-    assert not mount.is_given_up
+    assert not mount.is_failed
     assert parse("1 2 3:4 / / rw -\nnonsense\n\n") == ()
 
 
@@ -601,16 +601,16 @@ def test_mountinfo_never_fails(text):
         ("/", ("254:0", "/")),
     ],
 )
-def test_location_inside_a_file_system(path, expected):
+def test_path_is_located_in_its_containing_file_system(path, expected):
     """A path is located in the file system that contains it."""
-    assert mounts.location(mounts.parse_mountinfo(TABLE), path) == expected
+    assert mounts.locate_path(mounts.parse_mountinfo(TABLE), path) == expected
 
 
-def test_our_own_programs_are_told_apart():
+def test_our_own_programs_are_recognised():
     """Our daemon and commands are recognised by their command line, run directly or by python."""
-    assert is_ours(("/usr/bin/python3", "/usr/bin/hbmgr", "daemon"))
-    assert is_ours(("/usr/bin/python3", "-m", "opensvc_hb.runner.process"))
-    assert not is_ours(("/usr/bin/vim", "notes"))
+    assert is_our_cmd(("/usr/bin/python3", "/usr/bin/hbmgr", "daemon"))
+    assert is_our_cmd(("/usr/bin/python3", "-m", "opensvc_hb.runner.process"))
+    assert not is_our_cmd(("/usr/bin/vim", "notes"))
 
 
 def counted(machine, device, done, waiting):
@@ -629,7 +629,7 @@ def test_disk_that_does_not_answer_is_a_warning(machine, waiting, status, messag
     machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     counted(machine, "253:9", 10, waiting)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m")
-    made.silence_s = 0.2
+    made.hung_s = 0.2
     assert (made.status(), made.messages) == (status, messages)
 
 
@@ -638,7 +638,7 @@ def test_slow_disk_is_not_silent(machine):
     machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     counted(machine, "253:9", 10, 3)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m")
-    made.silence_s = 60.0
+    made.hung_s = 60.0
     threading.Timer(0.3, counted, [machine, "253:9", 11, 3]).start()
     assert made.status() is Status.UP
 
@@ -652,7 +652,7 @@ def test_slow_disk_is_not_silent(machine):
         ("LABEL=a/b/c/d", "LABEL=a/b/c/d"),
     ],
 )
-def test_volume_has_two_names(machine, device, expected):
+def test_missing_volume_is_recognised_by_its_mapper_name(machine, device, expected):
     """A volume that is gone is recognised in the mount table by the name that mount shows."""
     assert module("fs._device").mapper_name(device) == expected
     machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs {expected} rw\n")
@@ -784,7 +784,7 @@ def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
         ("/dev/nosuch none swap sw", ""),
     ],
 )
-def test_a_disk_that_fstab_mounts_too(machine, image, line, remedy):
+def test_disk_also_in_fstab_is_reported(machine, image, line, remedy):
     """Whatever the line calls the disk: each node mounts it at boot, whichever has the service."""
     link = image.with_name("link")
     link.symlink_to(image)
@@ -796,7 +796,7 @@ def test_a_disk_that_fstab_mounts_too(machine, image, line, remedy):
     assert remedy in said
 
 
-def test_a_disk_that_fstab_names_by_its_label(machine):
+def test_disk_in_fstab_by_label_is_reported(machine):
     """The same words mean the same disk, with udev and without."""
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text('LABEL="my\\040data" /data ext4\n')
@@ -807,7 +807,7 @@ def test_a_disk_that_fstab_names_by_its_label(machine):
 
 
 @pytest.mark.parametrize("wanted", ["", "m.mount", "m.automount"])
-def test_a_disk_that_a_unit_mounts(machine, image, wanted):
+def test_disk_also_mounted_by_unit_is_reported(machine, image, wanted):
     """A mount unit counts where something wants it at boot, itself or by its automount."""
     units = machine.tmp_path / "etc/systemd/system"
     (units / "local-fs.target.wants").mkdir(parents=True)
@@ -829,7 +829,7 @@ def test_a_service_of_one_node_may_stand_in_fstab(machine, image):
     assert made.dangers() == ()
 
 
-def test_two_disks_with_one_name(machine, tmp_path):
+def test_two_disks_with_same_name_are_not_mounted(machine, tmp_path):
     """Nobody knows which of them is meant: both are named, and none is mounted."""
     answer = (0, f"{tmp_path}/b\n{tmp_path}/a\n", "")
     for name in "ab":
@@ -844,10 +844,10 @@ def test_two_disks_with_one_name(machine, tmp_path):
 
 
 @pytest.mark.parametrize("begins", ["", r"\x2f"])
-def test_whom_udev_has_heard_claim_a_name(machine, monkeypatch, begins):
+def test_udev_claimants_of_name_are_reduced_to_distinct_disks(machine, monkeypatch, begins):
     """Below a volume or a multipath is the same disk, two paths to it are one, and no disk is read."""
     names = module("_disk_names")
-    monkeypatch.setattr(names, "CLAIMS", machine.tmp_path)
+    monkeypatch.setattr(names, "UDEV_CLAIMS", machine.tmp_path)
     claims = machine.tmp_path / rf"{begins}disk\x2fby-label\x2fmy\x5cx20data"
     claims.mkdir()
     for number, inside, text in (
@@ -866,7 +866,7 @@ def test_whom_udev_has_heard_claim_a_name(machine, monkeypatch, begins):
     assert found == ("/dev/8:16", "/dev/mapper/vg-data")
 
 
-def test_files_in_the_mount_point_are_told(machine, image, tmp_path):
+def test_files_hidden_below_mount_point_are_reported(machine, image, tmp_path):
     """Who wrote there while nothing was mounted does not find it again."""
     mnt = tmp_path / "mnt"
     mnt.mkdir()
@@ -903,7 +903,7 @@ DAY = 86400
         ({"state": 3}, 0, "the kernel has found errors in it"),
     ],
 )
-def test_a_start_that_would_check_everything(image, says, days, reason):
+def test_full_fsck_at_next_start_is_predicted(image, says, days, reason):
     """e2fsck -p looks at all of it when that is due: minutes in a takeover, which nobody has planned."""
     write_ext(image, checked_s=1_000_000, **says)
     block = module("fs._superblock").read_superblock(str(image))
@@ -912,7 +912,7 @@ def test_a_start_that_would_check_everything(image, says, days, reason):
     assert bool(reason) is bool(told)
 
 
-def test_an_ext4_that_is_due_is_told_by_check(machine, image):
+def test_check_reports_ext4_that_is_due_for_fsck(machine, image):
     """With the command that does it at a better moment."""
     write_ext(image, mounts=9, mounts_max=9)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
@@ -922,7 +922,7 @@ def test_an_ext4_that_is_due_is_told_by_check(machine, image):
 @pytest.mark.parametrize(
     ("says", "is_checked"), [({}, False), ({"features": 0}, True), ({"state": 0}, True), ({"state": 3}, True)]
 )
-def test_the_kernel_replays_a_journal_by_itself(machine, image, says, is_checked):
+def test_fsck_is_skipped_when_journal_replay_suffices(machine, image, says, is_checked):
     """So nothing is checked where a journal is enough: each check keeps the users waiting."""
     write_ext(image, **says)
     recorder = Recorder([(f"e2fsck -p {image}", (0, "", ""))] if is_checked else [])
@@ -930,7 +930,7 @@ def test_the_kernel_replays_a_journal_by_itself(machine, image, says, is_checked
     assert bool(recorder.texts("INFO")) is is_checked
 
 
-def test_an_error_that_only_the_journal_knew_is_looked_at(machine, image, tmp_path):
+def test_error_recorded_only_in_journal_triggers_fsck(machine, image, tmp_path):
     """The node that had the file system found it, and died before it could write that anywhere else."""
     mnt = tmp_path / "m"
 
@@ -956,12 +956,12 @@ def test_an_error_that_only_the_journal_knew_is_looked_at(machine, image, tmp_pa
     assert recorder.texts("INFO")[1:] == [line for line, _answer in steps]
 
 
-def test_an_xfs_whose_copy_is_mounted(machine, image, monkeypatch):
+def test_xfs_with_duplicate_uuid_names_other_mount(machine, image, monkeypatch):
     """The kernel mounts no two with one UUID, and says "wrong fs type": who has it mounted is named."""
     machine.write(
         TABLE + "40 22 253:9 / /backup rw - xfs /dev/snap rw\n41 22 253:8 / /b rw - xfs /dev/x rw,nouuid\n"
     )
-    monkeypatch.setattr(module("fs.xfs"), "number_of", lambda _path: "253:7")
+    monkeypatch.setattr(module("fs.xfs"), "device_number", lambda _path: "253:7")
     of_all = [
         (f"blkid -p -o value -s UUID {path}", (0, text, ""))
         for path, text in ((image, "1-2\n"), ("/dev/vdb", "9-9\n"), ("/dev/snap", "1-2\n"))
@@ -975,7 +975,7 @@ def test_an_xfs_whose_copy_is_mounted(machine, image, monkeypatch):
         made.start()
 
 
-def test_a_service_of_thousands_is_gone_through_once(machine):
+def test_thousands_of_file_systems_are_scanned_once(machine):
     """Each resource asks on which of the service's file systems it lies; a mount makes the answer another."""
     asked = []
 
@@ -987,10 +987,10 @@ def test_a_service_of_thousands_is_gone_through_once(machine):
         machine.resource("fs.ext4", Recorder(), dev="/dev/vdc", mnt=f"/srv/m{number}") for number in range(3)
     ]
 
-    place_of = module("_places").place_of
+    place_of = module("_places").locate
     lent = context(machine.tmp_path, Recorder(), service_resources=resources)
     places = [place_of(lent, f"/srv/m{number}/run", machine.proc) for number in range(3)]
-    assert [place.missing for place in places] == [("/srv/m0",), ("/srv/m1",), ("/srv/m2",)]
+    assert [place.unmounted for place in places] == [("/srv/m0",), ("/srv/m1",), ("/srv/m2",)]
     assert len(asked) == 1
     machine.add("31 30 254:2 / /srv/m1 rw - ext4 /dev/vdc rw")()
     assert place_of(lent, "/srv/m1/run", machine.proc) == ("/srv/m1/run", ("/srv/m1",), ())
@@ -1006,7 +1006,7 @@ def test_a_service_of_thousands_is_gone_through_once(machine):
         ("ceph", "name=web,secret=AQ==", "name=web,secretfile=", "AQ==\n"),
     ],
 )
-def test_a_password_of_a_mount_is_in_a_file_for_root_alone(machine, tmp_path, kind, options, given, said):
+def test_mount_password_is_passed_in_root_only_file(machine, tmp_path, kind, options, given, said):
     """As long as the mount takes: everybody sees its arguments, and more people its failure."""
     file = tmp_path / "run/opensvc/svc1.fs.1.secret"
     seen = []

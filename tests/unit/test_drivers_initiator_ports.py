@@ -18,7 +18,7 @@ def multipath(tmp_path):
     return SharedDisk(tmp_path, paths=("sda", "sdb"))
 
 
-def test_multipath_is_changed_on_all_paths_and_asked_on_each(multipath):
+def test_multipath_is_changed_on_all_paths_and_queried_on_each(multipath):
     """What changes it goes through the tool that knows all its paths; each path must let the node write."""
     node = Node(multipath, "deb1")
     start(node)
@@ -53,7 +53,7 @@ def test_path_that_does_not_answer_is_named(multipath):
 
 
 @pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
-def test_login_by_another_port_is_registered_anew(tmp_path, paths):
+def test_login_by_another_port_is_registered_again(tmp_path, paths):
     """The disk has its key and refuses its writes: the status tells, a start mends, a stop clears."""
     disk = SharedDisk(tmp_path, paths)
     node = Node(disk, "deb1")
@@ -123,7 +123,7 @@ def test_path_that_comes_back_by_another_port_is_a_warning(multipath):
     assert multipath.keys == []
 
 
-def test_sessions_that_came_in_another_order(multipath):
+def test_swapped_session_ports_are_detected(multipath):
     """Each path has the port that the other had: one that is registered, at the wrong target port."""
     node = Node(multipath, "deb1")
     node.ports = {"sda": 1, "sdb": 2}
@@ -193,7 +193,7 @@ def test_copied_prkey_takes_no_live_reservation(disk):
     assert disk.keys == []
 
 
-def test_concerns_name_what_a_start_would_meet(tmp_path, multipath):
+def test_concerns_predict_reservation_failures(tmp_path, multipath):
     """A disk that knows another kind only, and a multipath.conf without a key, before anybody starts."""
     node = Node(multipath, "deb1")
     assert node.resources()[0].concerns() == ()

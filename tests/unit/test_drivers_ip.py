@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import UNREACHED, ActionError, Status
-from opensvc_hb.linux.addresses import Interface, InterfaceAddress, Snapshot, TakenAddress
+from opensvc_hb.linux.addresses import Interface, InterfaceAddress, IpRecord, NetState
 
 MAC = bytes.fromhex("020000000001")
 ADDRESS = ipaddress.ip_address("37.59.71.26")
@@ -41,7 +41,7 @@ class FakeNetwork:
         self.did = []
 
     def read(self):
-        return Snapshot(self.interfaces, tuple(self.addresses))
+        return NetState(self.interfaces, tuple(self.addresses))
 
     def add(self, interface, address, bits, label, with_route):
         self.did.append(f"add {address}/{bits} {interface.name}{'' if with_route else ' without route'}")
@@ -63,20 +63,20 @@ class FakeNetwork:
             return module("ip._probe").OtherHost(STRANGER, str(address) in self.elsewhere)
         return None
 
-    def heard_since(self, address):
+    def was_claimed(self, address):
         return self.was_disturbed
 
     def announce(self, interface, address):
         self.did.append(f"announce {address} {interface.name}")
 
-    def announce_later(self, runtime):
+    def repeat_announcements(self, runtime):
         self.did.append("announce later")
 
     def has_link(self, name):
         return self.read().interface(name).has_carrier
 
-    def remind(self, several):
-        self.did.append(" ".join(["remind", *(str(taken.address) for taken in several)]))
+    def reannounce(self, records):
+        self.did.append(" ".join(["remind", *(str(taken.address) for taken in records)]))
 
 
 def ip(tmp_path, network, transcript=(), rid="ip#1", lent=None, **written):
@@ -120,7 +120,7 @@ def test_start_probes_adds_and_announces(tmp_path):
     assert made.status() is Status.UP
 
 
-def test_started_and_stopped_twice(tmp_path):
+def test_second_start_or_stop_changes_nothing(tmp_path):
     """A second start or stop changes nothing and says so as the agent did."""
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network)
@@ -137,7 +137,7 @@ def test_started_and_stopped_twice(tmp_path):
     ]
 
 
-def test_all_addresses_of_a_service_are_asked_for_at_once(tmp_path):
+def test_all_addresses_of_service_are_probed_at_once(tmp_path):
     """Each question takes 0.6 s: users wait for one, however many addresses there are."""
     network, resources = FakeNetwork(), []
     for number in (26, 27, 28):
@@ -152,7 +152,7 @@ def test_all_addresses_of_a_service_are_asked_for_at_once(tmp_path):
     ]
 
 
-def test_of_many_addresses_all_that_are_left_are_asked_for_again_at_once(tmp_path, monkeypatch):
+def test_remaining_addresses_are_reprobed_together(tmp_path, monkeypatch):
     """An answer is valid for 10 s: however many there are, each costs no question of its own."""
     host = module("ip.host")
     clock = [0.0]
@@ -205,7 +205,7 @@ def test_an_address_without_a_link_is_down_for_its_users(tmp_path):
     ],
     ids=["no port", "guests alone", "a card", "a card without a link"],
 )
-def test_a_bridge_has_a_link_by_its_card(tmp_path, monkeypatch, ports, is_linked):
+def test_bridge_link_state_follows_its_physical_interface(tmp_path, monkeypatch, ports, is_linked):
     """A guest that runs is none, and a bridge without guests is not cut off."""
     concerns = module("ip._concerns")
     monkeypatch.setattr(concerns, "SYS_NET", tmp_path)
@@ -218,10 +218,10 @@ def test_a_bridge_has_a_link_by_its_card(tmp_path, monkeypatch, ports, is_linked
             (tmp_path / name / "carrier").write_text(f"{carrier}\n")
     for has_carrier in (False, True):
         bridge = Interface(9, "br0", True, False, True, MAC, has_carrier)
-        assert concerns.reaches_out(bridge) is is_linked
+        assert concerns.has_uplink(bridge) is is_linked
 
 
-def test_where_an_address_is_is_said_with_each_look(tmp_path):
+def test_addresses_are_announced_at_each_probe(tmp_path):
     """By the service's first one for all; of what was given back nothing is said."""
     network = FakeNetwork()
     everyone = []
@@ -258,7 +258,7 @@ def cards_of_deb2(*, gone):
     return {"ask_daemon": lambda _request: {"cards": {STRANGER: {"node": "deb2", "gone": gone}}}}
 
 
-def test_a_node_that_is_gone_may_answer_on(tmp_path):
+def test_arp_reply_of_node_proven_gone_is_ignored(tmp_path):
     """A hung node's kernel does, for hours; that it has no right to the address is proven."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
     made, recorder = ip(tmp_path, network, lent=cards_of_deb2(gone=True))
@@ -275,7 +275,7 @@ def test_a_node_that_is_not_proven_to_be_gone_keeps_its_address(tmp_path):
     assert made.may_start() == f"37.59.71.26 is already up on another host: deb2 ({STRANGER})"
 
 
-def test_a_stranger_is_none_of_the_cluster(tmp_path):
+def test_foreign_host_is_reported_as_outside_cluster(tmp_path):
     """Where the daemon knows the nodes, nobody has to look for the machine among them."""
     lent = {"ask_daemon": lambda _request: {"cards": {"02:00:00:00:00:02": {"node": "deb2", "gone": True}}}}
     made, _recorder = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), lent=lent)
@@ -289,7 +289,7 @@ def test_a_router_that_answers_for_everybody_is_named(tmp_path):
     assert "a router with proxy ARP" in made.may_start()
 
 
-def test_the_node_goes_on_speaking_from_its_own_address(tmp_path):
+def test_node_keeps_its_own_source_address(tmp_path):
     """A narrower netmask would bring a route of its own, with the service's address as its source."""
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network, netmask="25")
@@ -298,7 +298,7 @@ def test_the_node_goes_on_speaking_from_its_own_address(tmp_path):
     assert recorder.texts()[0].endswith("label eth0:1 noprefixroute")
 
 
-def test_veto_that_just_passed_is_not_asked_again(tmp_path):
+def test_start_reuses_probe_of_veto_that_just_passed(tmp_path):
     """The probe of the veto stands for the start that follows at once."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -328,7 +328,7 @@ def test_an_address_counts_on_its_interface_only(tmp_path):
     assert made.held() == ("address 37.59.71.26 on eth0",)
     made.stop()
     assert (made.status(), made.held()) == (Status.DOWN, ())
-    assert [held.interface for held in network.read().holding(ADDRESS)] == ["lo"]
+    assert [held.interface for held in network.read().entries_of(ADDRESS)] == ["lo"]
 
 
 def test_an_address_taken_on_another_interface_is_given_back_there(tmp_path):
@@ -338,10 +338,10 @@ def test_an_address_taken_on_another_interface_is_given_back_there(tmp_path):
     changed, _ = ip(tmp_path, network, ipdev="enx020000000001")
     assert (changed.status(), changed.held()) == (Status.DOWN, ("address 37.59.71.26 on eth0",))
     changed.stop()
-    assert network.read().holding(ADDRESS) == ()
+    assert network.read().entries_of(ADDRESS) == ()
     ip(tmp_path, network)[0].start()
     changed.start()
-    assert [held.interface for held in network.read().holding(ADDRESS)] == ["enx020000000001"]
+    assert [held.interface for held in network.read().entries_of(ADDRESS)] == ["enx020000000001"]
 
 
 OWN = "37.59.71.10"
@@ -355,7 +355,7 @@ OWN = "37.59.71.10"
         ({"secondary": True}, f"{OWN} deb1.example.com deb1\n", "hosts has it for deb1"),
     ],
 )
-def test_the_nodes_own_address_is_no_service(tmp_path, known, hosts, why):
+def test_own_address_of_node_is_refused_as_service_address(tmp_path, known, hosts, why):
     """It is refused by name, and a stop leaves the node on the network."""
     (tmp_path / "hosts").write_text(hosts)
     network = FakeNetwork(addresses=(at("eth0", OWN, **known),))
@@ -378,7 +378,7 @@ def test_the_nodes_own_address_is_no_service(tmp_path, known, hosts, why):
     [({"label": "eth0:1"}, False), ({"secondary": True}, False), ({}, True)],
     ids=["an agent's", "beside the node's own", "an earlier release's, alone on its interface"],
 )
-def test_a_service_address_without_a_note_is_the_services(tmp_path, known, started):
+def test_address_without_note_belongs_to_service(tmp_path, known, started):
     """Whoever started it: it is up, a start has nothing to do, and a stop removes it."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.26", **known),))
     if started:
@@ -392,7 +392,7 @@ def test_a_service_address_without_a_note_is_the_services(tmp_path, known, start
     assert network.did == ["delete 37.59.71.26/24 eth0"]
 
 
-def test_the_nodes_own_address_written_into_a_running_service(tmp_path):
+def test_stop_keeps_node_address_written_into_running_service(tmp_path):
     """What it took is given back, the node's own stays."""
     network = FakeNetwork(addresses=(at("eth0", OWN),))
     (tmp_path / "run/opensvc").mkdir(parents=True)
@@ -403,7 +403,7 @@ def test_the_nodes_own_address_written_into_a_running_service(tmp_path):
     assert [str(held) for held in network.addresses] == [f"{OWN} on eth0"]
 
 
-def test_what_a_crash_left_is_the_services(tmp_path):
+def test_address_left_by_crash_belongs_to_service(tmp_path):
     """It was noted before it was taken: alone on its interface, in another action, it is known."""
     network = FakeNetwork(addresses=())
     first, _ = ip(tmp_path, network, netmask="24")
@@ -422,7 +422,7 @@ def test_labels_are_those_of_the_agents(tmp_path):
     assert [held.label for held in network.addresses[2:]] == ["eth0:2", "enx020000000001", "eth0"]
 
 
-def test_who_wants_it_at_the_same_time_is_a_conflict(tmp_path):
+def test_simultaneous_probe_by_other_host_is_conflict(tmp_path):
     """Another node that starts the same service in the same moment."""
     made, _ = ip(tmp_path, FakeNetwork(wanted=("37.59.71.26",)))
     wanted = "37.59.71.26 is wanted by 02:00:00:00:00:99 at the same time"
@@ -431,7 +431,7 @@ def test_who_wants_it_at_the_same_time_is_a_conflict(tmp_path):
     assert made.may_start() == f"{wanted}: deb2"
 
 
-def test_a_veto_that_was_disturbed_is_asked_again(tmp_path):
+def test_disturbed_veto_probe_is_repeated(tmp_path):
     """Somebody spoke of the address between the veto's probe and the start."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -448,7 +448,7 @@ def test_a_veto_that_was_disturbed_is_asked_again(tmp_path):
         ("eth1", r"^interface eth1 is not set up\. Cannot stack over it\.$"),
     ],
 )
-def test_interface_that_cannot_carry_it(tmp_path, device, reason):
+def test_missing_or_down_interface_fails_start(tmp_path, device, reason):
     """An interface that is missing or not set up fails the start, by the start and not by a veto."""
     made, _ = ip(tmp_path, FakeNetwork(), ipdev=device)
     assert made.may_start() is None
@@ -468,7 +468,7 @@ def test_interface_that_cannot_carry_it(tmp_path, device, reason):
         ({}, (at("lo", "127.0.0.1", 8), at("eth0", "fd00::1", 64)), 32),
     ],
 )
-def test_netmask(tmp_path, written, addresses, bits):
+def test_netmask_falls_back_from_keyword_to_subnet(tmp_path, written, addresses, bits):
     """The netmask is the configured one, else of the subnet around, else the first, else one address."""
     network = FakeNetwork(addresses=addresses)
     made, _ = ip(tmp_path, network, **written)
@@ -476,7 +476,7 @@ def test_netmask(tmp_path, written, addresses, bits):
     assert network.did[1].startswith(f"add 37.59.71.26/{bits} eth0")
 
 
-def test_netmask_of_the_other_family(tmp_path):
+def test_netmask_of_other_family_is_refused(tmp_path):
     """A netmask longer than the address is refused."""
     made, _ = ip(tmp_path, FakeNetwork(), netmask="64")
     with pytest.raises(ActionError, match="netmask 64 is too long"):
@@ -484,14 +484,14 @@ def test_netmask_of_the_other_family(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["", "255.0.255.0", "0.0.0.255", "129", "/24", "mask"])
-def test_refused_netmasks(tmp_path, text):
+def test_invalid_netmasks_are_refused(tmp_path, text):
     """What is no netmask is refused."""
     with pytest.raises(ValueError, match="not a netmask"):
         ip(tmp_path, FakeNetwork(), netmask=text)
 
 
 @pytest.mark.parametrize("text", ["", "-a", "two words", "10.9.0.300", "10.9.0", "http://web"])
-def test_refused_names(tmp_path, text):
+def test_invalid_names_are_refused(tmp_path, text):
     """A name is one word that no tool takes for an option, and that has a letter."""
     with pytest.raises(ValueError, match="neither a host name nor an address"):
         ip(tmp_path, FakeNetwork(), ipname=text)
@@ -504,7 +504,7 @@ def test_an_address_is_written_without_its_netmask(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["", "10.9.0.8", "a/b", "an-interface-too-long"])
-def test_refused_interfaces(tmp_path, text):
+def test_invalid_interfaces_are_refused(tmp_path, text):
     """An interface has a name of 15 bytes at most, and is no address."""
     with pytest.raises(ValueError, match="no interface, as `ip link` shows them"):
         ip(tmp_path, FakeNetwork(), ipdev=text)
@@ -527,7 +527,7 @@ def test_name_is_resolved_once(tmp_path):
     assert made.label == "app.opensvc.com@eth0"
 
 
-def test_name_with_an_ipv6_address_only(tmp_path):
+def test_name_with_only_ipv6_address_resolves_to_it(tmp_path):
     """A name without IPv4 address gives its IPv6 address, but not an IPv4 one in IPv6 notation."""
     transcript = [
         ("getent ahostsv4 six", (2, "", "")),
@@ -540,7 +540,7 @@ def test_name_with_an_ipv6_address_only(tmp_path):
 
 
 @pytest.mark.parametrize("answer", [(2, "", ""), ActionError("'getent ...' did not end within 5 s, killed")])
-def test_name_that_does_not_resolve(tmp_path, answer):
+def test_unresolvable_name_warns_and_fails_start(tmp_path, answer):
     """An unknown name, or a resolver that hangs, is a warning, and fails a start; an action asks once."""
     lines = [("getent ahostsv4 nosuch", answer)]
     if not isinstance(answer, ActionError):
@@ -559,7 +559,7 @@ def test_name_that_does_not_resolve(tmp_path, answer):
 NAME = "app.opensvc.com"
 
 
-def test_an_address_is_given_back_whatever_its_name_leads_to(tmp_path):
+def test_stop_releases_address_without_resolving_name(tmp_path):
     """No name server is asked once it is up, nor by a second stop."""
     network = FakeNetwork()
     ip(tmp_path, network, [(f"getent ahostsv4 {NAME}", (0, FOUND, ""))], ipname=NAME)[0].start()
@@ -572,7 +572,7 @@ def test_an_address_is_given_back_whatever_its_name_leads_to(tmp_path):
     assert network.did[-1] == "delete 37.59.71.26/24 eth0"
 
 
-def test_a_day_without_name_servers(tmp_path):
+def test_start_uses_last_known_address_when_dns_is_down(tmp_path):
     """A start takes the address that the name had at its last one here, and says so."""
     network = FakeNetwork()
     first, _ = ip(tmp_path, network, [(f"getent ahostsv4 {NAME}", (0, FOUND, ""))], ipname=NAME)
@@ -588,7 +588,7 @@ def test_a_day_without_name_servers(tmp_path):
     ]
 
 
-def test_a_name_that_an_earlier_release_resolved(tmp_path):
+def test_unresolvable_name_without_note_is_not_assumed_released(tmp_path):
     """It wrote no note: where the name leads nowhere by now, nobody can say that the address is gone."""
     (tmp_path / "run/opensvc").mkdir(parents=True)
     (tmp_path / "run/opensvc/svc1.started").touch()
@@ -599,7 +599,7 @@ def test_a_name_that_an_earlier_release_resolved(tmp_path):
             action()
 
 
-def test_a_note_that_cannot_be_written(tmp_path):
+def test_unwritable_note_does_not_prevent_start(tmp_path):
     """The address is taken all the same: its label tells whose it is."""
     (tmp_path / "run").write_text("a file where a directory should be")
     network = FakeNetwork()
@@ -607,7 +607,7 @@ def test_a_note_that_cannot_be_written(tmp_path):
     made.start()
     assert "a stop must find 37.59.71.26 on eth0 without this note" in recorder.texts("WARNING")[0]
     made.stop()
-    assert network.read().holding(ADDRESS) == ()
+    assert network.read().entries_of(ADDRESS) == ()
 
 
 def test_other_addresses_of_the_subnet_stay(tmp_path):
@@ -620,7 +620,7 @@ def test_other_addresses_of_the_subnet_stay(tmp_path):
     assert network.did == ["promote eth0", "delete 37.59.71.26/24 eth0"]
 
 
-def test_announce_only_where_it_is(tmp_path):
+def test_only_local_address_is_announced(tmp_path):
     """An announcement tells nothing of an address that is not here."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -654,14 +654,14 @@ CONCERNS = [
 
 
 @pytest.mark.parametrize(("written", "words"), CONCERNS)
-def test_what_a_takeover_would_meet(tmp_path, written, words):
+def test_takeover_obstacles_are_reported_with_remedy(tmp_path, written, words):
     """One line each, with its remedy."""
     made, _ = ip(tmp_path, FakeNetwork(), **written)
     (concern,) = made.concerns()
     assert concern.startswith(words)
 
 
-def test_a_name_that_a_takeover_could_not_resolve(tmp_path):
+def test_name_that_takeover_could_not_resolve_is_reported(tmp_path):
     """The hosts file needs no name server."""
     nowhere = [(f"getent {database} nosuch", (2, "", "")) for database in ("ahostsv4", "ahostsv6")]
     made, _ = ip(tmp_path, FakeNetwork(), nowhere, ipname="nosuch")
@@ -678,7 +678,7 @@ def test_a_name_that_a_takeover_could_not_resolve(tmp_path):
         (("deb1", "deb2"), (), False),
     ],
 )
-def test_a_machine_that_has_the_address_of_a_stopped_service(tmp_path, nodes, states, is_said):
+def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, states, is_said):
     """Where the service runs somewhere, or nobody knows, an address in use is as it should be."""
     instances = {node: {"state": state} for node, state in zip(nodes, states)}
     status = {"ok": True, "status": {"services": {"svc1": {"service": "svc1", "instances": instances}}}}
@@ -703,7 +703,7 @@ def test_a_machine_that_has_the_address_of_a_stopped_service(tmp_path, nodes, st
         ("ADMIN_STATE=unmanaged", {}, False),
     ],
 )
-def test_networkd_takes_the_address_away(tmp_path, state, written, is_said):
+def test_networkd_that_would_remove_address_is_reported(tmp_path, state, written, is_said):
     """At each restart, unless it is told to keep it: in the interface's file, or in one beside it."""
     concerns = module("ip._concerns").networkd_concerns
     folder = tmp_path / "systemd/network"
@@ -720,11 +720,11 @@ def test_networkd_takes_the_address_away(tmp_path, state, written, is_said):
 
 
 @pytest.mark.parametrize("at_s", [0.0, 1000.0])
-def test_an_address_is_announced_again_when_the_network_rests(at_s):
+def test_address_is_announced_again_at_growing_intervals(at_s):
     """At growing intervals, while it is here; then the announcing process ends."""
-    due = module("ip._announce").due
-    taken = TakenAddress("web", ADDRESS, "eth0", at=at_s)
-    gone = TakenAddress("db", ADDRESS, "eth0", is_here=False, at=at_s)
+    due = module("ip._announce").due_addresses
+    taken = IpRecord("web", ADDRESS, "eth0", sent_at=at_s)
+    gone = IpRecord("db", ADDRESS, "eth0", is_active=False, sent_at=at_s)
     said, since, now = [], at_s, at_s
     while True:
         these, next_at = due([taken, gone], since, now)
@@ -744,7 +744,7 @@ def test_loopback_is_not_announced(tmp_path):
     assert recorder.texts() == ["ip addr add 37.59.71.26/32 dev lo label lo:1"]
 
 
-def test_script_environment(tmp_path):
+def test_scripts_get_address_variables(tmp_path):
     """Scripts get the agents' variables; what is not known reads None."""
     made, _ = ip(
         tmp_path,
@@ -795,7 +795,7 @@ def test_any_bytes_are_an_arp_or_nothing(data):
 SIX = ipaddress.ip_address("fd00:9::1:50")
 
 
-def test_a_neighbour_is_asked_for_in_the_group_of_its_address():
+def test_neighbour_solicitation_goes_to_solicited_node_group():
     """Every host is in the group of the last three bytes of each address that it has."""
     frames = module("ip._frames")
     assert frames.solicited_group(SIX) == "ff02::1:ff01:50"
@@ -803,22 +803,22 @@ def test_a_neighbour_is_asked_for_in_the_group_of_its_address():
     assert question.hex() == "8700000000000000" + SIX.packed.hex() + "0101" + MAC.hex()
 
 
-def test_who_wants_an_ipv6_address_is_known_by_its_question():
+def test_competing_ipv6_probe_is_detected():
     """Its checksum is right, and our own question, sent back by the network, is not another's."""
     frames = module("ip._frames")
-    frame = frames.duplicate_question(MAC, SIX, b"nonce1")
+    frame = frames.dad_solicitation(MAC, SIX, b"nonce1")
     assert frame[:6].hex() == "3333ff010050"
     header, message = frame[14:54], frame[54:]
     assert (header[8:24], header[24:40]) == (bytes(16), ipaddress.ip_address("ff02::1:ff01:50").packed)
     summed = header[8:40] + len(message).to_bytes(4, "big") + (58).to_bytes(4, "big") + message
     total = sum(int.from_bytes(summed[i : i + 2], "big") for i in range(0, len(summed), 2))
     assert (total & 0xFFFF) + (total >> 16) == 0xFFFF
-    assert frames.wants(message, SIX, b"nonce2")
-    assert not frames.wants(message, SIX, b"nonce1")
-    assert not frames.wants(message, ipaddress.ip_address("fd00:9::51"), b"nonce2")
+    assert frames.is_dad_probe(message, SIX, b"nonce2")
+    assert not frames.is_dad_probe(message, SIX, b"nonce1")
+    assert not frames.is_dad_probe(message, ipaddress.ip_address("fd00:9::51"), b"nonce2")
 
 
-def test_an_advertisement_says_who_has_an_address():
+def test_advertisement_identifies_holder_of_address():
     """Of this address only; a question for it says nothing, nor does an advertisement that is cut."""
     frames = module("ip._frames")
     said = frames.neighbour_advertisement(MAC, SIX)
@@ -848,7 +848,7 @@ def test_echo_checksum_is_right():
     assert (total & 0xFFFF) + (total >> 16) == 0xFFFF
 
 
-def test_an_address_that_was_removed_with_its_link_says_so(tmp_path):
+def test_address_removed_with_its_link_reports_that_cause(tmp_path):
     """The monitor then knows that the link is the cause. A node that never had the address says nothing."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -863,7 +863,7 @@ def test_an_address_that_was_removed_with_its_link_says_so(tmp_path):
 @pytest.mark.parametrize(
     ("state", "is_said"), [("managed=true", True), ("managed=false", False), ("", False)]
 )
-def test_network_manager_takes_the_address_away(tmp_path, state, is_said):
+def test_network_manager_that_would_remove_address_is_reported(tmp_path, state, is_said):
     """Only from an interface that it manages."""
     made, _ = ip(tmp_path, FakeNetwork())
     (tmp_path / "devices").mkdir()

@@ -32,14 +32,14 @@ def machine(tmp_path):
     ("state", "status"),
     [("running", Status.UP), ("in shutdown", Status.UP), ("shut off", Status.DOWN), ("crashed", Status.DOWN)],
 )
-def test_what_libvirt_says(machine, state, status):
+def test_status_follows_libvirt_domain_state(machine, state, status):
     """A machine that is being shut down runs still."""
     assert machine((f"{VIRSH} domstate svc1 --reason", (0, f"{state} (user)\n\n", ""))).status() is status
 
 
 def test_a_machine_that_runs_without_libvirt_is_not_down(machine, monkeypatch):
     """libvirtd may be restarted under it; without a process there is none."""
-    monkeypatch.setattr(external_manager, "_SETTLES_IN_S", ())
+    monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
     question = (f"{VIRSH} domstate svc1 --reason", GONE)
     assert machine(question).status() is Status.DOWN
     resource = machine(question)
@@ -67,7 +67,7 @@ def test_a_node_without_the_machine_takes_its_definition_from_the_service(machin
     assert resource.activated
 
 
-def test_a_name_that_is_a_number_is_no_other_machines(machine, tmp_path):
+def test_numeric_name_does_not_select_another_machine(machine, tmp_path):
     """Virsh would take it for the number of one that runs; its UUID says which is meant."""
     number = next(named for named in machine().keywords if named.name == "name").convert("1")
     uuid, other = "b17cfb4a-8ea6-474f-b80c-d5fa6d57f86a", "2466e83b-ac22-4250-bddd-4349ae662965"
@@ -107,7 +107,7 @@ def test_a_machine_that_was_killed_here_starts_after_libvirt_has_forgotten_why(m
     )
     start = (f"{VIRSH} start svc1 --force-boot", (0, "", ""))
     machine(unknown, start, running).start()
-    machine(crashed).thing.ask()
+    machine(crashed).thing.query()
     again = machine(unknown, start, running)
     again.start()
     assert again.activated
@@ -123,7 +123,7 @@ NVRAM = "/var/lib/libvirt/qemu/nvram/svc1_VARS.fd"
         f"<nvram type='file'><source file='{NVRAM}'/></nvram>",
     ],
 )
-def test_what_the_firmware_keeps_goes_to_the_other_node(machine, tmp_path, nvram):
+def test_firmware_state_is_copied_to_other_node(machine, tmp_path, nvram):
     """Without its boot entries and the keys of its TPM a machine of today may not boot there."""
     tpm = "<tpm model='tpm-crb'><backend type='emulator' version='2.0'/></tpm>"
     (tmp_path / "var/lib/opensvc/svc1.svc1.xml").write_text(

@@ -50,7 +50,7 @@ class Node:
         return (0, "", "mdadm: stopped /dev/md127\n")
 
 
-def test_an_array_is_assembled_and_ended(tmp_path):
+def test_array_is_assembled_and_stopped(tmp_path):
     """Once each; the guardian sees it as long as it is here."""
     node = Node(tmp_path)
     node.recorder.transcript = [(ASSEMBLE, node.assembled), (STOP, BUSY), (STOP, node.ended)]
@@ -72,7 +72,7 @@ def test_an_array_is_assembled_and_ended(tmp_path):
     assert (array.held(), node.holdings.still_held(held)) == ((), ())
 
 
-def test_an_array_that_cannot_be_ended_is_held(tmp_path):
+def test_array_that_cannot_be_stopped_is_held(tmp_path):
     """The stop fails, so that no other node assembles it."""
     node = Node(tmp_path, [(STOP, BUSY)] * 5)
     node.assembled()
@@ -88,7 +88,7 @@ def test_an_array_that_cannot_be_ended_is_held(tmp_path):
         ("inactive", 0, Status.WARN, "inactive: see mdadm --detail /dev/md127"),
     ],
 )
-def test_an_array_that_lacks_disks_says_so(tmp_path, state, degraded, status, said):
+def test_degraded_array_is_reported(tmp_path, state, degraded, status, said):
     """One that has enough of them serves."""
     node = Node(tmp_path)
     node.assembled(state, degraded)
@@ -105,10 +105,10 @@ def test_an_array_that_lacks_disks_says_so(tmp_path, state, degraded, status, sa
         (f"# ours\nARRAY <ignore> UUID={UUID}\n", False),
     ],
 )
-def test_a_boot_must_not_assemble_it(tmp_path, monkeypatch, text, is_told):
+def test_array_assembled_at_boot_is_reported(tmp_path, monkeypatch, text, is_told):
     """Two nodes would write to the same disks, with nothing mounted."""
     module = __import__(driver("disk.md").__module__, fromlist=["installed"])
-    monkeypatch.setattr(module, "installed", lambda _program: True)
+    monkeypatch.setattr(module, "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, FOUND, ""))])
     (tmp_path / "mdadm.conf").write_text(text)
     told = node.resource.concerns()
@@ -117,10 +117,10 @@ def test_a_boot_must_not_assemble_it(tmp_path, monkeypatch, text, is_told):
     )
 
 
-def test_disks_that_are_missing_are_told_beforehand(tmp_path, monkeypatch):
+def test_missing_disks_are_reported_in_advance(tmp_path, monkeypatch):
     """A takeover would fail for them."""
     module = __import__(driver("disk.md").__module__, fromlist=["installed"])
-    monkeypatch.setattr(module, "installed", lambda _program: True)
+    monkeypatch.setattr(module, "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, "", ""))])
     (tmp_path / "mdadm.conf").write_text("AUTO -all\n")
     (concern,) = node.resource.concerns()

@@ -42,7 +42,7 @@ def agent(tmp_path):
     return make
 
 
-def test_an_agent_is_a_launcher_with_words_of_its_own(agent, tmp_path):
+def test_ocf_agent_is_driven_like_launcher_with_its_parameters(agent, tmp_path):
     """Started once; looked at closely where it runs; its parameters have the capitals that it gives them."""
     resource = agent(timeout="50")
     assert resource.status() is Status.DOWN
@@ -72,7 +72,7 @@ def test_an_agent_has_the_limits_that_it_names_for_each_action(agent, tmp_path, 
     assert resource.status_limit_s == 20.0
 
 
-def test_an_agent_that_is_not_here_is_told_beforehand(agent, tmp_path):
+def test_missing_agent_is_reported_in_advance(agent, tmp_path):
     """With what to install."""
     (tmp_path / "resource.d/ours/state").unlink()
     assert "apt install resource-agents" in agent().lacks()
@@ -81,7 +81,7 @@ def test_an_agent_that_is_not_here_is_told_beforehand(agent, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["pgsql", "heartbeat:galera", "pacemaker:ping", "ocf:heartbeat:mariadb"])
-def test_what_needs_pacemaker_is_refused_by_name(name):
+def test_agent_that_needs_pacemaker_is_refused(name):
     """Nor is a name without its provider one."""
     with pytest.raises(ValueError, match=r"Pacemaker|PROVIDER"):
         converted(driver("app.ocf"), ocf=name)

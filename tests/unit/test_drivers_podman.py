@@ -10,7 +10,7 @@ from driver_loader import Recorder, context, converted, driver, module
 
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
 from opensvc_hb.linux import external_manager
-from opensvc_hb.linux.processes import boottime, look_at
+from opensvc_hb.linux.processes import boottime, read_pid
 
 LOOK = "podman container inspect svc1.container.1"
 NONE = (125, "[]\n", "Error: inspecting object: no such container svc1.container.1\n")
@@ -34,7 +34,7 @@ def told(state, code=0, policy="", **more):
 def web(tmp_path, monkeypatch):
     """Makes the resource for a transcript; `lives` says whether there are processes."""
     kind = driver("container.podman")
-    monkeypatch.setattr(external_manager, "_SETTLES_IN_S", ())
+    monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
 
     def make(*transcript, lives=lambda: False, **written):
         lent = context(
@@ -43,15 +43,15 @@ def web(tmp_path, monkeypatch):
         around = kind("container#0", converted(kind, type="podman", image="pause", name="net"), lent)
         options = converted(kind, type="podman", **{"image": "web:1", **written})
         resource = kind("container#1", options, lent)
-        monkeypatch.setattr(type(resource.thing), "processes", lambda _: (object(),) if lives() else ())
+        monkeypatch.setattr(type(resource.managed), "processes", lambda _: (object(),) if lives() else ())
         return resource
 
     return make
 
 
 def options_of(resource):
-    options, _ = module("container._run_options").without_values(resource.thing._options)
-    return " ".join((*options, *resource.thing._words))
+    options, _ = module("container._run_options").split_env_values(resource.managed._options)
+    return " ".join((*options, *resource.managed._args))
 
 
 @pytest.mark.parametrize(
@@ -66,12 +66,12 @@ def options_of(resource):
         ((125, "", "Error: database is locked\n"), True, Status.WARN),
     ],
 )
-def test_its_processes_decide(web, answer, lives, status):
+def test_container_status_follows_its_processes(web, answer, lives, status):
     """Podman calls it running for ever when its processes were killed."""
     assert web((LOOK, answer), lives=lambda: lives).status() is status
 
 
-def test_the_keywords_of_agent_2_1(web):
+def test_keywords_of_agent_2_1_become_podman_options(web):
     """They are podman's options; ours come last, and hold."""
     resource = web(
         run_args="-dit --detach -p 80:80 --restart=always --name x",
@@ -91,7 +91,7 @@ def test_the_keywords_of_agent_2_1(web):
         web(run_args="--cgroups=disabled")
 
 
-def test_what_podman_cannot_start_any_more_is_made_anew(web, tmp_path):
+def test_unstartable_container_is_recreated(web, tmp_path):
     """With the volume that its image asked for; and it is noted before it runs."""
     volumes = [{"Name": VOLUME, "Destination": "/var/lib/db"}, {"Name": "shared", "Destination": "/s"}]
     killed = told("running", Mounts=volumes)
@@ -103,7 +103,7 @@ def test_what_podman_cannot_start_any_more_is_made_anew(web, tmp_path):
         return 0, "", ""
 
     resource = web(lives=lambda: alive)
-    label = f"--label=opensvc.definition={resource.thing._digest}"
+    label = f"--label=opensvc.definition={resource.managed._digest}"
     making = f"podman create --replace {label} --volume={VOLUME}:/var/lib/db {options_of(resource)}"
     resource.context.run.__self__.transcript = [
         *[(LOOK, killed)] * 3,
@@ -122,17 +122,17 @@ def test_a_container_is_kept_until_its_section_changes(web):
     for labels, is_made in ((None, False), ({"opensvc.definition": "other"}, True)):
         resource = web()
         found = told("exited", Config={"Labels": labels})
-        label = f"--label=opensvc.definition={resource.thing._digest}"
+        label = f"--label=opensvc.definition={resource.managed._digest}"
         making = (f"podman create --replace {label} {options_of(resource)}", (0, "", ""))
         resource.context.run.__self__.transcript = [
             (LOOK, found),
             *([making, (LOOK, found)] if is_made else []),
             ("podman start svc1.container.1", (0, "", "")),
         ]
-        resource.thing.order_start(5.0)
+        resource.managed.order_start(5.0)
 
 
-def test_one_that_podman_restarts_is_refused(web):
+def test_container_with_restart_policy_is_refused(web):
     """A stop would last for a moment, and then it would run on both nodes."""
     restless = (LOOK, told("running", policy="always"))
     with pytest.raises(PersonNeededError, match="podman update --restart=no svc1"):
@@ -140,10 +140,10 @@ def test_one_that_podman_restarts_is_refused(web):
     resource = web(restless)
     resource.status()
     assert "(--restart=always)" in resource.dangers()[0]
-    web(restless, ("podman stop --time 45 svc1.container.1", (0, "", ""))).thing.order_stop()
+    web(restless, ("podman stop --time 45 svc1.container.1", (0, "", ""))).managed.order_stop()
 
 
-def test_a_stop_tells_it_to_end_and_waits(web, tmp_path, monkeypatch):
+def test_stop_signals_container_and_waits(web, tmp_path, monkeypatch):
     """Podman itself would kill it after 10 s."""
     program = subprocess.Popen(["sleep", "60"])
 
@@ -158,16 +158,18 @@ def test_a_stop_tells_it_to_end_and_waits(web, tmp_path, monkeypatch):
         ("podman kill --signal 15 svc1.container.1", end),
         (LOOK, told("exited")),
     )
-    living = look_at(program.pid)
-    monkeypatch.setattr(type(resource.thing), "processes", lambda _: () if program.returncode else (living,))
-    external_manager.stop(resource.thing, boottime() + 5, print)
-    resource.ended()
+    living = read_pid(program.pid)
+    monkeypatch.setattr(
+        type(resource.managed), "processes", lambda _: () if program.returncode else (living,)
+    )
+    external_manager.stop(resource.managed, boottime() + 5, print)
+    resource.after_stop()
     assert not list((tmp_path / "run/opensvc").glob("svc1.containers/*"))
 
 
-def test_the_beginning_of_another_ones_id_is_no_container(web):
+def test_name_is_not_matched_as_prefix_of_another_container_id(web):
     """Podman takes a name for that where no container is called so."""
-    assert web((LOOK, told("running", Name="shop"))).thing.look() == {}
+    assert web((LOOK, told("running", Name="shop"))).managed.inspect() == {}
 
 
 @pytest.mark.parametrize(
@@ -182,4 +184,4 @@ def test_the_beginning_of_another_ones_id_is_no_container(web):
 )
 def test_values_of_variables_are_on_no_command_line(words, bare, values):
     """Everybody can read that one. What would change the command itself stays there."""
-    assert module("container._run_options").without_values(words) == (tuple(bare), values)
+    assert module("container._run_options").split_env_values(words) == (tuple(bare), values)

@@ -22,7 +22,7 @@ def recorded():
     return [(command, printed, int(status)) for command, printed, status in found]
 
 
-def test_recorded_keys_and_reservations():
+def test_recorded_keys_and_reservations_are_parsed():
     """Keys and holder are read as the tool printed them through a takeover."""
     reservations = module("disk._reservations")
     keys = [
@@ -39,7 +39,7 @@ def test_recorded_keys_and_reservations():
     assert held == [(None, False), (ONE, True), (ONE, True), (TWO, True), (TWO, True), (None, False)]
 
 
-def test_recorded_refusals():
+def test_recorded_refusals_are_recognised():
     """A conflict is exit status 24, what a preempted node is told first is 6."""
     refused = [(line.split()[2], status) for line, _, status in recorded() if status]
     assert refused == [("--reserve", 24), ("--reserve", 24), ("--in", 6), ("--release", 24)]
@@ -118,10 +118,10 @@ def sysfs(tmp_path):
         (["/x/nosuch"], [], []),
     ],
 )
-def test_disks_below_a_device(sysfs, devices, disks, others):
+def test_device_is_resolved_to_underlying_disks(sysfs, devices, disks, others):
     """Partitions and volumes lead down to their disks, a multipath device is one; others are named."""
     found = module("disk._scsi_disks").disks_below(devices, sysfs.top)
-    assert ([disk.device for disk in found.disks], list(found.others)) == (disks, others)
+    assert ([disk.device for disk in found.disks], list(found.unsupported)) == (disks, others)
 
 
 def test_multipath_device_has_its_paths(sysfs):
@@ -130,7 +130,7 @@ def test_multipath_device_has_its_paths(sysfs):
     assert (disk.paths, disk.is_multipath) == (("/dev/sdb", "/dev/sdc"), True)
 
 
-def test_what_is_in_use_above_a_disk(sysfs):
+def test_disk_use_is_judged_by_topmost_device(sysfs):
     """The top of what is built on a disk tells: a volume that is merely active is not in use."""
     scsi_disks = module("disk._scsi_disks")
     (disk,) = scsi_disks.disks_below(["/x/dm-0"], sysfs.top).disks
@@ -153,7 +153,7 @@ def reserving(tmp_path, devices, recorder=None, **changes):
     return made
 
 
-def test_without_a_disk(tmp_path):
+def test_status_is_not_applicable_without_disk(tmp_path):
     """Nothing to reserve is n/a and no error, with the agents' label."""
     made = reserving(tmp_path, ())
     assert made.label == "disks of loop#1"
@@ -162,7 +162,7 @@ def test_without_a_disk(tmp_path):
     made.stop()
 
 
-def test_disk_that_takes_none(tmp_path, sysfs):
+def test_disk_without_reservation_support_warns_and_fails_start(tmp_path, sysfs):
     """A protection that is asked for and cannot be given is a warning, and fails the start."""
     made = reserving(tmp_path, ["/x/vda"])
     assert (made.status(), made.messages) == (Status.WARN, ["/dev/vda (virtio) takes no reservations"])
@@ -170,7 +170,7 @@ def test_disk_that_takes_none(tmp_path, sysfs):
         made.start()
 
 
-def test_without_the_tool(tmp_path, sysfs):
+def test_missing_sg_persist_refuses_start(tmp_path, sysfs):
     """Without sg_persist the status is n/a and says so; a start is refused."""
     made = reserving(tmp_path, ["/x/sda"])
     made.tools_path = ""
@@ -185,7 +185,7 @@ def disk(tmp_path):
     return SharedDisk(tmp_path)
 
 
-def test_taken_and_given_back(disk):
+def test_start_reserves_and_stop_releases_disk(disk):
     """Registered, reserved, proved; released and removed; nothing is left on the disk."""
     node = Node(disk, "deb1")
     start(node)
@@ -208,7 +208,7 @@ def test_taken_and_given_back(disk):
     ]
 
 
-def test_reservation_of_another_is_respected_by_hand(disk):
+def test_manual_start_respects_foreign_reservation(disk):
     """Without --force and --cluster the agents' sentence; nothing is registered."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
@@ -271,7 +271,7 @@ def test_failed_group_gives_the_reservation_back(disk):
     assert (disk.keys, disk.holder) == ([], None)
 
 
-def test_attention_that_never_ends_is_a_warning(disk):
+def test_endless_unit_attention_is_warning(disk):
     """A disk that only ever has something else to tell is neither up nor down."""
 
     def again(_argv):
@@ -302,7 +302,7 @@ def test_a_disk_that_is_out_of_reach_does_not_keep_the_service_here(disk):
     assert other.resources()[0].status() is Status.UP
 
 
-def test_concerns_name_a_disk_that_takes_none(tmp_path, sysfs):
+def test_concerns_name_disk_without_reservation_support(tmp_path, sysfs):
     """A disk of another bus is named, with the way out."""
     assert reserving(tmp_path, ["/x/vda"]).concerns() == (
         "/dev/vda (virtio) takes no reservations: set scsireserv = false",

@@ -186,14 +186,14 @@ def test_any_text_is_a_list_of_exports(text):
         ("mp=/srv,nordirplus", ("mountpoint=/srv", "nordirplus=yes")),
     ],
 )
-def test_options_are_compared_by_what_they_mean(wanted, missing):
+def test_export_options_are_compared_by_meaning(wanted, missing):
     """The tools write each default, and other words than a person does."""
     exports = module("share._exports")
     current = exports.parse_etab(ETAB)[0].options
     assert exports.missing_options(wanted.split(","), current) == missing
 
 
-def test_start_and_stop(bed):
+def test_start_exports_and_stop_unexports_each_client(bed):
     """Each client in turn; a second time says so."""
     made = bed.share("10.77.1.0/24(rw,no_subtree_check) *(ro)")
     assert made.status() is Status.DOWN
@@ -231,7 +231,7 @@ def test_status_compares_clients_and_options(bed):
     ]
 
 
-def test_status_asks_no_tool(bed):
+def test_status_runs_no_tool(bed):
     """exportfs asks for the names of all clients, which hangs without DNS."""
     bed.share("n3(rw)").start()
     bed.exportfs.ran.clear()
@@ -297,7 +297,7 @@ def test_export_left_from_before_a_power_cut_is_neither_up_nor_held(bed):
     assert made.held() == (f"export of {bed.path} to n3",)
 
 
-def test_path_through_a_link(bed):
+def test_path_behind_symlink_is_recognised(bed):
     """The tools list the directory by its real name."""
     (bed.folder / "link").symlink_to(bed.path)
     made = bed.share("n3(rw)", path=bed.folder / "link")
@@ -308,7 +308,7 @@ def test_path_through_a_link(bed):
     assert bed.exportfs.lines() == []
 
 
-def test_stop_takes_what_a_person_exported_of_the_service(bed):
+def test_stop_removes_manual_exports_of_service_directories(bed):
     """Nobody may have a directory whose file system is to be unmounted; elsewhere it is none of ours."""
     others = Other("share", "share#2", path=str(bed.path), opts=(("n3", ("rw",)),))
     for around, left in (([bed.own_fs(), others], ["n3"]), ([others], ["n3", "10.0.0.9"])):
@@ -332,7 +332,7 @@ def test_exportfs_that_hangs_does_not_hinder_a_stop(bed):
     assert bed.exportfs.ran[-1].endswith("exportfs -f")
 
 
-def test_only_what_lacks_is_exported(bed):
+def test_only_missing_exports_are_added(bed):
     """A client that has other options gets those asked for; what was up is no start of ours."""
     bed.share("10.77.1.0/24(rw) *(ro)").start()
     made = bed.share("10.77.1.0/24(rw) *(rw)")
@@ -342,7 +342,7 @@ def test_only_what_lacks_is_exported(bed):
     assert bed.recorder.texts("INFO") == [f"exportfs -i -o rw *:{bed.path}"]
 
 
-def test_failed_start_takes_back_what_it_exported(bed):
+def test_failed_start_removes_its_exports(bed):
     """A client that exportfs refuses fails the start; the others do not keep the directory."""
     made = bed.share("n3(rw) n4(bad)")
     with pytest.raises(ActionError, match="unknown keyword bad"):
@@ -360,7 +360,7 @@ def test_address_of_ipv6_is_bracketed(bed):
     assert bed.exportfs.ran[-1].endswith(f"exportfs -u [fe80::1]:{bed.path}")
 
 
-def test_what_a_start_would_lack_is_told_before(bed):
+def test_start_obstacles_are_reported_in_advance(bed):
     """Each with its remedy; nothing on a standby node, whose file system is not mounted."""
     made = bed.share("n3(rw) nobody(rw) 10.0.0.0/24(rw)", path=bed.folder / "nowhere")
     made.tools_path = ""
@@ -381,7 +381,7 @@ def test_what_a_start_would_lack_is_told_before(bed):
 
 
 @pytest.mark.parametrize("opts", ["", "n3", "n3(rw", "n3(rw) n3(ro)", "(rw)", "n3(a b)"])
-def test_malformed_opts(opts):
+def test_malformed_opts_are_refused(opts):
     """Refused with the agents' sentence."""
     expected = f"malformed share opts: '{opts}'. must be in client(opts) client(opts) format"
     with pytest.raises(ValueError) as refused:  # noqa: PT011  # the whole sentence is compared
@@ -390,7 +390,7 @@ def test_malformed_opts(opts):
 
 
 @pytest.mark.parametrize("path", ["srv", "/a b", ""])
-def test_refused_paths(path):
+def test_invalid_paths_are_refused(path):
     """A path is absolute and one word."""
     with pytest.raises(ValueError, match="is not an absolute path"):
         converted(driver("share.nfs"), path=path)

@@ -12,7 +12,7 @@ import contextlib
 import threading
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Iterator, List, Optional, Sequence, Tuple
+from typing import Iterator, Optional, Sequence
 
 import pytest
 from disk_of_two_nodes import Node, SharedDisk, start, stop
@@ -120,7 +120,7 @@ class Stepper:
             raise PowerCutError
 
 
-Drawn = List[Tuple[int, str, int]]
+Drawn = list[tuple[int, str, int]]
 """Node, what it begins (while it is busy only a power cut), how many commands it then does."""
 
 
@@ -144,7 +144,7 @@ def finished(nodes: Sequence[Stepper], reserve: bool) -> None:
 
 
 @contextlib.contextmanager
-def two_nodes(reserve: bool, paths: Sequence[str] = ("sda",)) -> Iterator[Tuple[Stepper, Stepper]]:
+def two_nodes(reserve: bool, paths: Sequence[str] = ("sda",)) -> Iterator[tuple[Stepper, Stepper]]:
     """Give two nodes on a new disk; what they still do is ended behind the test."""
     with TemporaryDirectory() as folder:
         disk = SharedDisk(Path(folder), paths)
@@ -218,7 +218,7 @@ def test_a_takeover_left_alone_succeeds(paths, turns):
 
 
 @pytest.mark.parametrize("first", range(10))
-def test_two_starts_by_hand_interleaved_at_every_point(first):
+def test_interleaved_manual_starts_activate_at_most_one_node(first):
     """Some commands of one, some of the other, then each to its end: tags alone let one in at most."""
     for second in range(10):
         with two_nodes(reserve=False) as nodes:
@@ -228,7 +228,7 @@ def test_two_starts_by_hand_interleaved_at_every_point(first):
 
 
 @pytest.mark.parametrize("count", range(40))
-def test_preempted_at_every_point_of_a_start(count, tmp_path):
+def test_later_takeover_wins_at_every_point_of_start(count, tmp_path):
     """A takeover after any number of commands of the other node's start: the later one has the disk."""
     disk = SharedDisk(tmp_path)
     one, two = Stepper(disk, "deb1", reserve=True), Stepper(disk, "deb2", reserve=True)

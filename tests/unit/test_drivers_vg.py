@@ -43,13 +43,13 @@ def vg(tmp_path, run, recorder=None, node="deb1.opensvc.com", **changes):
         ("disk_missing", Status.DOWN, ["1 physical volume of vg-data missing"]),
     ],
 )
-def test_status_by_recorded_reports(tmp_path, name, status, messages):
+def test_status_matches_recorded_lvm_reports(tmp_path, name, status, messages):
     """Up when the group is there and has no volume, or one that is active."""
     made = vg(tmp_path, answering(name))
     assert (made.status(), made.messages) == (status, messages)
 
 
-def test_group_of_another_system_is_a_warning_in_its_words(tmp_path):
+def test_group_of_another_system_warns_with_lvm_message(tmp_path):
     """A group that LVM refuses to this host is neither up nor down; each line of the reason stands once."""
     made = vg(tmp_path, answering("foreign_system"))
     assert made.status() is Status.WARN
@@ -87,7 +87,7 @@ def test_missing_tools_are_one_line(tmp_path):
         ("exported", "vg-data is exported: run vgimport vg-data"),
     ],
 )
-def test_what_cannot_be_activated_is_refused(tmp_path, name, reason):
+def test_absent_incomplete_or_exported_group_is_refused(tmp_path, name, reason):
     """A group that is not there, not whole, or exported is not touched, under --cluster neither."""
     with pytest.raises(ActionError, match=reason):
         vg(tmp_path, answering(name), cluster=True, force=True).start()
@@ -100,7 +100,7 @@ def test_disks_are_those_of_its_physical_volumes(tmp_path):
     assert vg(tmp_path, answering("absent")).reservable_disks() == ()
 
 
-def test_holds_the_group(tmp_path):
+def test_volume_group_is_declared_as_holding(tmp_path):
     """The guardian looks for the group, whatever became of the service."""
     held = vg(tmp_path, answering("absent")).holds()
     assert [(holding.kind, holding.name) for holding in held] == [(HoldingKind.VOLUME_GROUP, GROUP)]
@@ -124,22 +124,22 @@ LIST = {"event_activation": "1"}
         ({**LIST, "volume_list": '["vg-data"]', "auto_activation_volume_list": "[]"}, "", False),
     ],
 )
-def test_activation_by_the_system_is_told(settings, tags, by_itself):
+def test_activation_at_boot_is_reported(settings, tags, by_itself):
     """A group that the system would activate at boot is mentioned, unless only this node's tag lets it in."""
     lvm = module("disk._lvm")
-    group = lvm.group_of({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": "enabled"}, ())
-    assert bool(lvm.boot_activation(group, settings, "n1", has_generator=False)) is by_itself
-    own = lvm.group_of({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": ""}, ())
-    assert lvm.boot_activation(own, settings, "n1", has_generator=True) == ""
+    group = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": "enabled"}, ())
+    assert bool(lvm.boot_warning(group, settings, "n1", has_generator=False)) is by_itself
+    own = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": ""}, ())
+    assert lvm.boot_warning(own, settings, "n1", has_generator=True) == ""
 
 
 def test_generator_activates_where_events_do_not():
     """LVM's generator for systemd does at boot what event_activation = 0 leaves undone; some LVM have it."""
     lvm = module("disk._lvm")
-    group = lvm.group_of({"vg_name": GROUP}, ())
+    group = lvm.parse_group({"vg_name": GROUP}, ())
     settings = {"event_activation": "0"}
-    assert lvm.boot_activation(group, settings, "n1", has_generator=False) == ""
-    assert lvm.boot_activation(group, settings, "n1", has_generator=True) == (
+    assert lvm.boot_warning(group, settings, "n1", has_generator=False) == ""
+    assert lvm.boot_warning(group, settings, "n1", has_generator=True) == (
         "the system would activate vg-data by itself: leave it out of auto_activation_volume_list in lvm.conf"
     )
 
@@ -154,12 +154,12 @@ def test_generator_activates_where_events_do_not():
         ('["@n1"]', False),
     ],
 )
-def test_list_that_lets_the_group_be_activated_nowhere_is_told(listed, is_refused):
+def test_volume_list_that_forbids_activation_is_reported(listed, is_refused):
     """A takeover would replace the tag, and then find no volume active."""
     lvm = module("disk._lvm")
-    group = lvm.group_of({"vg_name": GROUP}, ())
+    group = lvm.parse_group({"vg_name": GROUP}, ())
     settings = {} if listed is None else {"volume_list": listed}
-    assert bool(lvm.refused_activation(group, settings, "n1")) is is_refused
+    assert bool(lvm.volume_list_warning(group, settings, "n1")) is is_refused
 
 
 LOCAL_SETTINGS = {
@@ -238,7 +238,7 @@ DEB1 = ["deb1.opensvc.com"]
         ),
     ],
 )
-def test_concerns_name_what_a_takeover_would_meet(tmp_path, name, nodes, concerns):
+def test_concerns_predict_takeover_failures(tmp_path, name, nodes, concerns):
     """One line each, with what to do about it."""
     made = vg(tmp_path, answering(name), node=nodes[0], nodes=tuple(nodes))
     assert list(made.concerns()) == concerns
@@ -255,14 +255,14 @@ def test_recorded_settings_are_read():
 
 
 @given(st.text() | st.recursive(st.none() | st.text(), st.lists, max_leaves=5).map(str))
-def test_any_text_is_a_report_or_none(text):
+def test_any_text_is_parsed_as_report_or_refused(text):
     """What is no report is refused in one way, whatever it is."""
     with contextlib.suppress(ValueError):
         assert isinstance(module("disk._lvm").parse_report(text, "vg"), tuple)
 
 
 @pytest.mark.parametrize("text", ["", "-vg", "a/b", "a b", "..", "v" * 128, "vg\n"])
-def test_names_that_lvm_does_not_allow(text):
+def test_names_that_lvm_forbids_are_refused(text):
     """A name is checked before it stands in any command line."""
     with pytest.raises(ValueError, match="is not the name of a volume group"):
         converted(driver("disk.vg"), vgname=text)
@@ -322,7 +322,7 @@ def test_a_node_that_comes_back_after_a_takeover_is_refused(disk):
     assert (one.active, two.active) == (False, True)
 
 
-def test_tag_that_comes_between_ends_the_start(disk):
+def test_foreign_tag_appearing_before_activation_aborts_start(disk):
     """A tag that appears beside ours before the activation: ours is removed, nothing is activated."""
 
     def other_node_writes_first(argv):
@@ -335,7 +335,7 @@ def test_tag_that_comes_between_ends_the_start(disk):
     assert (disk.tags, node.active) == (["deb2"], False)
 
 
-def test_tag_replaced_while_the_node_stood_still_ends_the_start(disk):
+def test_tag_replaced_during_stall_aborts_start(disk):
     """A takeover between our check and our activation is seen after it: deactivated again."""
 
     def takeover(argv):
@@ -414,7 +414,7 @@ def test_a_group_that_is_lost_with_its_disks_is_not_believed_down(tmp_path):
         made.stop()
 
 
-def test_what_is_held_are_the_active_volumes(tmp_path):
+def test_active_volumes_count_as_held(tmp_path):
     """Told by the kernel, each volume once, whatever LVM sees; another group's are not ours."""
     made = vg(tmp_path, answering("absent"))
     assert made.held() == ()

@@ -81,7 +81,7 @@ def test_a_pool_that_cannot_be_exported_is_held(tmp_path):
 @pytest.mark.parametrize(
     ("state", "status"), [("DEGRADED", Status.UP), ("SUSPENDED", Status.WARN), ("FAULTED", Status.WARN)]
 )
-def test_a_pool_that_lacks_disks_says_so(tmp_path, state, status):
+def test_degraded_pool_is_reported(tmp_path, state, status):
     """A degraded one serves."""
     kernel = Kernel(tmp_path)
     kernel.imports(state)
@@ -89,7 +89,7 @@ def test_a_pool_that_lacks_disks_says_so(tmp_path, state, status):
     assert kernel.resource.messages == [f"{state.lower()}: see zpool status tank"]
 
 
-def test_what_no_pool_can_be_called(tmp_path):
+def test_invalid_pool_names_are_refused(tmp_path):
     """Words that mean something to zpool, and paths."""
     del tmp_path
     for name in ("mirror-1", "log", "1tank", "tank/data", "a b"):

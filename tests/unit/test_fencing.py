@@ -21,10 +21,10 @@ from opensvc_hb.daemon.configuration.settings import Settings, read_settings
 from opensvc_hb.daemon.fences import Fences, devices_of
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.fencing import agent_metadata, power, worker
-from opensvc_hb.fencing.agent_metadata import parsed, problems
+from opensvc_hb.fencing.agent_metadata import option_errors, parse_metadata
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
-from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, Leash, ProgramEnd, kill, run
+from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, CancelToken, Result, kill, run
 from opensvc_hb.links.keyring import generate
 from opensvc_hb.linux.records import read_record
 
@@ -91,9 +91,9 @@ class Strip:
         self.now += 0.1
         assert limit_s >= 0
         if "action=off" in words:
-            return ProgramEnd(self.off, errors="order refused for se=cret" if self.off else "")
+            return Result(self.off, errors="order refused for se=cret" if self.off else "")
         status = self.statuses.pop(0) if len(self.statuses) > 1 else self.statuses[0]
-        return ProgramEnd(status, errors="" if status in (IS_ON, IS_OFF) else "Unable to connect")
+        return Result(status, errors="" if status in (IS_ON, IS_OFF) else "Unable to connect")
 
     def switch(self, devices):
         return Switch(devices, self.run, lambda: self.now, self.sleep)
@@ -107,7 +107,7 @@ def obeys(said):
 
     def run_one(argv, words, *_rest):
         status = said[argv[0]]
-        return ProgramEnd(0 if "action=off" in words and status in (IS_ON, IS_OFF) else status)
+        return Result(0 if "action=off" in words and status in (IS_ON, IS_OFF) else status)
 
     return run_one
 
@@ -115,13 +115,13 @@ def obeys(said):
 @pytest.fixture(autouse=True)
 def there(monkeypatch):
     """Every agent is installed."""
-    monkeypatch.setattr(power, "path_of", lambda agent: f"/usr/sbin/{agent}")
+    monkeypatch.setattr(power, "agent_path", lambda agent: f"/usr/sbin/{agent}")
 
 
 def test_a_section_names_a_device(tmp_path):
     """The node's name as everywhere, the agent's options as they are written."""
     device = card(tmp_path)
-    assert (device.node, device.agent, device.level, device.place) == (
+    assert (device.node, device.agent, device.level, device.location) == (
         "n2",
         "fence_card",
         1,
@@ -162,36 +162,36 @@ def test_a_wrong_section_is_refused_by_name(tmp_path, text, what):
     assert str(refused.value).startswith(f"{tmp_path}/hb.conf:")
 
 
-def test_quotes_around_a_value_are_none_of_its_letters(tmp_path):
+def test_quotes_around_value_are_stripped(tmp_path):
     """Nor is a comment behind it, but for a password: as everywhere in the file."""
     text = 'node = "n2"\nagent = fence_x\nip = "10.0.0.1" # its card\npassword = "a # b"\nplug = n 2\n'
     (device,) = read(tmp_path, f"[fence#1]\n{text}")
     assert device.options == (("ip", "10.0.0.1"), ("password", "a # b"), ("plug", "n 2"))
 
 
-def test_a_command_may_have_words_of_its_own(tmp_path):
+def test_fence_command_may_have_arguments(tmp_path):
     """The node's name comes behind them."""
     (device,) = read(tmp_path, "[fence#1]\nnode = n2\ncommand = /off --by 'the card'\n")
     assert (device.command, device.words) == ("/off", ("--by", "the card", "n2"))
 
 
-def test_what_an_agent_would_not_take_is_found_when_it_is_written(tmp_path):
+def test_invalid_agent_options_are_found_at_validation(tmp_path):
     """A name that is almost right, a value that cannot be, an option that is missing."""
-    about = parsed("fence_card", ABOUT)
-    assert problems(card(tmp_path), about) == []
+    about = parse_metadata("fence_card", ABOUT)
+    assert option_errors(card(tmp_path), about) == []
     odd = card(tmp_path, "usrname = x\nport = many\nmethod = off\naction = on\n")
-    found = "\n".join(problems(odd, about))
+    found = "\n".join(option_errors(odd, about))
     assert "usrname: fence_card has no such option: did you mean username?" in found
     assert "port: 'many' is no number" in found
     assert "method: 'off' is not one of onoff, cycle" in found
     assert "action is not for hb.conf" in found, "that is ours to say"
     (bare,) = read(tmp_path, "[fence#1]\nnode = n2\nagent = fence_card\n")
-    assert "ip is missing: Its address" in "\n".join(problems(bare, about))
+    assert "ip is missing: Its address" in "\n".join(option_errors(bare, about))
     (old,) = read(tmp_path, "[fence#1]\nnode = n2\nagent = fence_card\nipaddr = 10.0.0.12\n")
-    assert problems(old, about) == [], "its older name is as good"
+    assert option_errors(old, about) == [], "its older name is as good"
 
 
-def test_a_program_for_the_password_must_be_one(tmp_path):
+def test_password_script_must_be_executable(tmp_path):
     """Agents go on without a password then, and the device says something about that."""
     about = ABOUT.replace('name="password"', 'name="password_script"')
     script = tmp_path / "password"
@@ -199,7 +199,10 @@ def test_a_program_for_the_password_must_be_one(tmp_path):
     def found():
         text = f"[fence#1]\nnode = n2\nagent = fence_card\nip = 1\npassword_script = {script} of n2\n"
         [device] = read(tmp_path, text)
-        return [line.partition("fence#1: ")[2] for line in problems(device, parsed("fence_card", about))]
+        return [
+            line.partition("fence#1: ")[2]
+            for line in option_errors(device, parse_metadata("fence_card", about))
+        ]
 
     assert found() == [f"password_script: {script} does not exist"]
     script.touch()
@@ -212,23 +215,25 @@ def test_a_program_for_the_password_must_be_one(tmp_path):
 def test_an_agent_that_leaves_the_node_running_is_refused(tmp_path):
     """A node without its disks still has its addresses, and a ping switches nothing off."""
     cuts = ABOUT.replace('<action name="on"/>', '<action name="on" on_target="1" automatic="1"/>')
-    (problem,) = problems(card(tmp_path), parsed("fence_card", cuts))
+    (problem,) = option_errors(card(tmp_path), parse_metadata("fence_card", cuts))
     assert "leaves it running" in problem
-    (problem,) = problems(card(tmp_path), parsed("fence_card", ABOUT.replace('<action name="status"/>', "")))
+    (problem,) = option_errors(
+        card(tmp_path), parse_metadata("fence_card", ABOUT.replace('<action name="status"/>', ""))
+    )
     assert "knows no status" in problem
-    (problem,) = problems(card(tmp_path, "verbose = 1\n"), parsed("fence_card", ABOUT))
+    (problem,) = option_errors(card(tmp_path, "verbose = 1\n"), parse_metadata("fence_card", ABOUT))
     assert problem.endswith("verbose is not for hb.conf: leave it out")
 
 
-def test_an_agent_that_describes_nothing_is_told_by_name():
+def test_agent_without_metadata_is_reported_by_name():
     """An agent that died while it was asked, for instance."""
     with pytest.raises(
         agent_metadata.AgentError, match="fence_card describes itself in words that are not understood"
     ):
-        parsed("fence_card", "Traceback")
+        parse_metadata("fence_card", "Traceback")
 
 
-def test_a_node_is_off_when_its_device_says_so_again(tmp_path):
+def test_node_is_off_only_when_status_query_confirms_it(tmp_path):
     """What it answers to the order proves nothing, and no password stands on a command line."""
     strip = Strip([IS_ON, IS_ON, IS_OFF])
     answer = strip.switch([card(tmp_path)]).off()
@@ -266,7 +271,7 @@ def test_a_device_that_does_not_answer_is_no_proof(tmp_path):
 
 
 @pytest.mark.parametrize("order", [1, None])
-def test_an_order_that_failed_or_did_not_end_is_no_off(tmp_path, order):
+def test_failed_or_unfinished_order_does_not_count_as_off(tmp_path, order):
     """Agents say "off" of a machine that they do not know, too, and of a message that nobody has read."""
     strip = Strip([IS_OFF])
     strip.off = order
@@ -277,14 +282,14 @@ def test_an_order_that_failed_or_did_not_end_is_no_off(tmp_path, order):
         assert ask().is_off
 
 
-def test_who_boots_asks_and_tells_only_what_is_off_already(tmp_path):
+def test_booting_node_only_queries_power_state(tmp_path):
     """It may be the one that was powered off: it switches nobody off."""
     strip = Strip([IS_ON])
     assert not strip.switch([card(tmp_path)]).is_off().is_off
     assert not any("action=off" in words for words in strip.words)
 
 
-def test_two_supplies_are_both_off_and_a_further_level_is_tried_where_one_is_not(tmp_path):
+def test_both_supplies_must_be_off_or_next_level_is_tried(tmp_path):
     """A node with two power supplies lives on one."""
     both = read(
         tmp_path,
@@ -309,7 +314,7 @@ def test_a_device_with_the_wrong_plug_proves_nothing(tmp_path):
     said = {"/usr/sbin/fence_card": IS_ON, "/usr/sbin/fence_strip": IS_OFF}
     clock = iter(range(1000)).__next__
     switch = Switch(both, obeys(said), clock, lambda _s: None)
-    for answer in (switch.off(), switch.look()):
+    for answer in (switch.off(), switch.query()):
         assert (answer.is_off, answer.is_known, answer.is_on) == (False, True, True)
         assert (
             "fence#strip (fence_strip) says that it is off, but fence#card (fence_card) does not"
@@ -334,7 +339,7 @@ def test_a_program_that_hangs_is_ended_with_all_that_it_started(tmp_path):
     assert "did not answer" in ended.why
 
 
-def test_an_order_that_is_called_off_ends_with_the_device_that_was_told(tmp_path):
+def test_cancelled_order_kills_agent_and_names_device(tmp_path):
     """Its agent is ended, no further level begins, and who may do it yet is named."""
     slow = tmp_path / "slow"
     slow.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/began\nexec sleep 600\n")
@@ -346,23 +351,23 @@ def test_an_order_that_is_called_off_ends_with_the_device_that_was_told(tmp_path
     devices = read(tmp_path, text.format(1, slow) + text.format(2, next_one))
     answers = queue.Queue()
     fences = Fences(devices, answers.put)
-    fences.ask(fx.SwitchOff(7, "n2"))
+    fences.request(fx.FenceNode(7, "n2"))
     began = tmp_path / "began"
     wait_for(lambda: began.exists() and began.read_text().endswith("\n"), "the agent to begin")
-    fences.ask(fx.CancelFencing(7, "n2"))
+    fences.request(fx.CancelFencing(7, "n2"))
     told = answers.get(timeout=LIMIT_S)
     assert (told.token, told.is_off, told.taken_by) == (7, False, f"fence#1 ({slow})")
     assert not (tmp_path / "told").exists()
     wait_for(lambda: not Path(f"/proc/{began.read_text().strip()}").exists(), "the agent's end")
 
 
-def test_an_order_that_is_called_off_before_it_began_tells_nobody(tmp_path):
+def test_order_cancelled_before_start_reaches_no_device(tmp_path):
     """Its process may not have read yet what it is to do."""
     program = tmp_path / "off"
     program.write_text(f"#!/bin/sh\ntouch {tmp_path}/told\nsleep 600\n")
     program.chmod(0o755)
-    leash = Leash(kill)
-    leash.pull()
+    leash = CancelToken(kill)
+    leash.cancel()
     devices = read(tmp_path, f"[fence#1]\nnode = n2\ncommand = {program}\n")
     for perform in (worker.perform, fences_module.perform):
         answer = perform("off", devices, leash)
@@ -370,7 +375,7 @@ def test_an_order_that_is_called_off_before_it_began_tells_nobody(tmp_path):
     assert not (tmp_path / "told").exists()
 
 
-def test_who_interrupts_an_order_ends_it(tmp_path):
+def test_interrupt_terminates_fence_order(tmp_path):
     """Ctrl-C behind `hbmgr fence test NODE --off`: the agent, in a session of its own, gets none."""
     began = tmp_path / "began"
 
@@ -390,7 +395,7 @@ def test_who_interrupts_an_order_ends_it(tmp_path):
     assert not Path(f"/proc/{began.read_text().strip()}").exists()
 
 
-def test_an_agent_that_waits_for_too_long_leaves_time_for_the_question(tmp_path):
+def test_slow_off_command_leaves_time_for_status_query(tmp_path):
     """Some wait in the order until the node is off: the device of one that stays on is asked all the same."""
     strip = Strip([IS_ON])
 
@@ -398,7 +403,7 @@ def test_an_agent_that_waits_for_too_long_leaves_time_for_the_question(tmp_path)
         if "action=off" not in words:
             return strip.run(argv, words, limit_s)
         strip.now += limit_s
-        return ProgramEnd(None, trouble=f"{argv[0]} did not answer within {limit_s:.0f} s")
+        return Result(None, run_error=f"{argv[0]} did not answer within {limit_s:.0f} s")
 
     device = card(tmp_path, "within = 20\n")
     answer = Switch([device], waits, lambda: strip.now, strip.sleep).off()
@@ -408,46 +413,48 @@ def test_an_agent_that_waits_for_too_long_leaves_time_for_the_question(tmp_path)
     )
 
 
-def test_an_agent_has_the_time_that_it_says_it_needs(tmp_path, monkeypatch):
+def test_agent_gets_timeout_from_its_metadata(tmp_path, monkeypatch):
     """A cloud takes minutes to switch a machine off; `within` in hb.conf comes before that."""
     slow = '<parameter name="power_timeout"><content type="second" default="150"/></parameter></parameters>'
     about = ABOUT.replace("</parameters>", slow)
-    monkeypatch.setattr(worker, "needed_s", lambda device: agent_metadata.needed_s(device, describes(about)))
-    monkeypatch.setattr(worker, "misconfigured", lambda _device: ["not asked"])
-    monkeypatch.setattr(agent_metadata, "path_of", lambda agent: agent)
+    monkeypatch.setattr(
+        worker, "off_limit_s", lambda device: agent_metadata.off_limit_s(device, describes(about))
+    )
+    monkeypatch.setattr(worker, "config_errors", lambda _device: ["not asked"])
+    monkeypatch.setattr(agent_metadata, "agent_path", lambda agent: agent)
     device = card(tmp_path)
     needs_s = worker.perform("check", [device]).needs_s
-    assert power.fitted([device], needs_s)[0].within_s == 150.0
+    assert power.with_limits([device], needs_s)[0].within_s == 150.0
     quick = replace(device, within_s=20.0)
-    assert power.fitted([quick], needs_s) == [quick]
+    assert power.with_limits([quick], needs_s) == [quick]
     longer = replace(device, options=(*device.options, ("power_timeout", "300"), ("power_wait", "4")))
     assert worker.perform("check", [longer]).needs_s == {device.name: 304.0}
 
 
 def describes(about):
     """An agent that does nothing else."""
-    return lambda _argv, words, _limit_s: ProgramEnd(0 if words == "action=metadata\n" else 1, about)
+    return lambda _argv, words, _limit_s: Result(0 if words == "action=metadata\n" else 1, about)
 
 
-def test_of_what_a_program_says_the_line_that_matters_is_shown():
+def test_relevant_line_of_agent_output_is_shown():
     """Neither the moment, which the journal has, nor how the program is used."""
     began = "2026-12-20 13:18:35,571 ERROR:"
     errors = f"{began} no route to 10.0.0.12\n\n{began} see 'card -h'\n"
-    assert ProgramEnd(1, errors=errors).why == "exit status 1: no route to 10.0.0.12"
+    assert Result(1, errors=errors).why == "exit status 1: no route to 10.0.0.12"
     pool = "Failed: HTTPSConnectionPool(host='10.0.0.12', port=443): Max retries exceeded with url: /redfish"
     refused = "'<urllib3.connection.HTTPSConnection object at 0x7f53>: [Errno 111] Connection refused'"
     late = "<urllib3.connection.HTTPSConnection object at 0x7f53>, 'it is late (timeout=5)'"
     for told, why in ((refused, "[Errno 111] Connection refused"), (late, "it is late (timeout=5)")):
-        ended = ProgramEnd(1, errors=f"{began} {pool} (Caused by SomeError({told}))")
+        ended = Result(1, errors=f"{began} {pool} (Caused by SomeError({told}))")
         assert ended.why == f"exit status 1: Failed: 10.0.0.12, port 443: {why}"
 
 
 def test_a_device_that_writes_a_line_without_end_is_answered_at_once():
     """A search for its cause would go on for minutes, and the node stay where it is."""
-    assert ProgramEnd(1, "x" * 1_000_000).why == f"exit status 1: {'x' * 300}"
+    assert Result(1, "x" * 1_000_000).why == f"exit status 1: {'x' * 300}"
 
 
-def test_what_services_name_comes_behind_the_devices_of_hb_conf(tmp_path):
+def test_service_devices_come_after_devices_of_hb_conf(tmp_path):
     """Each service is a level of its own, and nobody is to switch himself off."""
     service = Service("web", "web", ("n1", "n2"), fences=(("fence", "now"),))
     mail = Service("mail", "mail", ("n2", "n1"))
@@ -459,13 +466,13 @@ def test_what_services_name_comes_behind_the_devices_of_hb_conf(tmp_path):
 
     def runs(argv, words, limit_s, environment=None):
         seen.append(argv)
-        return strip.run(argv, words, limit_s) if argv[0] != "fence" else ProgramEnd(0)
+        return strip.run(argv, words, limit_s) if argv[0] != "fence" else Result(0)
 
     assert Switch([last, first], runs, lambda: strip.now, strip.sleep).off().is_off
     assert ["fence", "now"] in seen
 
 
-def test_nodes_that_name_other_devices_differ(tmp_path):
+def test_different_fence_devices_count_as_configuration_mismatch(tmp_path):
     """One that alone can have the other switched off is not powered off before a takeover from it."""
     both = read(tmp_path, CARD + "[fence#2]\nnode = n1\nagent = fence_card\nip = 10.0.0.11\n")
     seen = [
@@ -476,7 +483,7 @@ def test_nodes_that_name_other_devices_differ(tmp_path):
     assert seen[0].digest != seen[1].digest == seen[2].digest
 
 
-def test_a_device_reaches_its_process_whole(tmp_path):
+def test_device_survives_json_round_trip(tmp_path):
     """By JSON."""
     import json
     from dataclasses import asdict
@@ -484,4 +491,6 @@ def test_a_device_reaches_its_process_whole(tmp_path):
     device = card(tmp_path)
     assert read_record(Device, json.loads(json.dumps(asdict(device)))) == device
     told = {**asdict(PowerState(True, "it is off")), "of_a_later_release": 1}
-    assert worker.answer(json.dumps(told)) == PowerState(True, "it is off"), "installed while the daemon runs"
+    assert worker.parse_reply(json.dumps(told)) == PowerState(True, "it is off"), (
+        "installed while the daemon runs"
+    )

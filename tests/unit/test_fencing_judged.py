@@ -8,16 +8,16 @@ from types import SimpleNamespace
 import pytest
 from core_builders import make_config
 
-from opensvc_hb.cli.hbmgr.check.command import not_fenced, unproven
+from opensvc_hb.cli.hbmgr.check.command import unfenced_nodes, unguarded_replicas
 from opensvc_hb.daemon import fences as fences_module
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, FenceLook, Notices
-from opensvc_hb.daemon.alarms.guards import without_power_device
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, FenceStatus
+from opensvc_hb.daemon.alarms.guards import failing_fence_devices
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.fencing import agent_metadata, power
-from opensvc_hb.fencing.agent_metadata import parsed, problems, refusals
+from opensvc_hb.fencing.agent_metadata import agent_errors, option_errors, parse_metadata
 from opensvc_hb.fencing.helpers import missing_helpers
 from opensvc_hb.fencing.power import PowerState, Switch
-from opensvc_hb.fencing.run_agent import IS_ON, ProgramEnd
+from opensvc_hb.fencing.run_agent import IS_ON, Result
 from opensvc_hb.paths import Root
 
 ABOUT = """<resource-agent name="fence_card" shortdesc="A card">
@@ -35,7 +35,7 @@ ABOUT = """<resource-agent name="fence_card" shortdesc="A card">
 def there(monkeypatch):
     """Every agent is installed."""
     for module in (agent_metadata, power):
-        monkeypatch.setattr(module, "path_of", lambda agent: f"/usr/sbin/{agent}")
+        monkeypatch.setattr(module, "agent_path", lambda agent: f"/usr/sbin/{agent}")
 
 
 def devices(tmp_path, text):
@@ -64,13 +64,13 @@ def card(tmp_path, more=""):
         ),
     ],
 )
-def test_an_agent_whose_off_is_no_proof_is_named_and_asked_for_nothing(tmp_path, words, why):
+def test_agent_whose_off_is_no_proof_is_named_and_never_used(tmp_path, words, why):
     """The daemon goes on, since it may have been in force before; nothing is taken over by such a word."""
     (device,) = devices(tmp_path, f"[fence#1]\nnode = n2\n{words}")
     (said,) = read_settings(tmp_path).contradictions
     assert said.startswith(f"{tmp_path}/hb.conf:1: fence#1: ")
     assert why in said
-    assert agent_metadata.misconfigured(device) == [said]
+    assert agent_metadata.config_errors(device) == [said]
 
     def never(*_words):
         raise AssertionError("it was asked")
@@ -82,32 +82,32 @@ def test_an_agent_whose_off_is_no_proof_is_named_and_asked_for_nothing(tmp_path,
 @pytest.mark.parametrize(
     ("dark", "seen", "is_guess"), [(1, 0, False), (2, 0, True), (2, 2, False), (0, 0, False)]
 )
-def test_an_agent_that_takes_silence_for_off_is_known_by_that(tmp_path, dark, seen, is_guess):
+def test_agent_that_reports_silence_as_off_is_detected(tmp_path, dark, seen, is_guess):
     """A ping in other words, whatever its name: it is asked where there is no network."""
-    found = agent_metadata.guesses(
-        card(tmp_path), lambda argv, *_: ProgramEnd(dark if "--net" in argv else seen)
+    found = agent_metadata.off_errors(
+        card(tmp_path), lambda argv, *_: Result(dark if "--net" in argv else seen)
     )
     assert ["as a ping does" in line for line in found] == [True] * is_guess
 
 
-def test_a_node_that_was_forgotten_is_named(tmp_path):
+def test_node_without_fence_device_is_named(tmp_path):
     """Both sections say `node = n1`, say. Where a lease guards, one device is better than none."""
     settings = SimpleNamespace(fences=devices(tmp_path, "[fence#1]\nnode = n1\ncommand = /off\n"))
     pair = SimpleNamespace(nodes=("n1", "n2"), lease_links={}, services={})
-    (said,) = not_fenced(Root(tmp_path), settings, pair)
+    (said,) = unfenced_nodes(Root(tmp_path), settings, pair)
     assert said.endswith("no [fence#N] switches n2 off, only n1: each node needs one")
     pair.lease_links = {"n1": None}
-    assert not_fenced(Root(tmp_path), settings, pair) == []
+    assert unfenced_nodes(Root(tmp_path), settings, pair) == []
 
 
 def test_a_replicated_disk_needs_more_than_networks():
     """Nobody could take it over: a lease or a device is a proof, silence is none."""
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
-    (said,) = unproven(config)
+    (said,) = unguarded_replicas(config)
     assert "docs/vote.md" in said
-    assert unproven(replace(config, fenced=frozenset({"deb2"}))) == []
-    assert unproven(make_config()) == []
+    assert unguarded_replicas(replace(config, fenced=frozenset({"deb2"}))) == []
+    assert unguarded_replicas(make_config()) == []
 
 
 def test_one_device_for_two_nodes_is_an_error(tmp_path):
@@ -130,33 +130,33 @@ def test_an_agent_judges_its_options_itself(tmp_path):
         asked.append((argv, words))
         began = "2026-12-20 13:18:35,571 ERROR:"
         errors = f"{began} Failed: You have to enter fence address\n\n{began} validate-all failed\n"
-        return ProgramEnd(1, errors=f"{errors}{began} Please use '-h' for usage\n")
+        return Result(1, errors=f"{errors}{began} Please use '-h' for usage\n")
 
     device = card(tmp_path, "password = s3cret\n")
-    about = parsed("fence_card", ABOUT)
-    (refused,) = refusals(device, about, ask)
+    about = parse_metadata("fence_card", ABOUT)
+    (refused,) = agent_errors(device, about, ask)
     assert refused == (
         f"{tmp_path}/hb.conf:1: fence#1: You have to enter fence address: see hbmgr fence describe fence_card"
     )
     assert asked == [(["/usr/sbin/fence_card"], "password=s3cret\naction=validate-all\n")], "no card"
-    assert refusals(device, about, lambda *_: ProgramEnd(0, errors="Warning: old")) == []
-    unable = parsed("fence_card", ABOUT.replace('<action name="validate-all"/>', ""))
-    assert refusals(device, unable, ask) == []
+    assert agent_errors(device, about, lambda *_: Result(0, errors="Warning: old")) == []
+    unable = parse_metadata("fence_card", ABOUT.replace('<action name="validate-all"/>', ""))
+    assert agent_errors(device, unable, ask) == []
 
 
-def test_a_program_that_an_agent_calls_is_missed_before_it_is_needed(tmp_path):
+def test_missing_helper_program_of_agent_is_reported_in_advance(tmp_path):
     """The package of the agents does not bring it."""
     tool = tmp_path / "ipmitool"
-    about = parsed("fence_card", ABOUT.replace("TOOL", str(tool)))
-    (missing,) = problems(card(tmp_path), about)
+    about = parse_metadata("fence_card", ABOUT.replace("TOOL", str(tool)))
+    (missing,) = option_errors(card(tmp_path), about)
     assert missing.endswith(f"fence#1: it needs {tool}: apt install ipmitool")
     tool.touch(mode=0o755)
-    assert problems(card(tmp_path), about) == []
-    (elsewhere,) = problems(card(tmp_path, "ipmitool_path = /opt/none/ipmitool\n"), about)
+    assert option_errors(card(tmp_path), about) == []
+    (elsewhere,) = option_errors(card(tmp_path, "ipmitool_path = /opt/none/ipmitool\n"), about)
     assert "it needs /opt/none/ipmitool" in elsewhere
 
 
-def test_of_two_ways_the_one_that_is_taken_needs_its_program():
+def test_only_program_of_chosen_transport_is_required():
     """A power strip is reached by telnet, or by ssh; snmp has three programs and one package."""
     strip = {"ssh": "", "ssh_path": "/none/ssh", "telnet_path": "/none/telnet"}
     assert missing_helpers(strip) == ["it needs /none/telnet: apt install telnet"]
@@ -171,7 +171,7 @@ def test_no_command_line_of_an_agent_is_shown():
         "Cannot run command /usr/bin/snmpget -A 's3cret' 'strip'",
         "Unable to run /x/ipmitool -P s3cret",
     ):
-        why = ProgramEnd(1, errors=f"2026-12-20 21:28:51,237 ERROR: {said}\n").why
+        why = Result(1, errors=f"2026-12-20 21:28:51,237 ERROR: {said}\n").why
         assert "s3cret" not in why
         assert why.endswith(("/usr/bin/snmpget", "/x/ipmitool"))
 
@@ -188,58 +188,62 @@ def test_no_command_line_of_an_agent_is_shown():
     ],
 )
 @pytest.mark.parametrize("source", ["password = a&b 'c'\n", "password_script = SCRIPT\n"])
-def test_a_password_that_a_device_repeats_is_shown_to_nobody(tmp_path, source, spelt):
+def test_password_echoed_by_device_is_masked(tmp_path, source, spelt):
     """Wherever it is from, and however it is spelt; nor the half of it that a long line leaves."""
     script = tmp_path / "password"
     script.write_text("#!/bin/sh\necho \"a&b 'c'\"\n")
     script.chmod(0o700)
     device = card(tmp_path, "username = hb\n" + source.replace("SCRIPT", str(script)))
-    said = Switch([device], lambda *_: ProgramEnd(1, errors=f"refused: {spelt}")).off().detail
+    said = Switch([device], lambda *_: Result(1, errors=f"refused: {spelt}")).off().detail
     assert "refused: " in said
     assert not [part for part in ("a&", "a%26", "aGI6") if part in said]
 
 
-def test_a_device_with_a_wrong_section_leaves_the_others_to_be_asked(tmp_path):
+def test_invalid_section_leaves_other_devices_usable(tmp_path):
     """A node that its card can switch off is no node that nothing can."""
     both = devices(
         tmp_path,
         "[fence#card]\nnode = n2\nagent = fence_card\n"
         "[fence#strip]\nnode = n2\nagent = fence_strip\nlevel = 2\n",
     )
-    switch = Switch(both, lambda *_rest: ProgramEnd(IS_ON))
-    answer = switch.look(lambda device: ["no plug"] if "strip" in device.agent else [])
+    switch = Switch(both, lambda *_rest: Result(IS_ON))
+    answer = switch.query(lambda device: ["no plug"] if "strip" in device.agent else [])
     assert (answer.is_known, answer.is_able) == (False, True)
     assert answer.detail == "fence#card (fence_card) says that it is on; no plug"
-    answer = switch.look(lambda _device: ["wrong"])
+    answer = switch.query(lambda _device: ["wrong"])
     assert (answer.is_known, answer.is_able) == (False, False)
 
 
 @pytest.mark.parametrize(
     ("look", "text"),
     [
-        (FenceLook("it is on", 0.0, is_well=True, is_able=True), ""),
+        (FenceStatus("it is on", 0.0, is_healthy=True, can_power_off=True), ""),
         (
-            FenceLook("no route", 0.0, is_well=False, is_able=False),
+            FenceStatus("no route", 0.0, is_healthy=False, can_power_off=False),
             "nothing would be taken over from it (no route)",
         ),
-        (FenceLook("no route", 0.0, is_well=False, is_able=True), "not by all of its devices (no route)"),
+        (
+            FenceStatus("no route", 0.0, is_healthy=False, can_power_off=True),
+            "not by all of its devices (no route)",
+        ),
     ],
 )
 def test_an_alarm_says_whether_a_takeover_is_in_danger(look, text):
     """And ends with what to type."""
     told = " ".join(
-        alarm.line for alarm in without_power_device(AlarmInput(None, 0.0, Notices(fences={"n2": look})))
+        alarm.line
+        for alarm in failing_fence_devices(AlarmInput(None, 0.0, DaemonProblems(fences={"n2": look})))
     )
     assert text in told
     assert told.endswith("hbmgr fence test n2") is bool(text)
 
 
-def test_what_a_worker_dies_of_is_no_fault_of_a_section(tmp_path, monkeypatch):
+def test_worker_crash_is_not_blamed_on_section(tmp_path, monkeypatch):
     """Else a reload would be refused since the machine is short of memory."""
     device = card(tmp_path)
-    said = [f"{device.place}: fence#1: no plug", "exit status 1: MemoryError"]
+    said = [f"{device.location}: fence#1: no plug", "exit status 1: MemoryError"]
     monkeypatch.setattr(
         fences_module, "perform", lambda *_: PowerState(False, "\n".join(said), is_known=False)
     )
-    assert fences_module.judge([device]) == (said[0],)
-    assert fences_module.judge([]) == ()
+    assert fences_module.validate_devices([device]) == (said[0],)
+    assert fences_module.validate_devices([]) == ()

@@ -14,7 +14,7 @@ from opensvc_hb.daemon.fences import Fences
 from opensvc_hb.fencing import tried as tried_module
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState
-from opensvc_hb.fencing.tried import Tried, is_heard_still, used_first
+from opensvc_hb.fencing.tried import FenceLog, first_level_devices, is_still_heard
 
 CARD = Device("n2", "fence_card", "", (("ip", "10.0.0.12"),), 1, 60.0, "hb.conf", 3, "fence#1")
 SAYS_OFF = PowerState(True, "it is off", says={CARD.name: True})
@@ -28,7 +28,7 @@ class Site:
         monkeypatch.setattr(tried_module, "HEARD_WITHIN_S", 0.01)
         self.power, self.heard_at, self.life = SAYS_ON, float("inf"), 5
         self.done, self.answers = [], queue.Queue()
-        self.tried = Tried(folder)
+        self.tried = FenceLog(folder)
         self.fences = Fences(
             [CARD],
             self.answers.put,
@@ -48,7 +48,7 @@ class Site:
 
     def order(self):
         """Have n2 switched off; returns what core is told."""
-        self.fences.ask(fx.SwitchOff(7, "n2"))
+        self.fences.request(fx.FenceNode(7, "n2"))
         return self.answers.get(timeout=LIMIT_S)
 
     def __enter__(self):
@@ -59,33 +59,33 @@ class Site:
         self.fences.close()
 
 
-def test_a_device_that_calls_a_living_node_off_is_not_asked_to_switch_anything(monkeypatch):
+def test_device_that_reports_live_node_off_is_not_used_to_fence(monkeypatch):
     """It has another one's plug: that one would be off, and both nodes would run the services."""
     with Site(monkeypatch) as site:
         site.power = SAYS_OFF
-        wait_for(lambda: "n2" in site.fences.looks and not site.fences.looks["n2"].is_well, "a lie")
-        assert "calls n2 off, which is heard: another one's plug" in site.fences.looks["n2"].text
+        wait_for(lambda: "n2" in site.fences.statuses and not site.fences.statuses["n2"].is_healthy, "a lie")
+        assert "calls n2 off, which is heard: another one's plug" in site.fences.statuses["n2"].text
         site.heard_at = 0.0  # whatever it says of a node that is silent proves nothing
         told = site.order()
         assert (told.is_off, "another one's plug" in told.detail) == (False, True)
         assert "off" not in site.done
         site.power = SAYS_ON
-        wait_for(lambda: site.fences.looks["n2"].is_well, "a device that answers again")
+        wait_for(lambda: site.fences.statuses["n2"].is_healthy, "a device that answers again")
         site.order()
         assert "off" in site.done
 
 
-def test_what_a_command_notices_holds_for_the_daemon_at_once(monkeypatch, tmp_path):
+def test_distrust_found_by_command_applies_to_daemon_at_once(monkeypatch, tmp_path):
     """Also for the next daemon: nobody has to wait until it looks itself."""
     with Site(monkeypatch, tmp_path) as site:
-        wait_for(lambda: site.fences.looks, "a look")
+        wait_for(lambda: site.fences.statuses, "a look")
         site.fences.close()
-        Tried(tmp_path).heed([CARD], SAYS_OFF, lambda: True)
-        assert not site.fences.looks["n2"].is_well
+        FenceLog(tmp_path).record([CARD], SAYS_OFF, lambda: True)
+        assert not site.fences.statuses["n2"].is_healthy
         assert not site.order().is_off
-    assert Tried(tmp_path).trusted([CARD])[0].wrong
-    Tried(tmp_path).heed([CARD], SAYS_ON, lambda: True)
-    assert Tried(tmp_path).trusted([CARD]) == (CARD,)
+    assert FenceLog(tmp_path).trusted([CARD])[0].wrong
+    FenceLog(tmp_path).record([CARD], SAYS_ON, lambda: True)
+    assert FenceLog(tmp_path).trusted([CARD]) == (CARD,)
 
 
 @pytest.mark.parametrize("heard_s", [-1.0, 0.0])
@@ -97,16 +97,16 @@ def test_a_device_that_says_off_of_a_dead_node_is_believed(monkeypatch, heard_s)
         site.done.clear()
         wait_for(lambda: len(site.done) > 2, "three looks")
         assert site.order().is_off
-        assert site.fences.looks["n2"].is_well
+        assert site.fences.statuses["n2"].is_healthy
 
 
-def test_a_node_that_was_called_off_and_goes_on_has_its_device_distrusted(monkeypatch):
+def test_device_is_distrusted_if_node_reported_off_keeps_running(monkeypatch):
     """What it says now is no proof that it switches anything. A new life proves it right."""
     state = SimpleNamespace(peers={"n2": SimpleNamespace(incarnation=5)})
     for life, is_legacy, is_trusted in ((6, False, True), (5, True, True), (5, False, False)):
         state.peers["n2"].is_legacy = is_legacy
         with Site(monkeypatch) as site:
-            wait_for(lambda: site.fences.looks, "a look")
+            wait_for(lambda: site.fences.statuses, "a look")
             site.power, site.heard_at = SAYS_OFF, 0.0
             assert site.order().is_off
             site.fences.follow(state)  # silent yet
@@ -114,25 +114,25 @@ def test_a_node_that_was_called_off_and_goes_on_has_its_device_distrusted(monkey
             site.done.clear()
             site.fences.follow(state)
             wait_for(lambda: len(site.done) > 2, "three looks")
-            assert bool(site.tried.lies([CARD])) is not is_trusted
-    site.tried.worked([CARD], SAYS_OFF, 2.0)
-    assert not site.tried.lies([CARD])
+            assert bool(site.tried.false_reports([CARD])) is not is_trusted
+    site.tried.record_success([CARD], SAYS_OFF, 2.0)
+    assert not site.tried.false_reports([CARD])
 
 
 def test_a_trial_is_remembered_with_its_time(tmp_path):
     """Longer than `fence_delay`: both nodes would be off. With a lease one alone acts."""
     config = SimpleNamespace(lease_links={}, policies=Policies(fence_delay_s=5.0), longest_timeout_s=10.0)
-    never = Tried(tmp_path).trial(CARD, config)
+    never = FenceLog(tmp_path).warning(CARD, config)
     assert never.text.startswith("never tried with --off: nobody knows whether it is n2 that it powers off")
     assert "nor whether fence_delay = 5 is enough" in never.text
     at_once = SimpleNamespace(**{**vars(config), "policies": Policies(fence_delay_s=0.0)})
-    assert Tried(tmp_path).trial(CARD, at_once).is_bad, "no device is so quick"
-    Tried(tmp_path).worked([CARD], SAYS_OFF, 8.24)
-    text, is_bad = Tried(tmp_path).trial(CARD, config)
+    assert FenceLog(tmp_path).warning(CARD, at_once).is_bad, "no device is so quick"
+    FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 8.24)
+    text, is_bad = FenceLog(tmp_path).warning(CARD, config)
     assert is_bad
     assert text.startswith("it took 8.2 s to switch n2 off, and fence_delay is 5: ")
     assert text.endswith("set fence_delay = 11 in hb.conf of both nodes")
-    text, is_bad = Tried(tmp_path).trial(
+    text, is_bad = FenceLog(tmp_path).warning(
         CARD, SimpleNamespace(**{**vars(config), "policies": Policies(fence_delay_s=9.0)})
     )
     assert not is_bad, "it is enough where both stop hearing at once"
@@ -142,7 +142,7 @@ def test_a_trial_is_remembered_with_its_time(tmp_path):
         (Policies(fence_delay_s=5.0, takeover=TakeoverPolicy.ASK), {}),
         (Policies(fence_delay_s=5.0), {"n1": None}),
     ):
-        assert Tried(tmp_path).trial(
+        assert FenceLog(tmp_path).warning(
             CARD, SimpleNamespace(lease_links=links, policies=policies, longest_timeout_s=10.0)
         ) == (
             "",
@@ -152,15 +152,15 @@ def test_a_trial_is_remembered_with_its_time(tmp_path):
 
 def test_a_trial_counts_for_the_device_that_was_tried(tmp_path):
     """Another password is the same device, another address is not; a full disk costs only the next."""
-    Tried(tmp_path).worked([CARD], SAYS_OFF, 2.0)
+    FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 2.0)
     known = [
-        Tried(tmp_path).took_s(device(options))
+        FenceLog(tmp_path).took_s(device(options))
         for options in ((("ip", "10.0.0.12"), ("password", "new")), (("ip", "10.0.0.13"),))
     ]
     assert known == [2.0, None]
     (tmp_path / "full").touch()
-    nowhere = Tried(tmp_path / "full")
-    nowhere.worked([CARD], SAYS_OFF, 3.0)
+    nowhere = FenceLog(tmp_path / "full")
+    nowhere.record_success([CARD], SAYS_OFF, 3.0)
     assert nowhere.took_s(CARD) == 3.0
 
 
@@ -169,13 +169,13 @@ def device(options, level=1):
     return Device("n2", "fence_card", "", options, level, 60.0, "hb.conf", 3, "fence#1")
 
 
-def test_a_second_level_is_not_missed(tmp_path):
+def test_untested_second_level_is_not_reported(tmp_path):
     """`--off` tries it only where the first fails."""
     strip = device((), level=2)
-    assert used_first([strip, CARD]) == [CARD]
+    assert first_level_devices([strip, CARD]) == [CARD]
 
 
-def test_who_was_silent_before_is_not_waited_for():
+def test_already_silent_node_is_not_waited_for():
     """At three in the morning nobody needs three seconds more."""
     for last in (None, 0.0):
-        assert not is_heard_still(lambda last=last: last, lambda _s: pytest.fail("it waited"))
+        assert not is_still_heard(lambda last=last: last, lambda _s: pytest.fail("it waited"))

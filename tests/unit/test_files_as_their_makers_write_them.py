@@ -26,7 +26,7 @@ def made(tmp_path, text, ending="env"):
         ("LABEL=Web", "LABEL=Web"),
     ],
 )
-def test_a_disk_is_found_by_its_uuid_in_whatever_letters(tmp_path, written, read):
+def test_disk_uuid_is_case_insensitive(tmp_path, written, read):
     """Tools print them in capitals, and no disk answers to those but one of FAT."""
     fs = made(tmp_path, f"[fs#1]\ntype = ext4\ndev = {written}\nmnt = /srv\n")["fs#1"]
     assert fs.options["dev"] == read
@@ -42,13 +42,13 @@ def test_a_disk_is_found_by_its_uuid_in_whatever_letters(tmp_path, written, read
         ("[fs#1]\ntype = ext4\ndev = /dev/sdb\nmnt = /m\nmnt_opt = -o ro, noatime", "mnt_opt", "ro,noatime"),
     ],
 )
-def test_what_was_copied_from_elsewhere_is_meant(tmp_path, section, keyword, read):
+def test_values_copied_from_other_tools_are_understood(tmp_path, section, keyword, read):
     """From a URL, a shell, a file of a later agent, and fstab."""
     (resource,) = (one for rid, one in made(tmp_path, f"{section}\n").items() if rid.endswith("#1"))
     assert str(resource.options[keyword]) == read
 
 
-def test_a_container_that_is_not_there_shares_nothing(tmp_path):
+def test_sharing_with_missing_container_is_refused(tmp_path):
     """Podman would say so at the first start."""
     made(tmp_path, "[container#1]\ntype = podman\nimage = nginx\nnetns = container#0\n")
     errors, _ = Loader(Root(tmp_path), "n1").validate("web")
@@ -62,7 +62,7 @@ def test_two_subvolumes_need_no_type(tmp_path):
     assert [found[rid].options["type"] for rid in ("fs#1", "fs#2")] == ["btrfs"] * 2
 
 
-def test_docker_has_podmans_words_for_image_and_command(tmp_path):
+def test_docker_accepts_podman_keywords_for_image_and_command(tmp_path):
     """As files of the later agents have them."""
     docker = "[container#1]\ntype = docker\nimage = nginx:1.25\ncommand = nginx -g daemon\n"
     options = made(tmp_path, docker, "conf")["container#1"].options
@@ -73,7 +73,7 @@ def test_a_comma_between_options_is_no_part_of_a_mount_point(tmp_path):
     """The application would begin with an empty folder. One in quotes, or inside a value, is meant."""
     written = """run_args = -v /a:/a, -v /b:/b:ro,z -e "LIST=1, 2", -e MORE=3,4,\n"""
     docker = f"[container#1]\ntype = docker\nrun_image = nginx\n{written}"
-    words = made(tmp_path, docker)["container#1"].options["run_args"].words
+    words = made(tmp_path, docker)["container#1"].options["run_args"].args
     assert words == ("--volume=/a:/a", "--volume=/b:/b:ro,z", "--env=LIST=1, 2", "--env=MORE=3,4")
 
 
@@ -95,9 +95,9 @@ def test_podmans_lists_may_have_commas(tmp_path, keyword, written, read):
 
 
 @pytest.mark.parametrize("word", ["production", "Prod", "PRD"])
-def test_a_node_for_production_runs_no_service_of_tests(tmp_path, word):
+def test_production_node_runs_no_test_service(tmp_path, word):
     """Whatever it is called."""
     (tmp_path / "etc/opensvc").mkdir(parents=True)
     (tmp_path / "etc/opensvc/node.conf").write_text(f"[node]\nhost_mode = {word}\n")
     configuration = Loader(Root(tmp_path), "n1").node_configuration
-    assert (configuration.environment, configuration.wrong) == ("PRD", ())
+    assert (configuration.environment, configuration.errors) == ("PRD", ())

@@ -35,19 +35,19 @@ def told(tmp_path, text, name="web"):
         (f"{FS}/srv/{{env.a12}}\n{WORDS}", "or to words in words, more than 10 deep"),
     ],
 )
-def test_what_is_typed_wrong_is_told_with_what_to_write(tmp_path, typed, answer):
+def test_typo_is_reported_with_correction(tmp_path, typed, answer):
     """One line, with the keyword."""
     assert answer in told(tmp_path, BASE + typed)
 
 
-def test_what_only_another_node_lacks_is_told_with_its_name(tmp_path):
+def test_keyword_missing_on_other_node_is_reported_with_node_name(tmp_path):
     """Here the keyword is there."""
     text = BASE.replace("nodes = n1 n2", "nodes = n1 n2\ndrpnodes = n3")
     text += "[ip#1]\nipname = 192.0.2.9\nipdev@n1 = eth0\nipdev@n2 = eth0\n"
     assert "ipdev must be set in section ip#1 (on n3)" in told(tmp_path, text)
 
 
-def test_a_time_without_end_is_as_long_as_anything_waits(tmp_path):
+def test_huge_timeout_is_capped_to_longest_possible_wait(tmp_path):
     """The kernel waits for 24 days at the most: a start failed, and a stop was not waited for."""
     site = Site(tmp_path)
     site.service("web", f"{BASE}start_timeout = 999999999999\n{APP}timeout = 9999999\n")
@@ -56,7 +56,7 @@ def test_a_time_without_end_is_as_long_as_anything_waits(tmp_path):
     assert service.defaults["start_timeout"] == LONGEST_S
 
 
-def test_a_file_whose_name_can_name_no_service_is_not_judged_right(tmp_path):
+def test_file_with_invalid_service_name_fails_validation(tmp_path):
     """It would never run: the daemon does not see it."""
     site = Site(tmp_path)
     site.service("café", BASE + APP)

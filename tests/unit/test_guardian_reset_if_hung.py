@@ -9,20 +9,20 @@ from waiting import wait_for
 
 from opensvc_hb.core.config import ResetKind
 from opensvc_hb.core.guardian import (
-    CUT_SHARE,
-    LAST_SHARE,
+    ABORT_SHARE,
+    HUNG_RESET_SHARE,
     RESET_SHARE,
     STOP_SHARE,
     GuardianMemory,
     GuardOrder,
+    Observation,
     ResetNode,
-    Seen,
-    last_moment,
-    next_deeds,
-    ordered,
+    apply_order,
+    hung_reset_at,
+    next_actions,
 )
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
-from opensvc_hb.guardian.reset_if_hung import LastResort
+from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.linux.processes import boottime
 
 
@@ -41,25 +41,25 @@ def last_resort(tmp_path, kind=ResetKind.SYSRQ):
     )
     resetter = Resetter(False, machine)
     resetter.configure(kind, "")
-    return LastResort(resetter, boottime), did
+    return HungGuardianReset(resetter, boottime), did
 
 
-def test_the_node_is_reset_when_nobody_says_otherwise(tmp_path):
+def test_node_is_reset_when_guardian_hangs(tmp_path):
     """The guardian does not come back from its look."""
     resort, did = last_resort(tmp_path)
-    resort.expect(boottime())
+    resort.schedule(boottime())
     wait_for(lambda: did.exists() and "/proc/sysrq-trigger b" in did.read_text(), "the reset")
     assert "the guardian hangs" in did.read_text()
-    resort.expect(None)
+    resort.schedule(None)
 
 
-def test_a_guardian_that_has_looked_ends_the_wait(tmp_path):
+def test_guardian_finishing_its_check_cancels_reset(tmp_path):
     """Nothing is held any more: nothing happens, and no process stays."""
     resort, did = last_resort(tmp_path)
-    resort.expect(boottime() + 600.0)
+    resort.schedule(boottime() + 600.0)
     waits = resort._pid
     assert waits
-    resort.expect(None)
+    resort.schedule(None)
     assert not did.exists()
     with pytest.raises(ProcessLookupError):
         os.kill(waits, 0)
@@ -68,34 +68,34 @@ def test_a_guardian_that_has_looked_ends_the_wait(tmp_path):
 def test_a_renewed_deadline_takes_the_place_of_the_old_one(tmp_path):
     """The old one must not reset a node whose lease was renewed, however late."""
     resort, _did = last_resort(tmp_path)
-    resort.expect(boottime() + 600.0)
+    resort.schedule(boottime() + 600.0)
     first = resort._pid
-    resort.expect(boottime() + 700.0)
+    resort.schedule(boottime() + 700.0)
     assert resort._pid not in (0, first)
     with pytest.raises(ProcessLookupError):
         os.kill(first, 0)
-    resort.expect(None)
+    resort.schedule(None)
 
 
-def test_where_the_node_may_not_be_reset_nobody_waits(tmp_path):
+def test_no_reset_process_runs_when_reset_is_disabled(tmp_path):
     """As `reset = none` says."""
     resort, did = last_resort(tmp_path, ResetKind.NONE)
-    resort.expect(boottime())
+    resort.schedule(boottime())
     assert resort._pid == 0
     assert not did.exists()
 
 
-def test_who_waits_for_the_guardian_and_until_when():
+def test_reset_process_waits_from_first_check_until_guardian_is_done():
     """From its first look until it has found nothing, or has had the node reset: then it has come back."""
     order = GuardOrder(until=100.0, timeout_s=10.0, services=(("web", "web"), ("db", "db")))
-    watch, last = ordered(GuardianMemory(), order), order.at(LAST_SHARE)
-    assert last_moment(GuardianMemory(), frozenset(), last) is None
-    assert last_moment(watch, frozenset(), order.at(STOP_SHARE) - 0.1) is None
-    assert last_moment(watch, frozenset(), order.at(STOP_SHARE)) == last
-    assert last_moment(watch, frozenset({"web"}), order.at(STOP_SHARE)) == last
-    assert last_moment(watch, frozenset({"web", "db"}), order.at(STOP_SHARE)) is None
-    seen = {"web": Seen(was_stopped=True)}
-    watch, _, _ = next_deeds(watch, seen, order.at(CUT_SHARE))
-    watch, deeds, _ = next_deeds(watch, seen, order.at(RESET_SHARE))
+    watch, last = apply_order(GuardianMemory(), order), order.at(HUNG_RESET_SHARE)
+    assert hung_reset_at(GuardianMemory(), frozenset(), last) is None
+    assert hung_reset_at(watch, frozenset(), order.at(STOP_SHARE) - 0.1) is None
+    assert hung_reset_at(watch, frozenset(), order.at(STOP_SHARE)) == last
+    assert hung_reset_at(watch, frozenset({"web"}), order.at(STOP_SHARE)) == last
+    assert hung_reset_at(watch, frozenset({"web", "db"}), order.at(STOP_SHARE)) is None
+    seen = {"web": Observation(was_stopped=True)}
+    watch, _, _ = next_actions(watch, seen, order.at(ABORT_SHARE))
+    watch, deeds, _ = next_actions(watch, seen, order.at(RESET_SHARE))
     assert deeds == (ResetNode(("db",)),)
-    assert last_moment(watch, frozenset({"web"}), order.at(RESET_SHARE)) is None
+    assert hung_reset_at(watch, frozenset({"web"}), order.at(RESET_SHARE)) is None

@@ -14,7 +14,7 @@ from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.processes import look_at
+from opensvc_hb.linux.processes import read_pid
 from opensvc_hb.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
 T = 10.0
@@ -46,15 +46,15 @@ class OneProcessor:
     def find(self, svcnames):
         self.now += LOOK_S
         if self.others_s < DIES_AFTER_S:
-            return {name: (ServiceProcess(look_at(1), name, stops=False),) for name in svcnames}
+            return {name: (ServiceProcess(read_pid(1), name, is_stop=False),) for name in svcnames}
         self.seen_dead_at = self.seen_dead_at or self.now
         return {}
 
-    def end(self, svcnames, with_stops=True):
+    def kill(self, svcnames, with_stops=True):
         self.was_killed = True
         return self.find(svcnames)
 
-    def know(self, _declared, _ids):
+    def track(self, _declared, _ids):
         """It has no units and no containers."""
 
     def spare(self, pid):
@@ -80,7 +80,7 @@ class Selector(selectors.DefaultSelector):
 class Said(list):
     """A log in memory."""
 
-    def say(self, text, hurry=True):
+    def write(self, text, urgent=True):
         self.append(text)
 
     def flush(self):
@@ -125,7 +125,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False):
     return said
 
 
-def test_who_is_killed_gets_a_processor_to_die(tmp_path):
+def test_guardian_yields_processor_so_killed_processes_can_exit(tmp_path):
     """The looks for what is left took all of it, and the node was reset for what was as good as dead."""
     processor = OneProcessor()
     order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB)
@@ -151,7 +151,7 @@ def test_a_guardian_that_was_paused_obeys_the_newest_order_before_it_acts(tmp_pa
     assert [line for line in said if "stops" in line or "kills" in line] == []
 
 
-def test_a_guardian_that_slept_until_the_reset_says_what_is_held(tmp_path):
+def test_guardian_paused_until_reset_time_reports_holdings(tmp_path):
     """It kills once more in that moment: what it saw before is the reason."""
     processor = OneProcessor()
     processor.others_s = DIES_AFTER_S  # no process is left
@@ -170,9 +170,7 @@ def test_a_guardian_that_slept_until_the_reset_says_what_is_held(tmp_path):
 
 
 @pytest.mark.parametrize(("was_shown_gone", "is_renewed"), [(True, False), (False, False), (True, True)])
-def test_what_an_earlier_guardian_has_shown_gone_is_no_reason_for_a_reset(
-    tmp_path, was_shown_gone, is_renewed
-):
+def test_service_proven_gone_by_earlier_guardian_causes_no_reset(tmp_path, was_shown_gone, is_renewed):
     """A slow new daemon guards it until the agent answers. After a renewal the service may run again."""
     processor = OneProcessor()
     processor.others_s = DIES_AFTER_S  # no process is left

@@ -11,9 +11,9 @@ from waiting import LIMIT_S
 
 from opensvc_hb.guardian.container_query import ContainerQuery, Found
 from opensvc_hb.guardian.processes import ServiceProcess
-from opensvc_hb.guardian.service_remains import Eyes
+from opensvc_hb.guardian.service_remains import RemainsScanner
 from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.processes import look_at
+from opensvc_hb.linux.processes import read_pid
 from opensvc_hb.ownership import Holding, HoldingKind
 
 LAUNCHER = Holding(HoldingKind.LAUNCHER, "app#1")
@@ -29,26 +29,26 @@ class Processes:
     def __init__(self, *rids):
         self.rids = rids
 
-    def know(self, declared, ids):
+    def track(self, declared, ids):
         self.declared, self.ids = declared, ids
 
     def find(self, svcnames):
-        members = tuple(ServiceProcess(look_at(1), "web", stops=False, rid=rid) for rid in self.rids)
+        members = tuple(ServiceProcess(read_pid(1), "web", is_stop=False, rid=rid) for rid in self.rids)
         return {"web": members} if "web" in svcnames and members else {}
 
-    def end(self, svcnames, _with_stops):
+    def kill(self, svcnames, _with_stops):
         found, self.rids = self.find(svcnames), ()
         return found
 
 
 def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=None, started=()):
     """Return what is seen of the service when its processes were killed."""
-    query = SimpleNamespace(ask=lambda _declared: None, answer=answer or {}, asked_at=asked_at)
-    eyes = Eyes(processes, NodeHoldings(), query, started.__contains__, lambda: KILLED_AT)
-    eyes.aim(WEB, {"web": declared, **(others or {})}, asks=True)
-    eyes.learn(WEB)
+    query = SimpleNamespace(begin=lambda _declared: None, answer=answer or {}, queried_at=asked_at)
+    eyes = RemainsScanner(processes, NodeHoldings(), query, started.__contains__, lambda: KILLED_AT)
+    eyes.select(WEB, {"web": declared, **(others or {})}, query_engines=True)
+    eyes.record_new(WEB)
     eyes.kill(WEB)
-    return eyes.look(WEB, since=0.0)["web"]
+    return eyes.scan(WEB, since=0.0)["web"]
 
 
 @pytest.mark.parametrize(
@@ -61,17 +61,17 @@ def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=Non
         ([""], ()),
     ],
 )
-def test_a_launcher_of_which_no_process_was_seen_has_others_begin_something(rids, unseen):
+def test_launcher_without_seen_process_is_assumed_to_delegate_work(rids, unseen):
     """An action that was under way (None) is no program of the launcher."""
-    assert after_kill(Processes(*rids), LAUNCHER).unseen == unseen
+    assert after_kill(Processes(*rids), LAUNCHER).unknown == unseen
 
 
-def test_unknown_is_not_nothing():
+def test_unknown_remains_do_not_count_as_gone():
     """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
-    assert after_kill(Processes("app#1")).unseen
-    assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unseen
+    assert after_kill(Processes("app#1")).unknown
+    assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unknown
     assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False)
-    assert after_kill(Processes(), ROOT).things == (ROOT,)
+    assert after_kill(Processes(), ROOT).active == (ROOT,)
 
 
 @pytest.mark.parametrize(
@@ -83,10 +83,10 @@ def test_unknown_is_not_nothing():
         ({SHOP: [Found("a", True)]}, KILLED_AT, "its engine restarts"),
     ],
 )
-def test_containers_have_gone_only_by_an_answer_after_the_kill(answer, asked_at, unseen):
+def test_containers_count_as_gone_only_by_query_after_kill(answer, asked_at, unseen):
     """Until the kill a client may have made another container."""
     processes = Processes(None)
-    found = "".join(after_kill(processes, SHOP, answer=answer, asked_at=asked_at).unseen)
+    found = "".join(after_kill(processes, SHOP, answer=answer, asked_at=asked_at).unknown)
     assert unseen in found if unseen else found == ""
     assert processes.ids == {thing: ["a"] for thing in answer}
 
@@ -107,7 +107,7 @@ def test_an_engine_that_fails_leaves_only_its_own_containers_unknown():
 
     with selectors.DefaultSelector() as selector:
         query = ContainerQuery(selector, time.monotonic, find)
-        query.ask([Holding(HoldingKind.CONTAINER, "podman:web"), SHOP])
+        query.begin([Holding(HoldingKind.CONTAINER, "podman:web"), SHOP])
         while selector.get_map():
             ((key, _),) = selector.select(LIMIT_S)
             key.data()

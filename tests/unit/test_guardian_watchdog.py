@@ -23,7 +23,7 @@ PATH = "/dev/watchdog9"
         (FakeWatchdog(fixed_s=60), 120.0, 60, False),
     ],
 )
-def test_the_device_gives_the_nearest_time_that_it_has(fake, timeout_s, waits_s, alarm):
+def test_device_grants_nearest_supported_timeout(fake, timeout_s, waits_s, alarm):
     """Some refuse short times, others long ones, round up, or have one time alone."""
     said = Watchdog(PATH, fake.device).open(timeout_s, 0.0)
     assert fake.left_s == waits_s
@@ -46,7 +46,7 @@ def life(fake, dead_at, until, timeout_s=10.0):
 
 
 @pytest.mark.parametrize("least_s", [1, 3, 5])
-def test_a_node_that_holds_on_is_reset_just_before_the_other_takes_over(least_s):
+def test_node_still_holding_resources_is_reset_just_before_takeover(least_s):
     """The lease was renewed last at 20 s, so the other node starts at 30 s."""
     reset_at = life(FakeWatchdog(least_s=least_s), lambda now: min(now, 20.0) + 10.0, 100.0)
     assert 29.4 <= reset_at <= 30.0
@@ -62,12 +62,12 @@ def test_a_node_on_which_nothing_is_left_is_not_reset():
     assert life(FakeWatchdog(), lambda now: 10.0 if now < 9.3 else None, 100.0) is None
 
 
-def test_a_device_that_is_too_slow_for_the_timeout_resets_nobody_who_lives():
+def test_device_too_slow_for_timeout_never_resets_live_node():
     """It is fed all the time: what it cannot protect, it does not endanger."""
     assert life(FakeWatchdog(fixed_s=30), lambda now: now + 10.0, 200.0) is None
 
 
-def test_another_timeout_is_another_time():
+def test_changed_timeout_reprograms_device():
     """The monitor file was changed while a service runs."""
     fake = FakeWatchdog()
     dog = Watchdog(PATH, fake.device)
@@ -93,7 +93,7 @@ def test_a_device_is_known_by_its_number(tmp_path):
         (tmp_path / place / "identity").write_text(f"{place[-1]}\n")
     (tmp_path / "dev/char/247:1/min_timeout").write_text("3\n")
     assert read_facts("a", str(tmp_path), lambda _path: (10, 130)) == Facts(identity="0")
-    assert read_facts("a", str(tmp_path), lambda _path: (247, 1)) == Facts(least_s=3, identity="1")
+    assert read_facts("a", str(tmp_path), lambda _path: (247, 1)) == Facts(min_timeout_s=3, identity="1")
     assert read_facts("a", str(tmp_path), lambda _path: (247, 2)) == Facts()
     assert read_facts(str(tmp_path), str(tmp_path)) == Facts(exists=False)
 
@@ -103,12 +103,12 @@ def test_a_device_is_known_by_its_number(tmp_path):
     [
         (Facts(exists=False), "there is no such device"),
         (Facts(nowayout=True), "not used: nowayout is set"),
-        (Facts(least_s=1), "waits 5 s: a node that hangs is reset before the other takes over (10 s)"),
+        (Facts(min_timeout_s=1), "waits 5 s: a node that hangs is reset before the other takes over (10 s)"),
         (Facts(), "guardian.log says what it granted"),
-        (Facts(least_s=30), "set 60 s or more"),
+        (Facts(min_timeout_s=30), "set 60 s or more"),
     ],
 )
-def test_what_a_check_says_of_it(facts, words):
+def test_check_describes_watchdog_without_opening_it(facts, words):
     """One line, without opening it: that would arm it."""
     (note,) = watchdog_notes(PATH, 10.0, facts)
     assert words in note

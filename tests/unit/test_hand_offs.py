@@ -7,7 +7,7 @@ from agent_site import BASE, Site
 from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.holdings import all_holds_of
-from opensvc_hb.agent.preflight import concerns_here
+from opensvc_hb.agent.preflight import node_findings
 from opensvc_hb.linux.belongings import Application, Belongings, container_list
 from opensvc_hb.ownership import Holding, HoldingKind
 
@@ -131,7 +131,7 @@ def test_a_unit_that_hands_work_over_is_reported(tmp_path, text, line):
         ('"""\nmount the disk\nat once\n"""\nprint("docker start web")', ""),
     ],
 )
-def test_of_another_language_only_the_commands_are_read(tmp_path, text, line):
+def test_only_commands_are_read_from_non_shell_script(tmp_path, text, line):
     """Its other lines are no shell."""
     belongings = of_script(tmp_path, "")
     (tmp_path / "web").write_text(f"#!/usr/bin/python3\n{text}\n")
@@ -155,6 +155,6 @@ def test_check_names_file_line_and_remedy(tmp_path):
     script.chmod(0o755)
     for line, count in (("", 1), ("untracked = tmux\n", 0)):
         site.service("svc", f"{BASE}[hb#0]\ntype = openha\n[app#1]\nscript = {script}\nstart = 1\n{line}")
-        found = [each for each in concerns_here(site.loader) if "tmux" in each.text]
+        found = [each for each in node_findings(site.loader) if "tmux" in each.text]
         assert [(each.prevents, "svc.env:" in each.text) for each in found] == [(True, True)] * count
         assert Holding(HoldingKind.UNSEEN, "tmux") in all_holds_of(site.loader.service("svc"))

@@ -13,7 +13,7 @@ from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.links import keyring as keys
 from opensvc_hb.links.codec_native import Sealer
-from opensvc_hb.links.openha_packet import STRUCTURE_BYTES, encode_slot
+from opensvc_hb.links.openha_packet import PACKET_BYTES, encode_slot
 
 CAPTURES = Path(__file__).parent.parent / "data/openha/captures"
 EXPECTED = json.loads((CAPTURES / "expected.json").read_text())
@@ -21,7 +21,7 @@ BEAT = CAPTURES / "mcast-deb1-2svc-started-stopped.bin"
 
 
 @pytest.mark.parametrize("name", sorted(EXPECTED))
-def test_openha_decode_gives_every_capture_as_json(name, tmp_path, monkeypatch, capsys):
+def test_decode_prints_every_capture_as_json(name, tmp_path, monkeypatch, capsys):
     """By the command itself, with no configuration, key or daemon."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     assert run(["decode", str(CAPTURES / name), "--format", "json"]) == 0
@@ -31,10 +31,10 @@ def test_openha_decode_gives_every_capture_as_json(name, tmp_path, monkeypatch, 
     says = EXPECTED[name]
     for field in ("node", "services", "hostid", "elapsed", "pid", "address", "port", "up"):
         assert document[field] == says[field]
-    assert document["kind"] == ("beat" if document["bytes"] == STRUCTURE_BYTES else "slot")
+    assert document["kind"] == ("beat" if document["bytes"] == PACKET_BYTES else "slot")
 
 
-def test_openha_decode_gives_a_text(tmp_path):
+def test_decode_prints_text(tmp_path):
     """One line for each thing; the clock also as a date, the hostid as it is usually written."""
     text = decoded_text(decode_file(BEAT, tmp_path / "key"))
     assert text == (
@@ -47,7 +47,7 @@ def test_openha_decode_gives_a_text(tmp_path):
     )
 
 
-def test_openha_decode_finds_every_slot_of_a_disk(tmp_path):
+def test_decode_finds_every_slot_of_disk(tmp_path):
     """The first is the document, the others stand in it, each with its block."""
     document = decode_file(CAPTURES / "dio-disk-first-64-blocks.bin", tmp_path / "key")
     assert (document["block"], document["node"]) == (0, "deb1.opensvc.com")
@@ -57,7 +57,7 @@ def test_openha_decode_finds_every_slot_of_a_disk(tmp_path):
     assert "slot\n  block 40\n  kind slot\n" in decoded_text(document)
 
 
-def test_openha_decode_shows_both_formats_of_one_datagram(tmp_path):
+def test_decode_shows_both_formats_of_one_datagram(tmp_path):
     """The structure is the document, the native beat behind it stands in it; likewise in a slot."""
     structure = BEAT.read_bytes()
     path, key_path = tmp_path / "captured", tmp_path / "key"
@@ -78,15 +78,15 @@ def test_openha_decode_shows_both_formats_of_one_datagram(tmp_path):
     assert "problem" in decode_file(path, key_path)["native"]
 
 
-def test_openha_decode_refuses_a_capture_of_packets(tmp_path):
+def test_decode_refuses_network_capture_file(tmp_path):
     """With what to do instead: a structure comes in seven fragments, which only a tool puts together."""
     with pytest.raises(CannotDecode, match=r"a capture of packets: .*export the UDP payload"):
         decode_file(CAPTURES / "mcast-deb1-fragments-eth1.pcap", tmp_path / "key")
 
 
-def test_openha_decode_refuses_a_structure_that_says_nothing(tmp_path):
+def test_decode_refuses_invalid_openha_packet(tmp_path):
     """The reason is the listener's."""
     path = tmp_path / "captured"
-    path.write_bytes(b"A" * STRUCTURE_BYTES)
+    path.write_bytes(b"A" * PACKET_BYTES)
     with pytest.raises(CannotDecode, match="the node name has no end within its 128 bytes"):
         decode_file(path, tmp_path / "key")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.agent.lock import service_lock
-from opensvc_hb.cli.hbmgr.forced import keep_forced
+from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.linux import started_mark
 from opensvc_hb.paths import Root
@@ -46,25 +46,25 @@ def daemon(root):
 
 
 def marks(root):
-    return [name for name in ("one", "two", "web") if started_mark.is_marked(root, name)]
+    return [name for name in ("one", "two", "web") if started_mark.is_started(root, name)]
 
 
-def test_the_mark_follows_a_declaration(root, daemon):
+def test_started_flag_follows_forced_state(root, daemon):
     """STARTED sets it, STOPPED takes it away, for the services named and no service of the agent."""
     daemon.update(one="STARTED", two="STARTED", web="STARTED")
-    keep_forced(root, "force-start", ["one", "web"])
+    persist_forced_state(root, "force-start", ["one", "web"])
     assert marks(root) == ["one"]
-    keep_forced(root, "force-start", None)
+    persist_forced_state(root, "force-start", None)
     assert marks(root) == ["one", "two"]
     daemon.update(one="STOPPED", two="STARTING")
-    keep_forced(root, "force-stop", None)
+    persist_forced_state(root, "force-stop", None)
     assert marks(root) == ["two"]
 
 
-def test_other_verbs_and_running_actions_are_no_matter(root, daemon):
+def test_other_verbs_and_running_actions_leave_flag_alone(root, daemon):
     """An action leaves the mark that is right; no other verb declares anything."""
     daemon.update(one="STARTED")
-    keep_forced(root, "start", None)
+    persist_forced_state(root, "start", None)
     with service_lock(root, "one"):
-        keep_forced(root, "force-start", None)
+        persist_forced_state(root, "force-start", None)
     assert marks(root) == []

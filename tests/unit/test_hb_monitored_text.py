@@ -10,16 +10,16 @@ from opensvc_hb.cli.hbmgr.text import status_text
 from opensvc_hb.core.config import Monitored, Monitoring
 from opensvc_hb.core.events import ResourceReport, ResourcesReported
 from opensvc_hb.core.instance import Freeze
-from opensvc_hb.core.monitoring import MONITOR
+from opensvc_hb.core.monitoring import BY_MONITOR
 from opensvc_hb.core.states import Avail, ProbeStatus, State
 from opensvc_hb.core.step import step
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import status_document
 
 
 def page_of(state):
     """The status page of a node, on one line."""
-    return " ".join(status_text(status_document(state, {}, Notices(), NOW)).split())
+    return " ".join(status_text(status_document(state, {}, DaemonProblems(), NOW)).split())
 
 
 def node(instance, peer_state=State.FROZEN_STOP):
@@ -52,13 +52,13 @@ def test_a_resource_that_is_up_is_not_mentioned():
     """The page is about what is wrong."""
     state = told(node(make_instance(State.STARTED)), ProbeStatus.UP)
     assert "app#1" not in page_of(state)
-    [resource] = status_document(state, {}, Notices(), NOW)["services"]["svc1"]["monitored"]
+    [resource] = status_document(state, {}, DaemonProblems(), NOW)["services"]["svc1"]["monitored"]
     assert (resource["rid"], resource["answer"], resource["rule"]["id"]) == ("app#1", "up", "M1")
 
 
-def test_the_side_that_the_monitor_froze_says_why():
+def test_side_frozen_by_resource_monitor_shows_reason():
     """Until an operator has repaired it and unfrozen it."""
-    frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(MONITOR, "app#1 was down here", ""))
+    frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(BY_MONITOR, "app#1 was down here", ""))
     page = page_of(node(frozen, State.STARTED))
     assert "ALARM svc1: app#1 was down here, so the resource monitor stopped it" in page
     assert "frozen by resource monitor: app#1 was down here" in page

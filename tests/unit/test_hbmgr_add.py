@@ -6,11 +6,11 @@ import json
 import pytest
 
 from opensvc_hb.cli.hbmgr.add import command, node
-from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, Wanted, file_text, interfaces_of, networks_of
+from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, ServiceSpec, file_text, interfaces_of, shared_networks
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.command import RUNS
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Unfinished
+from opensvc_hb.cli.hbmgr.command import HANDLERS
+from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure
 from opensvc_hb.cli.hbmgr.setup import node_steps
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode
@@ -62,10 +62,10 @@ class Cluster:
         monkeypatch.chdir(folder)
         monkeypatch.setattr(command, "nodes_running", lambda *_: ["n1"] * self.is_started)
         monkeypatch.setattr(command, "is_at_rest", lambda *_: not self.is_started)
-        monkeypatch.setattr(command.Adding, "_start", lambda _: setattr(self, "is_started", True))
+        monkeypatch.setattr(command.AddCommand, "_start", lambda _: setattr(self, "is_started", True))
 
     def ask(self, name):
-        ask = node_steps.here(self.roots[name], name)
+        ask = node_steps.local_client(self.roots[name], name)
 
         def asked(request):
             seen = {
@@ -89,12 +89,12 @@ class Cluster:
         return asked
 
     def add(self, *words, form="json"):
-        options = make_parser(RUNS).parse_args(["add", "web", "--format", form, *map(str, words)])
+        options = make_parser(HANDLERS).parse_args(["add", "web", "--format", form, *map(str, words)])
         self.run = Procedure(options)
-        code = command.Adding(
+        code = command.AddCommand(
             options, self.roots["n1"], self.run, {name: self.ask(name) for name in NODES}
-        ).do()
-        return code, "\n".join(self.run.said)
+        ).execute()
+        return code, "\n".join(self.run.output)
 
     def files(self):
         return {name: [path.name for path in root.etc.glob("web*")] for name, root in self.roots.items()}
@@ -105,7 +105,7 @@ def cluster(tmp_path, monkeypatch):
     return Cluster(tmp_path, monkeypatch)
 
 
-def test_the_file_is_as_a_person_would_write_it(cluster):
+def test_add_writes_same_readable_file_on_both_nodes(cluster):
     """The same on both nodes, and the daemon is told by whoever starts it."""
     code, said = cluster.add("--script", cluster.script, "--ip", "10.0.0.5")
     assert code is ExitCode.DONE
@@ -133,7 +133,7 @@ def test_more_keywords_are_set_as_svcmgr_does(cluster):
 def test_all_nodes_get_the_file_or_none(cluster, failing):
     """Whichever node fails, the other one is as before."""
     cluster.seen[failing]["service write"] = True
-    with pytest.raises(Unfinished, match=f"{failing}: no space left on device\nall steps were undone"):
+    with pytest.raises(Incomplete, match=f"{failing}: no space left on device\nall steps were undone"):
         cluster.add("--script", cluster.script)
     assert (cluster.files(), cluster.run.changed) == ({"n1": [], "n2": []}, False)
 
@@ -141,16 +141,18 @@ def test_all_nodes_get_the_file_or_none(cluster, failing):
 def test_an_error_in_the_file_of_another_service_is_no_obstacle(cluster, monkeypatch):
     """The daemon answers each reload with that error; what counts is whether it has the new service."""
     services = {}
-    monkeypatch.setattr(node, "ask", lambda *_: {"ok": False, "error": "old.env:3: fs#1.dev: is missing"})
-    monkeypatch.setattr(node, "question", lambda *_: {"status": {"services": services}})
-    with pytest.raises(Unfinished, match=r"the daemon does not take the service: old\.env:3"):
+    monkeypatch.setattr(
+        node, "query_daemon", lambda *_: {"ok": False, "error": "old.env:3: fs#1.dev: is missing"}
+    )
+    monkeypatch.setattr(node, "query", lambda *_: {"status": {"services": services}})
+    with pytest.raises(Incomplete, match=r"the daemon does not take the service: old\.env:3"):
         cluster.add("--script", cluster.script)
     assert cluster.files() == {"n1": [], "n2": []}
     services["web"] = {"service": "web"}
     assert cluster.add("--script", cluster.script)[0] is ExitCode.DONE
 
 
-def test_the_same_command_again_does_what_is_missing_or_nothing(cluster):
+def test_repeated_add_completes_missing_steps_or_does_nothing(cluster):
     """A node that lacks the file gets it; other settings are refused."""
     words = ("--script", cluster.script, "--ip", "10.0.0.5/24", "--kw", "app#1.restart=5", "--start")
     cluster.add(*words)
@@ -175,14 +177,16 @@ def test_an_address_in_use_is_found_before_anything_is_stopped(cluster):
 
 def test_the_stop_timeout_leaves_a_unit_the_time_that_systemd_gives_it():
     """A program gets nine tenths of the limit of its service."""
-    assert "\nstop_timeout = 4020\n" in file_text(Wanted(("n1",), "TST", "unit", "db", stops_within_s=3600.0))
+    assert "\nstop_timeout = 4020\n" in file_text(
+        ServiceSpec(("n1",), "TST", "unit", "db", stop_limit_s=3600.0)
+    )
 
 
 @pytest.mark.parametrize(("dialect", "keyword"), [("", "container_name"), ("2.1", "name")])
 def test_a_docker_container_keeps_its_name_by_the_keyword_of_the_agent(dialect, keyword):
     """Under another name the service would start a second container."""
     known = {"type": "docker", "container_name": "shop"}
-    text = file_text(Wanted(("n1",), "TST", "container", "shop", known, dialect=dialect))
+    text = file_text(ServiceSpec(("n1",), "TST", "container", "shop", known, dialect=dialect))
     assert [line for line in text.splitlines() if line.endswith("shop")] == [f"{keyword} = shop"]
 
 
@@ -220,7 +224,7 @@ class Terminal(io.StringIO):
         (("--container", "nosuch"), {}, "neither podman nor docker has a container nosuch"),
     ],
 )
-def test_what_cannot_be_is_refused_in_one_line(cluster, words, seen, said):
+def test_invalid_request_is_refused_in_one_line(cluster, words, seen, said):
     """Nothing is written then."""
     cluster.seen["n1"] = {"disk": EXT4}
     cluster.seen["n2"] = {**cluster.seen["n1"], **seen}
@@ -231,10 +235,10 @@ def test_what_cannot_be_is_refused_in_one_line(cluster, words, seen, said):
 
 
 @pytest.mark.parametrize("kind", PROGRAMS)
-def test_each_kind_of_program_makes_a_right_file(cluster, kind):
+def test_each_program_kind_gives_valid_file(cluster, kind):
     """As the nodes judge it."""
-    loader = node_steps.here(cluster.roots["n1"], "n1")
-    text = file_text(Wanted(("n1", "n2"), "TST", kind, "/srv/a.yaml" if kind == "compose" else "shop"))
+    loader = node_steps.local_client(cluster.roots["n1"], "n1")
+    text = file_text(ServiceSpec(("n1", "n2"), "TST", kind, "/srv/a.yaml" if kind == "compose" else "shop"))
     said = loader({"do": "service judge", "service": "web", "text": text, "definition": "", "starts": True})
     assert not [line for line in said["errors"] if "unknown" in line or "neither" in line]
 
@@ -252,7 +256,7 @@ def test_the_networks_that_all_nodes_are_in_are_proposed():
     """An address elsewhere would be reached on one node only; docker's bridge is another on each."""
     bridge = ("docker0", "172.17.0.1", 16, False)
     looked = {node: {"addresses": [*held, bridge]} for node, held in NODES.items()}
-    assert networks_of(looked) == "10.0.0.0/24"
+    assert shared_networks(looked) == "10.0.0.0/24"
 
 
 def test_a_first_copy_that_fails_is_reported(tmp_path, monkeypatch, capsys):

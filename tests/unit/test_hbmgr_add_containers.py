@@ -56,11 +56,11 @@ def node(monkeypatch):
         made.engine.close()
 
 
-def test_without_containers_compose_tells_the_name(node):
+def test_project_name_comes_from_compose_when_no_containers_exist(node):
     """Under another name the project would get empty volumes. Files that compose finds itself are named."""
     for name in ("compose.override.yaml", ".env"):
         (node.top / name).touch()
-    assert containers.keywords("compose", node.file) == {
+    assert containers.container_keywords("compose", node.file) == {
         "file": node.file,
         "project": "written",
         "overrides": "compose.override.yaml",
@@ -69,12 +69,12 @@ def test_without_containers_compose_tells_the_name(node):
 
 
 @pytest.mark.parametrize("state", ["running", "exited"])
-def test_the_containers_tell_how_compose_was_called(node, state):
+def test_compose_arguments_are_derived_from_containers(node, state):
     """Also if they are stopped."""
     labels = {"project.working_dir": "/srv", "project.environment_file": "/srv/prod.env"}
     node.add("db", files=f"{node.file},/etc/prod.yaml", labels=labels, state=state)
-    assert containers.running("compose") == [node.file] * (state == "running")
-    assert containers.keywords("compose", node.file) == {
+    assert containers.running_applications("compose") == [node.file] * (state == "running")
+    assert containers.container_keywords("compose", node.file) == {
         "file": node.file,
         "project": "shop",
         "directory": "/srv",
@@ -87,19 +87,19 @@ def test_an_override_file_that_the_project_does_not_use_is_left_out(node):
     """It may be one for developers."""
     (node.top / "compose.override.yaml").touch()
     node.add("db")
-    assert containers.keywords("compose", node.file)["overrides"] == "none"
+    assert containers.container_keywords("compose", node.file)["overrides"] == "none"
 
 
 def test_only_a_running_container_enables_its_profile(node):
     """A stopped one may be a job that no start may repeat."""
     node.add("db")
     node.add("tool")
-    assert containers.keywords("compose", node.file)["profiles"] == "debug"
+    assert containers.container_keywords("compose", node.file)["profiles"] == "debug"
     node.engine.named("shop-tool-1").state = "exited"
-    assert "profiles" not in containers.keywords("compose", node.file)
+    assert "profiles" not in containers.container_keywords("compose", node.file)
     node.engine.named("shop-db-1").state = "exited"
     with pytest.raises(HbError, match="start the project as usual"):
-        containers.keywords("compose", node.file)
+        containers.container_keywords("compose", node.file)
 
 
 def test_two_projects_of_one_file_are_refused(node):
@@ -107,10 +107,10 @@ def test_two_projects_of_one_file_are_refused(node):
     node.add("db")
     node.add("db", project="test")
     with pytest.raises(HbError, match="projects shop and test"):
-        containers.keywords("compose", node.file)
+        containers.container_keywords("compose", node.file)
 
 
-def test_each_difference_from_what_runs_has_a_line(node):
+def test_each_difference_from_running_containers_is_listed(node):
     """Nothing differs while nothing runs, or the files give the same containers."""
     section = {"file": node.file, "project": "shop"}
     assert containers.differences(section) == []
@@ -131,7 +131,7 @@ def test_each_difference_from_what_runs_has_a_line(node):
     ]
 
 
-def test_compose_1_tells_its_services_in_yaml(tmp_path):
+def test_compose_1_services_are_read_from_yaml(tmp_path):
     """It prints those of all profiles, and has no name in its output."""
     text = "networks:\n  net: {}\nservices:\n  db:\n    scale: 2\n"
     text += "  tool:\n    profiles:\n    - debug\nversion: '3'\n"
@@ -181,7 +181,7 @@ def test_a_docker_container_gets_the_options_that_make_it_again():
     )
     named = {"type": "docker", "container_name": "shop", "image": "db"}
     assert found == {**named, "run_args": options, "command": "db --fast"}
-    assert module("container._run_options").run_options(options).words == tuple(shlex.split(options))
+    assert module("container._run_options").run_options(options).args == tuple(shlex.split(options))
     assert docker_keywords(container, {**IMAGE, "RepoTags": []})["image"] == "ab" * 6, "its tag has moved"
 
 

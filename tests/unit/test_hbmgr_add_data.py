@@ -9,8 +9,8 @@ from test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
 from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.add import data_disk, directories, inventory, node, remove
-from opensvc_hb.cli.hbmgr.add.directories import Content
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Unfinished
+from opensvc_hb.cli.hbmgr.add.directories import Contents
+from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.limited import CommandResult
@@ -48,7 +48,7 @@ class WithData(Cluster):
         verbs = f"start) touch {self.running};; stop) rm {self.running};; *) test -e {self.running};;"
         self.script.write_text(f"#!/bin/sh\ncase $1 in {verbs} esac\n")
         monkeypatch.setattr(data_disk.DataDisk, "_mounted", lambda *_: contextlib.nullcontext(self.disk))
-        self.on_n2 = Content()
+        self.on_n2 = Contents()
         for name in NODES:
             self.seen[name] = {"disk": EXT4, "service data": IDLE}
         self.seen["n2"].update(
@@ -80,9 +80,9 @@ class WithData(Cluster):
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(directories, "must", lambda *argv: None)  # only sync, of this machine's whole disk
-    must = data_disk.must
-    monkeypatch.setattr(data_disk, "must", lambda *argv, **more: argv[0] == "sync" or must(*argv, **more))
+    monkeypatch.setattr(directories, "run_ok", lambda *argv: None)  # only sync, of this machine's whole disk
+    must = data_disk.run_ok
+    monkeypatch.setattr(data_disk, "run_ok", lambda *argv, **more: argv[0] == "sync" or must(*argv, **more))
     return WithData(tmp_path, monkeypatch)
 
 
@@ -114,30 +114,30 @@ def test_an_empty_directory_gives_the_disk_its_mode(cluster):
 
 def cut_copy(cluster, monkeypatch, error):
     """Let the next copy end after one file."""
-    must = data_disk.must
+    must = data_disk.run_ok
 
     def once(*argv, **more):
         if argv[0] != "cp":
             return must(*argv, **more)
-        monkeypatch.setattr(data_disk, "must", must)
+        monkeypatch.setattr(data_disk, "run_ok", must)
         fill(cluster.disk, {"a": "1", "since deleted": ""})
         raise error
 
-    monkeypatch.setattr(data_disk, "must", once)
+    monkeypatch.setattr(data_disk, "run_ok", once)
 
 
 def test_ctrl_c_in_the_copy_empties_the_disk_and_starts_the_application_again(cluster, monkeypatch):
     """Nothing is left of the part that was copied."""
     cut_copy(cluster, monkeypatch, KeyboardInterrupt)
-    with pytest.raises(Unfinished, match="step 2 was interrupted\nall steps were undone"):
+    with pytest.raises(Incomplete, match="step 2 was interrupted\nall steps were undone"):
         cluster.add_all()
     assert cluster.is_as_before()
 
 
 def test_a_failure_after_the_rename_brings_the_old_directory_back(cluster):
     """The application runs on its own files again."""
-    cluster.on_n2, cluster.seen["n2"]["service set aside"] = Content(1, 1), True
-    with pytest.raises(Unfinished, match="all steps were undone"):
+    cluster.on_n2, cluster.seen["n2"]["service set aside"] = Contents(1, 1), True
+    with pytest.raises(Incomplete, match="all steps were undone"):
         cluster.add_all("--data-from", "n1")
     assert cluster.is_as_before()
 
@@ -182,7 +182,7 @@ def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_pat
 
 def test_a_copy_whose_source_was_renamed_is_kept(cluster):
     """The command was killed before the start; files that came into the empty directory since are no data."""
-    cluster.on_n2 = Content(1, 1)
+    cluster.on_n2 = Contents(1, 1)
     cluster.seen["n2"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
     with pytest.raises(Killed):
         cluster.add_all("--data-from", "n1")
@@ -201,7 +201,7 @@ def test_a_copy_whose_source_was_renamed_is_kept(cluster):
 def test_no_copy_is_made_again_once_the_cluster_may_start_the_service(monkeypatch, state, wish, rests):
     """The daemon goes on with a start that a killed command has ordered."""
     service = {"service": "web", "wish": wish, "instances": {"n1": {"state": state}}}
-    monkeypatch.setattr(node, "question", lambda *_: {"status": {"services": {"web": service}}})
+    monkeypatch.setattr(node, "query", lambda *_: {"status": {"services": {"web": service}}})
     assert node.is_at_rest(None, "web") is rests
 
 
@@ -216,7 +216,7 @@ def test_a_file_that_was_edited_since_an_interruption_stays(cluster):
     assert file.read_text().startswith("# edited")
 
 
-def test_a_finished_copy_that_somebody_has_used_is_never_deleted(cluster):
+def test_finished_copy_that_has_been_used_is_never_deleted(cluster):
     """Its files have changed since, so they may be the only ones."""
     cluster.seen["n1"]["service write"] = lambda _: (_ for _ in ()).throw(Killed)
     with pytest.raises(Killed):
@@ -240,10 +240,10 @@ def test_data_that_would_not_move_need_a_decision(cluster, tmp_path):
 
 def test_different_data_on_two_nodes_are_shown_and_never_guessed(cluster):
     """A fresh installation on this node would replace the real data."""
-    cluster.on_n2 = Content(900, 40 << 20)
+    cluster.on_n2 = Contents(900, 40 << 20)
     with pytest.raises(SetupRefused, match="--data-from n1 or --data-from n2"):
         cluster.add_all()
-    assert f"  n2    {cluster.data}: 900 files, 40 MiB, last written" in cluster.run.said[-1]
+    assert f"  n2    {cluster.data}: 900 files, 40 MiB, last written" in cluster.run.output[-1]
     with pytest.raises(SetupRefused, match="type this command on n2"):
         cluster.add_all("--data-from", "n2")
     assert cluster.is_as_before()
@@ -251,11 +251,11 @@ def test_different_data_on_two_nodes_are_shown_and_never_guessed(cluster):
 
 def test_equal_files_on_two_nodes_need_no_question(cluster):
     """Both nodes may have the same start script."""
-    cluster.on_n2 = directories.content_of(str(cluster.data))
+    cluster.on_n2 = directories.measure(str(cluster.data))
     assert cluster.add_all()[0] is ExitCode.DONE
 
 
-def test_files_on_the_disk_are_used_only_if_told_and_never_overwritten(cluster):
+def test_files_on_disk_are_used_only_on_request_and_never_overwritten(cluster):
     """Only a person knows whether the disk or the directory is right."""
     fill(cluster.disk, {"other": "rows"})
     for words, said in (((), "say whose data"), (("--data-from", "n1"), "/d has other files")):
@@ -276,7 +276,7 @@ def test_a_disk_that_is_too_small_is_found_before_the_stop(cluster, monkeypatch)
 def test_a_directory_that_another_process_writes_to_is_not_copied(cluster, monkeypatch):
     """That process would go on with the old files."""
     monkeypatch.setattr(data_disk.os, "getpid", lambda: 0)
-    with (cluster.data / "a").open("a"), pytest.raises(Unfinished, match="/data/a: stop it first"):
+    with (cluster.data / "a").open("a"), pytest.raises(Incomplete, match="/data/a: stop it first"):
         cluster.add_all()
     assert cluster.is_as_before()
 
@@ -288,7 +288,7 @@ def test_a_directory_that_another_process_writes_to_is_not_copied(cluster, monke
         ({"in_use_by": "it is part of md0"}, "n2: /d is in use: it is part of md0"),
     ],
 )
-def test_a_disk_that_another_node_uses_is_not_looked_into(cluster, monkeypatch, there, said):
+def test_disk_used_by_another_node_is_not_mounted_for_inspection(cluster, monkeypatch, there, said):
     """To mount it here, if only to look, would damage its file system."""
     cluster.seen["n2"]["service data"] = {**IDLE, **there}
     monkeypatch.delattr(data_disk.DataDisk, "_mounted")
@@ -297,7 +297,7 @@ def test_a_disk_that_another_node_uses_is_not_looked_into(cluster, monkeypatch, 
     assert str(refused.value) == f"{said}\nnothing was written"
 
 
-def test_a_blank_disk_gets_a_file_system_only_if_told(cluster):
+def test_blank_disk_is_formatted_only_on_request(cluster):
     """The plan names the step."""
     for name in NODES:
         cluster.seen[name]["disk"] = {**EXT4, "type": "", "uuid": None}
@@ -311,7 +311,7 @@ def test_a_mount_point_with_a_blank_is_written_in_quotes(cluster):
     assert 'mnt = "/srv/data #1"\n' in cluster.add("--disk", "/d", "--mount", "/srv/data #1", "--dry-run")[1]
 
 
-def test_enter_at_each_question_takes_the_data_along(cluster, tmp_path, monkeypatch, capsys):
+def test_default_answers_move_the_data(cluster, tmp_path, monkeypatch, capsys):
     """A wrong answer is asked for again; a disk that one node alone sees is not offered."""
     blank = {**EXT4, "type": ""}
     places = [(str(cluster.data), "db writes there")]
@@ -328,7 +328,7 @@ def test_enter_at_each_question_takes_the_data_along(cluster, tmp_path, monkeypa
         **shown(it),
         "places": places * ("[fs#1]" not in it["text"]) + shown(it)["places"],
     }
-    cluster.on_n2 = Content(1, 1)
+    cluster.on_n2 = Contents(1, 1)
     monkeypatch.setattr("sys.stdin", Terminal("9\n" + "\n" * 7))
     cluster.add(form="text")
     asked = capsys.readouterr().out
@@ -340,7 +340,7 @@ def test_enter_at_each_question_takes_the_data_along(cluster, tmp_path, monkeypa
 
 def removed(cluster):
     run = Procedure(types.SimpleNamespace(format="json"))
-    remove.carry_out("web", run, {name: cluster.ask(name) for name in NODES})
+    remove.remove_service("web", run, {name: cluster.ask(name) for name in NODES})
     return run
 
 
@@ -350,21 +350,21 @@ def test_remove_checks_all_nodes_first_and_says_where_the_data_are(cluster, monk
     orders = []
     status = {"status": {"services": {"web": {"service": "web"}}}}
     monkeypatch.setattr(
-        node, "question", lambda _place, message, *_: orders.append(message.get("verb")) or status
+        node, "query", lambda _place, message, *_: orders.append(message.get("verb")) or status
     )
     cluster.seen["n2"]["service parts"] = True
     with pytest.raises(SetupRefused, match="nothing was stopped or removed"):
         removed(cluster)
     assert "off" not in orders
     del cluster.seen["n2"]["service parts"]
-    assert f"    mount -t ext4 /d {cluster.data}" in removed(cluster).said
+    assert f"    mount -t ext4 /d {cluster.data}" in removed(cluster).output
     assert ("off" in orders, cluster.files(), removed(cluster).changed) == (True, {"n1": [], "n2": []}, False)
 
 
 @pytest.fixture
 def daemon(monkeypatch):
     status = {"status": {"services": {"web": {"service": "web"}}}}
-    monkeypatch.setattr(node, "question", lambda *_: status)
+    monkeypatch.setattr(node, "query", lambda *_: status)
 
 
 def test_after_remove_another_empty_disk_is_refused(cluster, daemon):
@@ -382,9 +382,9 @@ def test_after_remove_another_empty_disk_is_refused(cluster, daemon):
 
 def test_a_project_whose_file_is_on_the_disk_gets_its_name_again(cluster, monkeypatch):
     """Under another name it would get new, empty volumes."""
-    kept = inventory.removed_files(cluster.roots["n1"])
+    kept = inventory.removed_directory(cluster.roots["n1"])
     fill(kept, {"shop.env": "[container#1]\ntype = compose\nfile = /srv/shop/c.yaml\nproject = myshop\n"})
-    monkeypatch.setattr(inventory, "known", lambda *_: {})
+    monkeypatch.setattr(inventory, "existing_settings", lambda *_: {})
     request = {"do": "service look", "service": "web", "kind": "compose", "program": "/srv/shop/c.yaml"}
     assert cluster.ask("n1")({**request, "disk": "", "programs": False})["known"]["project"] == "myshop"
 
@@ -409,15 +409,15 @@ def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, m
 def test_remove_claims_no_stop_of_a_service_that_no_daemon_knows(cluster, monkeypatch):
     """Its application may run on, with its disk mounted."""
     cluster.add_all()
-    monkeypatch.setattr(node, "question", lambda *_: {"status": {"services": {}}})
-    assert removed(cluster).said[-1].endswith("nothing was stopped: look whether it still runs")
+    monkeypatch.setattr(node, "query", lambda *_: {"status": {"services": {}}})
+    assert removed(cluster).output[-1].endswith("nothing was stopped: look whether it still runs")
 
 
 def test_a_removed_unit_needs_its_disk_until_a_service_has_it_again(tmp_path):
     """The unit may be enabled, and a boot would start it on an empty directory."""
     drop_ins = DropIns("/run/opensvc", lambda argv, _limit_s: CommandResult(argv, 0, "", ""), tmp_path)
     drop_ins.require_mounts(["db.service"], ["/srv/db"])
-    drop_ins.keep({}, lambda _svcname: True)
+    drop_ins.sync({}, lambda _svcname: True)
     assert "\nConditionPathIsMountPoint=/srv/db\n" in drop_ins.mounts_path("db.service").read_text()
-    drop_ins.keep({Holding(HoldingKind.UNIT, "db.service"): "db"}, lambda _svcname: True)
+    drop_ins.sync({Holding(HoldingKind.UNIT, "db.service"): "db"}, lambda _svcname: True)
     assert not drop_ins.mounts_path("db.service").exists()

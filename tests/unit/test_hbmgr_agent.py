@@ -16,7 +16,7 @@ from agents.trees import make_tree
 from opensvc_hb.cli.hbmgr import agent_driver
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.installed_agent import LAST
+from opensvc_hb.installed_agent import LAST_AGENT_FILE
 from opensvc_hb.paths import Root
 
 
@@ -33,7 +33,7 @@ def _files(root):
 
 
 @pytest.mark.patient
-def test_our_driver_comes_and_goes_without_a_trace(root, capsys):
+def test_driver_install_and_removal_leave_no_trace(root, capsys):
     """Each of the commands may be given again at any time."""
     before = _files(root)
     with pytest.raises(agent_driver.AgentRefused, match="it loads its own driver: run hbmgr agent install"):
@@ -95,7 +95,7 @@ def test_the_upgrade_from_1_8_to_2_1_leaves_nothing_of_the_earlier_driver(tmp_pa
 
 @pytest.mark.patient
 @pytest.mark.parametrize("has_service", [False, True])
-def test_services_below_opt_are_found_where_we_look(tmp_path, monkeypatch, has_service):
+def test_services_below_opt_are_found(tmp_path, monkeypatch, has_service):
     """Our package has made /etc/opensvc before; a service in it is left where somebody put it."""
     monkeypatch.setenv("OSVC_ROOT", str(make_tree(tmp_path, "1.5", sys.executable)))
     etc = tmp_path / "etc/opensvc"
@@ -132,11 +132,11 @@ def test_the_embedded_commands_touch_nothing_where_another_agent_drives(root, ca
         assert "OpenSVC agent 1.8-0 is installed" in capsys.readouterr().err
 
 
-def test_a_daemon_that_knows_an_earlier_agent_begins_anew(tmp_path, monkeypatch):
+def test_daemon_restarts_after_agent_version_changes(tmp_path, monkeypatch):
     """Also where our driver has no place in the new one: else its advice is that of before."""
     root = Root(make_tree(tmp_path, "2.1"))
     root.var.mkdir(parents=True, exist_ok=True)
-    (root.var / LAST).write_text("OpenSVC agent 1.8\n")
+    (root.var / LAST_AGENT_FILE).write_text("OpenSVC agent 1.8\n")
     ran = []
 
     def run(argv, *_more, **_limits):
@@ -144,7 +144,7 @@ def test_a_daemon_that_knows_an_earlier_agent_begins_anew(tmp_path, monkeypatch)
         return SimpleNamespace(stdout="2\n", stderr="")
 
     monkeypatch.setattr(agent_driver, "_run", run)
-    monkeypatch.setattr(agent_driver.drop_in, "runs_here", lambda _root: True)
+    monkeypatch.setattr(agent_driver.drop_in, "has_systemd", lambda _root: True)
     with pytest.raises(agent_driver.AgentRefused, match="OSVC_PYTHON=python3 in /etc/default/opensvc"):
         agent_driver.install(root)
     assert ran[-1] == "systemctl"

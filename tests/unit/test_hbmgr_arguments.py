@@ -13,7 +13,7 @@ from queue import SimpleQueue
 import pytest
 
 from opensvc_hb.daemon.configuration.composing import Loaded
-from opensvc_hb.daemon.control.answers import Answers, Sources
+from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.links import keyring as keys
 from opensvc_hb.paths import Root
@@ -67,14 +67,14 @@ def daemon(root, handle):
         (("events", "nosuch"), 3, "hbmgr: nosuch: no entry for such a service in {log}/hb.journal"),
     ],
 )
-def test_wrong_words_are_refused_by_one_line(root, words, code, said):
+def test_invalid_arguments_are_refused_in_one_line(root, words, code, said):
     """Nothing is taken for done because nothing was asked."""
     ended = hbmgr(root, *words)
     assert (ended.returncode, ended.stdout) == (code, "")
     assert ended.stderr.splitlines()[-1] == said.format(log=root.log)
 
 
-def test_a_service_named_twice_is_asked_for_once(root):
+def test_service_named_twice_gives_one_request(root):
     """One order, one answer."""
     seen = []
 
@@ -95,7 +95,7 @@ def test_output_that_cannot_be_written_is_one_line(root):
     assert ended.stderr == "hbmgr: output cannot be written: No space left on device\n"
 
 
-def test_a_command_of_openha_ends_in_the_same_way():
+def test_openha_command_also_reports_unwritable_output_in_one_line():
     """One line, its own code of what fails, no traceback."""
     main = "from opensvc_hb.cli.openha.console import run_command; run_command"
     for script, said in (
@@ -126,20 +126,20 @@ class Nothing:
 
 
 def reloading(problems=(), refused=False, waiting=()):
-    loaded = Loaded(Nothing, None, problems, refused, waiting=waiting)
-    return Answers(
+    loaded = Loaded(Nothing, None, problems, refused, needs_restart=waiting)
+    return RequestHandler(
         SimpleQueue(), Sources(None, None, None, None, None, lambda done, _is_final, _removed: done(loaded))
     ).handle
 
 
-def test_a_reload_says_what_is_in_force(root):
+def test_reload_reports_configuration_in_force(root):
     """The answer comes when the files have been read."""
     with daemon(root, reloading()):
         ended = hbmgr(root, "reload")
     assert (ended.returncode, ended.stdout) == (0, "read again: 2 links and 1 service are in force\n")
 
 
-def test_a_reload_names_what_only_a_restart_takes_up(root):
+def test_reload_names_settings_that_need_restart(root):
     """A keyword that was changed and is not in force is not passed over."""
     with daemon(root, reloading(waiting=("max_parallel", "control_group"))):
         ended = hbmgr(root, "reload")
@@ -154,7 +154,7 @@ def test_a_reload_names_what_only_a_restart_takes_up(root):
         (False, "the rest was read again: 2 links and 1 service are in force"),
     ],
 )
-def test_a_reload_of_wrong_files_fails_and_says_what_is_wrong(root, refused, end):
+def test_reload_of_invalid_files_fails_with_errors(root, refused, end):
     """The exit code is that of a wrong configuration."""
     with daemon(root, reloading(("monitor:5: columns: 3 columns",), refused)):
         ended = hbmgr(root, "reload")
@@ -204,7 +204,7 @@ def test_a_step_is_refused_while_a_node_has_missed_the_one_before(root, steps, k
 
 
 @pytest.mark.parametrize(("steps", "key_ids", "heard_with"), [(0, [1], 1), (1, [1, 2], 1), (2, [2, 1], 2)])
-def test_each_step_says_which_it_was(root, steps, key_ids, heard_with):
+def test_each_key_rotation_step_names_itself(root, steps, key_ids, heard_with):
     """Three steps, each after the one before has reached every node."""
     write_ring(root, steps)
     with daemon(root, knowing(key_ids, heard_with=heard_with)):

@@ -8,13 +8,13 @@ from argparse import Namespace
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.preflight import concerns_here
-from opensvc_hb.cli.hbmgr.asking import folded
+from opensvc_hb.agent.preflight import node_findings
+from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import Findings, caveats, takeover_obstacles
 from opensvc_hb.cli.hbmgr.command import _show_check
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import status_document
 from tests.unit.test_daemon_alarms import NOW, pair
 
@@ -38,11 +38,11 @@ def site(tmp_path):
 
 def found(site):
     """What is said, without the folder, and whether it prevents a takeover."""
-    return [(text.replace(f"{site.root.etc}/", ""), bad) for text, bad, _ in concerns_here(site.loader)]
+    return [(text.replace(f"{site.root.etc}/", ""), bad) for text, bad, _ in node_findings(site.loader)]
 
 
 @pytest.mark.parametrize(("heartbeat", "prevents"), [(HEARTBEAT, True), ("", False)])
-def test_a_drivers_concern_has_its_line_and_its_weight(site, heartbeat, prevents):
+def test_driver_concern_is_shown_with_its_severity(site, heartbeat, prevents):
     """What cannot be taken over anyway is advice."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     driver.write_text(
@@ -66,7 +66,7 @@ MISSING = {
 
 
 @pytest.mark.parametrize("section", MISSING.values(), ids=MISSING)
-def test_a_start_that_would_fail_is_no_advice(site, section):
+def test_start_that_would_fail_is_error_not_advice(site, section):
     """The usual ones: forgotten on the second node, where nobody starts the service before the night."""
     site.service("svc", BASE + HEARTBEAT + section)
     assert [text for text, prevents in found(site) if prevents]
@@ -80,7 +80,7 @@ def test_a_launcher_that_is_not_called_prevents_no_start(site):
     assert [prevents for _text, prevents in found(site)] == [False]
 
 
-def test_commands_that_are_not_here(site):
+def test_missing_commands_are_reported(site):
     """The failure of a blocking trigger is the start's; the others' is a line in a log."""
     (site.top / "plain").touch()
     triggers = (
@@ -98,7 +98,7 @@ def test_commands_that_are_not_here(site):
 
 
 @pytest.mark.parametrize("name", ["n1.example.com", "N1.example.com"])
-def test_a_node_under_another_name(site, name):
+def test_node_name_differing_by_domain_is_reported(site, name):
     """It differs by the domain: the service would never run here, and nobody would know why."""
     site.service("svc", BASE.replace("n1 n2", f"{name} n2") + HEARTBEAT)
     what = f"{name.lower()} is not n1, as this node is called: it never runs here; write n1"
@@ -115,12 +115,12 @@ def status(own, theirs, liveness="alive", why=""):
     return {"node": "n1", "phase": "running", "services": {"web": service}, "peers": peers, "alarms": []}
 
 
-def test_a_service_that_the_other_node_does_not_know():
+def test_service_unknown_to_peer_is_reported():
     """Only a node that is heard, and speaks of all of its services, can be said to lack one."""
 
     def obstacles(**peer):
         state = pair(State.STARTED, digest=b"another!", **peer)
-        return list(takeover_obstacles(status_document(state, {}, Notices(), NOW)))
+        return list(takeover_obstacles(status_document(state, {}, DaemonProblems(), NOW)))
 
     [line] = obstacles()
     assert line.startswith("svc1: deb2 does not have svc1.env, or has it disabled, and cannot take it over")
@@ -128,7 +128,7 @@ def test_a_service_that_the_other_node_does_not_know():
     assert list(takeover_obstacles({})) == []
 
 
-def test_a_service_that_two_nodes_have_by_files_that_name_only_themselves():
+def test_service_whose_files_name_only_own_node_is_reported():
     """That alarm is an error of the check; an alarm that prevents no takeover only changes the verdict."""
     document = status("STARTED", "STOPPED")
     document["alarms"] = [
@@ -152,7 +152,7 @@ def test_a_service_that_two_nodes_have_by_files_that_name_only_themselves():
         ("STOPPED", "STOP_FAILED", "alive", "n2 has it STOP_FAILED", "its stop failed on n2", True),
     ],
 )
-def test_a_service_that_nobody_could_take_is_told_before_it_must_move(
+def test_service_without_takeover_candidate_is_reported_in_advance(
     own, theirs, liveness, why, error, is_noted
 ):
     """What somebody has frozen there is meant so: a note, and no error. A silent node has an alarm."""
@@ -189,7 +189,7 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
 def test_on_a_terminal_a_long_line_is_folded_behind_its_first_column():
     """As `hbmgr status` does it; a pipe gets each line whole."""
     text = f"note: {'word ' * 20}\n  one network  stays: {'beat ' * 15}over eth2"
-    lines = folded(text).split("\n")
+    lines = wrap_text(text).split("\n")
     assert [line[:13].rstrip() for line in lines] == ["note: word wo", "    word word", "  one network", ""]
     assert lines[3].startswith(f"{'':15}beat")
     assert max(map(len, lines)) <= 80

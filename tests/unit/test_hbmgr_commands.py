@@ -6,13 +6,13 @@ from importlib import import_module
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.command import RUNS
+from opensvc_hb.cli.hbmgr.command import HANDLERS
 
-ELSEWHERE = {name: run.args for name, run in RUNS.items() if isinstance(run, partial)}
+ELSEWHERE = {name: run.args for name, run in HANDLERS.items() if isinstance(run, partial)}
 
 
 @pytest.mark.parametrize(("module", "function"), ELSEWHERE.values(), ids=ELSEWHERE)
-def test_a_command_is_where_the_table_says(module, function):
+def test_every_command_in_table_resolves_to_function(module, function):
     """Its name is text until it is typed, so no type checker sees it."""
     carries_out = getattr(import_module(f"opensvc_hb.cli.hbmgr.{module}"), function)
     assert list(inspect.signature(carries_out).parameters) == ["options", "place"]

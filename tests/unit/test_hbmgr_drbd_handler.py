@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
-from opensvc_hb.cli.hbmgr.drbd_handler import GIVES_UP_S, UNKNOWN_S, fence_peer
+from opensvc_hb.cli.hbmgr.drbd_handler import NO_DAEMON_LIMIT_S, UNKNOWN_DISK_LIMIT_S, fence_peer
 from opensvc_hb.client import DaemonDown
-from opensvc_hb.core.events import ReplicaTold
+from opensvc_hb.core.events import ReplicaReported
 from opensvc_hb.core.instance import Replica
 from opensvc_hb.core.messages import COPY_IS_OLD
 from opensvc_hb.core.node_state import Liveness, PeerAck
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.daemon.control.answers import Answers, Sources
+from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.connection import PeerCredentials
 
 
@@ -33,7 +33,7 @@ class Daemon:
             raise DaemonDown("socket")
         said = []
         sources = Sources(lambda: state, None, None, None, lambda: NOW, None)
-        Answers(None, sources).handle(message, PeerCredentials(1, 0, 0), said.append)
+        RequestHandler(None, sources).handle(message, PeerCredentials(1, 0, 0), said.append)
         return said[0]
 
     def fence_peer(self, resource="data"):
@@ -46,9 +46,12 @@ class Daemon:
 def node(state=State.STARTED, theirs=State.STOPPED, mark="", told=None, **peer):
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
-    cut = Replica(told or ReplicaTold("svc1", is_cut=True, connected_at=NOW), NOW - 60, 190)
+    cut = Replica(told or ReplicaReported("svc1", is_cut=True, connected_at=NOW), NOW - 60, 190)
     other = make_peer(
-        config, [make_entry(theirs, file=mark, unable="old" if mark else "")], ack=PeerAck(200), **peer
+        config,
+        [make_entry(theirs, file_digest=mark, problem="old" if mark else "")],
+        ack=PeerAck(200),
+        **peer,
     )
     return make_node(config, [make_instance(state, replica=cut)], other)
 
@@ -69,16 +72,16 @@ def test_each_answer_has_its_status(knows, status):
     assert Daemon(silent, None, silent, knows).fence_peer() == status
 
 
-def test_a_disk_of_no_service_and_a_daemon_that_is_gone_are_not_asked_for_ever():
+def test_handler_gives_up_on_unknown_disk_or_dead_daemon():
     """Nothing of ours waits for them: the writes stay as they are."""
     stranger, gone = Daemon(node()), Daemon(None)
     assert (stranger.fence_peer("other"), gone.fence_peer()) == (1, 1)
-    assert (stranger.now, gone.now) == (NOW + UNKNOWN_S, NOW + GIVES_UP_S)
+    assert (stranger.now, gone.now) == (NOW + UNKNOWN_DISK_LIMIT_S, NOW + NO_DAEMON_LIMIT_S)
 
 
-def test_the_way_out_of_a_split_brain():
+def test_split_brain_recovery_steps_keep_replica_of_owner():
     """First what saves; the copy of the node that has the service stays, whoever is asked."""
-    split = ReplicaTold("svc1", "apart", is_cut=True, is_split=True)
+    split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
     here, there = node(told=split), node(State.STOPPED, State.STARTED, told=split)
     (text,) = Daemon(here).ask({"request": "replica"})["ways_out"]
     told, _only_apart, save, *_more, give_up, connect = text.splitlines()
@@ -92,7 +95,7 @@ def test_the_way_out_of_a_split_brain():
     assert Daemon(node()).ask({"request": "replica"})["ways_out"] == []
 
 
-def test_who_waits_what_is_old_and_what_is_split_are_alarms():
+def test_waiting_outdated_and_split_replicas_raise_alarms():
     """Each with what to do; while all is well there is none."""
 
     def texts(state):
@@ -103,7 +106,7 @@ def test_who_waits_what_is_old_and_what_is_split_are_alarms():
         ]
 
     assert "confirm-dead deb2" in texts(node(liveness=Liveness.UNKNOWN))[0]
-    assert texts(node(State.STOPPED, told=ReplicaTold("svc1", "its data are old")))[0].endswith("are old")
-    split = ReplicaTold("svc1", "apart", is_cut=True, is_split=True)
+    assert texts(node(State.STOPPED, told=ReplicaReported("svc1", "its data are old")))[0].endswith("are old")
+    split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
     assert texts(node(told=split))[0].endswith("and what ends this: hbmgr replica split-brain")
-    assert texts(node(told=ReplicaTold("svc1"))) == []
+    assert texts(node(told=ReplicaReported("svc1"))) == []

@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from opensvc_hb.cli.hbmgr import drill
-from opensvc_hb.cli.hbmgr.drill import drills, last_moves
+from opensvc_hb.cli.hbmgr.drill import drill_outages, last_moves
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.core.config import Service
 from opensvc_hb.errors import HbError
@@ -57,7 +57,7 @@ def place(tmp_path):
 
 def test_both_ways_of_a_drill_are_found(place):
     """The journal of one node has the reason of one way only."""
-    found = drills(place, "web")
+    found = drill_outages(place, "web")
     assert [(one.source, one.target, round(one.away_s(0))) for one in found] == [
         ("n1", "n2", 2),
         ("n2", "n1", 3),
@@ -72,10 +72,10 @@ def test_an_earlier_move_the_other_way_is_no_drill(place):
         + entry("09:59:00", "peer state", "n2: STARTED -> STOPPING")
         + journal.read_text()
     )
-    assert [one.source for one in drills(place, "web")] == ["n1", "n2"]
+    assert [one.source for one in drill_outages(place, "web")] == ["n1", "n2"]
 
 
-def test_check_tells_what_never_moved(place):
+def test_check_reports_services_that_never_moved(place):
     """A cluster that was never tried is not known to work; what has one node cannot move."""
     moved, never = last_moves(place, SERVICES)
     assert moved.startswith("last moved to another node: web ")
@@ -88,12 +88,14 @@ class Daemon:
 
     def __init__(self, monkeypatch, there="STOPPED", fails=""):
         self.states, self.fails, self.switched = {"n1": "STARTED", "n2": there}, fails, []
-        monkeypatch.setattr(drill, "question", self.answer)
-        monkeypatch.setattr(drill, "have_written", lambda _place: None)
+        monkeypatch.setattr(drill, "query", self.answer)
+        monkeypatch.setattr(drill, "flush_journal", lambda _place: None)
         monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
         self.lacks, self.found = [], {"warnings": []}
         monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
-        monkeypatch.setattr(drill.node_steps, "there", lambda _node: lambda _request: {"errors": self.lacks})
+        monkeypatch.setattr(
+            drill.node_steps, "ssh_client", lambda _node: lambda _request: {"errors": self.lacks}
+        )
         self.run = Procedure(argparse.Namespace(format="json"))
 
     def answer(self, _place, message, *_limit_s):
@@ -108,10 +110,10 @@ class Daemon:
         return {"status": {"node": "n1", "services": {"off": off, "web": web}}}
 
 
-def test_this_node_s_daemon_orders_both_moves(place, monkeypatch):
+def test_local_daemon_orders_both_drill_moves(place, monkeypatch):
     """So it needs no ssh."""
     daemon = Daemon(monkeypatch)
-    drill.carry_out("web", True, place, daemon.run)
+    drill.run_drill("web", True, place, daemon.run)
     assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
 
 
@@ -119,7 +121,7 @@ def test_a_drill_moves_nothing_while_the_other_node_is_down(place, monkeypatch):
     """The refusal names the state of that node."""
     daemon = Daemon(monkeypatch, there="UNKNOWN")
     with pytest.raises(HbError, match="nothing was moved: it is UNKNOWN on n2"):
-        drill.carry_out("web", True, place, daemon.run)
+        drill.run_drill("web", True, place, daemon.run)
     assert daemon.switched == []
 
 
@@ -128,7 +130,7 @@ def test_a_drill_moves_nothing_to_a_node_that_could_not_start_it(place, monkeypa
     daemon = Daemon(monkeypatch)
     daemon.lacks.append("image app:1 is not on this node")
     with pytest.raises(HbError, match="n2 could not start web, so nothing was moved: image app:1"):
-        drill.carry_out("web", True, place, daemon.run)
+        drill.run_drill("web", True, place, daemon.run)
     assert daemon.switched == []
 
 
@@ -136,7 +138,7 @@ def test_a_drill_that_cannot_come_back_says_where_the_service_is(place, monkeypa
     """The operator must not believe that it is at home."""
     daemon = Daemon(monkeypatch, fails="n1")
     with pytest.raises(HbError, match=r"\nweb is STOPPED on n1, STARTED on n2$"):
-        drill.carry_out("web", True, place, daemon.run)
+        drill.run_drill("web", True, place, daemon.run)
 
 
 def test_a_drill_is_refused_if_the_other_node_differs(place, monkeypatch):
@@ -144,7 +146,7 @@ def test_a_drill_is_refused_if_the_other_node_differs(place, monkeypatch):
     daemon = Daemon(monkeypatch)
     daemon.found["errors"] = [["web", "n3", "program a is missing"], ["web", "n2", "uid of web is 2"]]
     with pytest.raises(HbError, match=r"nothing was moved: uid of web is 2$"):
-        drill.carry_out("web", True, place, daemon.run)
+        drill.run_drill("web", True, place, daemon.run)
     assert daemon.switched == []
 
 
@@ -160,11 +162,11 @@ def test_a_port_that_answered_must_answer_after_the_move(place, monkeypatch, sta
     )
     text = "port 80 of 192.0.2.5 answered before the move, and does not answer on n2"
     if stays_on_n1:
-        drill.carry_out("web", True, place, daemon.run)
-        assert f"warning: {text}" in daemon.run.said
+        drill.run_drill("web", True, place, daemon.run)
+        assert f"warning: {text}" in daemon.run.output
     else:
         with pytest.raises(HbError, match=text):
-            drill.carry_out("web", True, place, daemon.run)
+            drill.run_drill("web", True, place, daemon.run)
     assert daemon.switched == ["n2", "n1"]
 
 
@@ -175,8 +177,8 @@ def test_a_port_is_tested_by_a_connection(place, monkeypatch):
         closed.bind(("127.0.0.1", 0))
         ports = [str(each.getsockname()[1]) for each in (server, closed)]
         daemon.found["ports"] = {"web": [[port, "127.0.0.1"] for port in ports]}
-        drill.carry_out("web", True, place, daemon.run)
-    assert f"TCP ports that must answer after each move: {ports[0]}" in daemon.run.said
+        drill.run_drill("web", True, place, daemon.run)
+    assert f"TCP ports that must answer after each move: {ports[0]}" in daemon.run.output
 
 
 def test_all_drills_each_service_that_runs(place, monkeypatch, capsys):

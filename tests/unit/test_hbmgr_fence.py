@@ -3,7 +3,7 @@
 import pytest
 
 from opensvc_hb.cli.hbmgr.fence import device_lines, known_devices
-from opensvc_hb.fencing.agent_metadata import AgentError, path_of
+from opensvc_hb.fencing.agent_metadata import AgentError, agent_path
 from opensvc_hb.fencing.device import Device
 
 
@@ -30,7 +30,7 @@ def test_each_node_has_its_devices_and_their_last_answer():
     )
 
 
-def test_a_device_that_does_not_answer_has_the_command_that_asks_again():
+def test_unresponsive_device_is_listed_with_command_to_retest():
     """It is what somebody types who has just mended it."""
     line = shown(device("n2", "fence#b"), ok=False, text="fence#b (fence_strip): no route")[0]
     assert line == "n2: fence#b (fence_strip): no route, 5.0 s ago; again: hbmgr fence test n2"
@@ -41,10 +41,10 @@ def test_a_node_without_a_device_is_named():
     assert shown(device("n1", "fence#a"))[0] == "n2: no device powers it off: docs/fencing.md"
 
 
-def test_a_misspelt_agent_is_told_from_one_that_is_not_installed(tmp_path):
+def test_misspelt_agent_is_distinguished_from_missing_one(tmp_path):
     """Nobody has to install what is there."""
     with pytest.raises(AgentError, match="fence_virsh is not installed: apt install fence-agents"):
-        path_of("fence_virsh", [str(tmp_path)])
+        agent_path("fence_virsh", [str(tmp_path)])
     (tmp_path / "fence_virsh").touch(mode=0o755)
     with pytest.raises(AgentError, match=r"fence_vrish is not installed: did you mean fence_virsh\?"):
-        path_of("fence_vrish", [str(tmp_path)])
+        agent_path("fence_vrish", [str(tmp_path)])

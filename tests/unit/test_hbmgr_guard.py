@@ -12,9 +12,9 @@ from links_builders import make_slot
 
 from opensvc_hb.agent.resource import Concern, Status
 from opensvc_hb.cli.hbmgr.check import guard_lease, guards
-from opensvc_hb.cli.hbmgr.check.guard_test import lines_of
-from opensvc_hb.cli.hbmgr.check.guard_watchdog import holder_of, look_at_watchdog
-from opensvc_hb.cli.hbmgr.check.guards import GuardLook, GuardStep, GuardVerdict
+from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
+from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog, holder_of
+from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.fencing.power import PowerState
 from opensvc_hb.guardian.watchdog import Facts
@@ -90,7 +90,7 @@ def node(tmp_path, monkeypatch, capsys):
     return Node(tmp_path, monkeypatch, capsys)
 
 
-def test_a_pair_without_any_guard_is_told_once(node):
+def test_pair_without_any_guard_is_reported_once(node):
     """In plain words, with the page; nothing is in order then."""
     code, out = node.test()
     assert code == 1
@@ -103,7 +103,7 @@ def test_a_pair_without_any_guard_is_told_once(node):
     assert (code, list(found)) == (1, ["daemon"])
 
 
-def test_a_lease_that_could_be_claimed(node):
+def test_claimable_lease_passes_and_nothing_is_changed(node):
     """Both slots are read, and nothing below the root is another than before."""
     node.share_a_disk(*NODES)
     before = node.files()
@@ -128,7 +128,7 @@ def test_a_slot_that_was_never_written_proves_nothing(node):
     assert (code, found["lease"]["text"]) == (1, f"{node.disk} cannot be opened: No such file or directory")
 
 
-def test_what_the_daemon_writes_counts(node, monkeypatch):
+def test_own_slot_is_judged_by_last_write_of_daemon(node, monkeypatch):
     """It alone writes the slot: when it did so last, or why it cannot."""
     node.share_a_disk(*NODES)
     ids = [link.id for link in read_monitor(node.root.hb / "monitor", NODES) if link.type.is_disk]
@@ -164,7 +164,7 @@ def test_a_disk_that_hangs_is_left_alone_after_its_time(node, monkeypatch):
 
         time.sleep(600)
 
-    monkeypatch.setattr(guards, "look_at_lease", hangs)
+    monkeypatch.setattr(guards, "check_lease", hangs)
     code, found = node.guards()
     assert (code, found["lease"]["text"]) == (1, "no answer within 0.3 s")
     assert "watchdog" in found
@@ -180,18 +180,16 @@ def test_a_disk_that_hangs_is_left_alone_after_its_time(node, monkeypatch):
         (PowerState(False, "PLACE: fence#1: ip is missing", is_known=False), True, "FAILS", "ip is missing"),
     ],
 )
-def test_a_device_is_asked_and_not_believed_against_our_ears(
-    node, monkeypatch, power, is_heard, verdict, text
-):
+def test_device_that_reports_heard_node_as_off_fails(node, monkeypatch, power, is_heard, verdict, text):
     """One that says `off` of a node that is heard has another one's plug."""
     node.conf("[fence#1]\nnode = n2\nagent = fence_card\nwithin = 7\n[fence#2]\nnode = n1\ncommand = /off\n")
     asked = []
 
     def perform(do, devices):
         asked.append((do, [device.node for device in devices]))
-        return PowerState(**{**vars(power), "detail": power.detail.replace("PLACE", devices[0].place)})
+        return PowerState(**{**vars(power), "detail": power.detail.replace("PLACE", devices[0].location)})
 
-    monkeypatch.setattr(guards, "is_heard_still", lambda _heard_at: is_heard)
+    monkeypatch.setattr(guards, "is_still_heard", lambda _heard_at: is_heard)
     monkeypatch.setattr(guards, "perform", perform)
     _, found = node.guards()
     assert asked == [("check", ["n2"])], "its own devices are the other node's affair, and none is switched"
@@ -200,7 +198,7 @@ def test_a_device_is_asked_and_not_believed_against_our_ears(
     assert bool(found["device"]["next"]) is (verdict == "FAILS")
 
 
-def test_a_command_of_the_site_is_not_run_and_nobody_is_told_to(node, monkeypatch):
+def test_site_fence_command_is_neither_run_nor_suggested(node, monkeypatch):
     """It can only switch off. Whoever types what a test shows must not end a node by it."""
     monkeypatch.setattr(guards, "ask_daemon", lambda *_words: {"ok": True, "status": {"peers": {}}})
     ran = node.root.top / "ran"
@@ -214,7 +212,7 @@ def test_a_command_of_the_site_is_not_run_and_nobody_is_told_to(node, monkeypatc
     assert not ran.exists()
 
 
-def test_a_check_script_is_looked_for_and_not_called(node):
+def test_check_script_is_located_but_not_run(node):
     """OpenHA's: it may refuse a start, and may be what switches the other node off."""
     ran, script = node.root.top / "ran", node.root.top / "ask"
     script.write_text(f"#!/bin/sh\ntouch {ran}\n")
@@ -232,7 +230,7 @@ def test_a_check_script_is_looked_for_and_not_called(node):
     assert not ran.exists()
 
 
-def test_wrong_words_and_files_are_one_line(node, capsys):
+def test_invalid_arguments_and_files_give_one_line(node, capsys):
     """A service that is not there, and a section that is wrong."""
     with pytest.raises(guards.NoSuchService, match=r"web: no such service here \(have none\)"):
         run(["guard", "test", "web"])
@@ -270,34 +268,34 @@ class Reserving:
         (Reserving(status=Status.NA), (False, "none of them is found here")),
     ],
 )
-def test_reserved_disks_are_asked_whose_they_are(resource, shown):
+def test_reserved_disks_are_queried_for_holder(resource, shown):
     """And whether they could be reserved; what hinders that is what to fix."""
     service = SimpleNamespace(reservations=[SimpleNamespace(resource=resource)])
-    found = guards.look_at_disks(SimpleNamespace(service=lambda _name: service), "web")
+    found = guards.check_disks(SimpleNamespace(service=lambda _name: service), "web")
     assert found[:2] == shown
-    assert bool(found.todo) is not found.is_well
+    assert bool(found.next_steps) is not found.passed
 
 
 @pytest.mark.parametrize(
     ("facts", "holder", "runs_here", "is_well", "said"),
     [
-        (Facts(least_s=1), (7, "the guardian"), True, True, "the guardian has it"),
-        (Facts(least_s=1), None, False, True, "opens it when a service starts here"),
-        (Facts(least_s=1), None, True, False, "the guardian does not have /dev/watchdog open"),
-        (Facts(least_s=1), (1, "systemd"), True, False, "systemd (process 1) has /dev/watchdog"),
+        (Facts(min_timeout_s=1), (7, "the guardian"), True, True, "the guardian has it"),
+        (Facts(min_timeout_s=1), None, False, True, "opens it when a service starts here"),
+        (Facts(min_timeout_s=1), None, True, False, "the guardian does not have /dev/watchdog open"),
+        (Facts(min_timeout_s=1), (1, "systemd"), True, False, "systemd (process 1) has /dev/watchdog"),
         (Facts(exists=False), None, False, False, "there is no such device"),
-        (Facts(least_s=30), None, False, False, "too long for a timeout of 10 s"),
+        (Facts(min_timeout_s=30), None, False, False, "too long for a timeout of 10 s"),
     ],
 )
 def test_the_watchdog_is_not_opened(facts, holder, runs_here, is_well, said):
     """The kernel's files say what it can do, and the list of processes who has it."""
     ask = (lambda _path: facts, lambda _path: holder)
-    shown = look_at_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
-    assert (shown.is_well, said in shown.said) == (is_well, True)
-    assert bool(shown.todo) is not is_well
+    shown = check_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
+    assert (shown.passed, said in shown.text) == (is_well, True)
+    assert bool(shown.next_steps) is not is_well
 
 
-def test_who_has_a_device_open_is_found(tmp_path):
+def test_process_holding_device_open_is_found(tmp_path):
     """By number and name."""
     device = tmp_path / "watchdog"
     device.touch()
@@ -310,24 +308,24 @@ def test_who_has_a_device_open_is_found(tmp_path):
 def test_a_line_fits_a_narrow_screen():
     """What to do stands below, and the time is not torn apart."""
     guard = GuardStep("device", "fence#n2 (fence_ipmilan)", lambda: None, 60.0)
-    look = GuardLook(
+    look = GuardResult(
         GuardVerdict.FAILS, "no route to 192.0.2.101, which is its address here", ("see hb.conf:4",)
     )
-    assert lines_of(guard, look, 3.21) == [
+    assert result_lines(guard, look, 3.21) == [
         "cannot answer   fence#n2 (fence_ipmilan): no route to 192.0.2.101, which is its",
         "                address here (took 3.2 s, limit 60 s)",
         "            --> see hb.conf:4",
     ]
-    assert not any(re.search(r"\N{NO-BREAK SPACE}", line) for line in lines_of(guard, look, 3.21))
+    assert not any(re.search(r"\N{NO-BREAK SPACE}", line) for line in result_lines(guard, look, 3.21))
 
 
-def test_what_may_be_copied_is_whole_on_a_narrower_one():
+def test_disk_names_and_commands_are_not_wrapped_on_narrow_screen():
     """The name of a disk, and a command, whatever their length."""
     disk = "/dev/disk/by-id/scsi-36001405abcdef0123456789"
-    look = GuardLook(
+    look = GuardResult(
         GuardVerdict.FAILS, "no such file", (f"lsblk {disk}", "see whether its cable is plugged in")
     )
-    assert lines_of(GuardStep("lease", f"lease, disk {disk}", lambda: None), look, 0.0, 50) == [
+    assert result_lines(GuardStep("lease", f"lease, disk {disk}", lambda: None), look, 0.0, 50) == [
         "cannot answer   lease, disk",
         f"                {disk}:",
         "                no such file",

@@ -53,7 +53,7 @@ def put(disk, at, content):
         file.write(content)
 
 
-def test_a_disk_with_something_on_it_is_named_and_cleared_on_demand(root, disk, capsys):
+def test_non_empty_disk_is_reported_and_cleared_on_demand(root, disk, capsys):
     """Not by mistake: somebody has to say so. The slots of another cluster stay."""
     assert obstacles(root) == []
     others = make_slot(make_link(type=LinkType.DIO))

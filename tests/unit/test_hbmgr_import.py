@@ -29,7 +29,7 @@ from opensvc_hb.core.events import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon import boot_detection
 from opensvc_hb.daemon.configuration.settings import read_settings
-from opensvc_hb.daemon.openha.beside import can_run
+from opensvc_hb.daemon.openha.beside import is_executable
 from opensvc_hb.daemon.store.spare import STORE_NAME
 from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ConfigurationError, ExitCode
@@ -190,12 +190,12 @@ def test_openha_is_switched_off(tmp_path, layout):
     """Nothing of it acts beside our daemon; a dry run and an import with errors leave it as it is."""
     field = Field(tmp_path, layout)
     assert field.plan().programs == (field.programs,)
-    assert can_run(field.programs)
+    assert is_executable(field.programs)
     field.do()
-    assert not can_run(field.programs)
+    assert not is_executable(field.programs)
 
 
-def test_what_was_there_is_kept_in_a_backup(field):
+def test_replaced_files_are_backed_up(field):
     """Only what is replaced; an import again changes nothing, and needs no backup."""
     field.root.hb.mkdir(parents=True)
     (field.root.hb / "nodes").write_text("n1\nn3\n")
@@ -228,7 +228,7 @@ def test_a_keyword_is_set_in_place(before, after):
     assert with_both_protocols(before) == after
 
 
-def test_a_drop_in_that_says_otherwise_is_an_error(field):
+def test_conflicting_drop_in_is_error(field):
     """It would win over what is written."""
     (field.root.hb / "conf.d").mkdir(parents=True)
     (field.root.hb / "conf.d/site.conf").write_text("[hb]\nprotocol = native\n")
@@ -238,7 +238,7 @@ def test_a_drop_in_that_says_otherwise_is_an_error(field):
     )
 
 
-def test_what_openha_ignores_is_left_out_and_said(fhs):
+def test_lines_that_openha_ignores_are_skipped_and_reported(fhs):
     """Unknown types, comments, blank lines, extra columns; the file keeps its lines."""
     fhs.write(
         "monitor", f"{MONITOR}n1 serial /dev/ttyS0 x\n\n# comment\nn1 net eth1 239.131.50.20 5020 10 fast\n"
@@ -261,7 +261,7 @@ def test_what_openha_ignores_is_left_out_and_said(fhs):
     ]
 
 
-def test_every_mistake_is_told_at_once_with_the_line_that_was_read(field):
+def test_all_errors_are_reported_together_with_their_lines(field):
     """What OpenHA accepts and we refuse says what to write; nothing is written."""
     field.write("nodes", "N1\nn2\n")
     field.write("monitor", MONITOR.replace("5010 10", "5010 10s").replace("vdb 40", "vdb 0x28"))
@@ -289,7 +289,7 @@ def test_a_node_that_is_not_in_nodes_is_an_error(field):
     assert any("this node, n7, is not listed" in str(e) for e in field.plan("n7").errors)
 
 
-def test_missing_files_are_told(field):
+def test_missing_files_are_reported(field):
     """No services file is no service; nodes and monitor must be there."""
     (field.conf / "services").unlink()
     assert field.errors() == []
@@ -315,7 +315,7 @@ def test_slots_are_19_blocks_apart_as_openha_wants_them(field, first, second, ac
     assert errors == [] if accepted else "monitor:6: offset:" in errors[0]
 
 
-def test_more_services_than_the_structure_holds_are_refused(field):
+def test_more_services_than_openha_packet_holds_are_refused(field):
     """128 are possible, 129 are not: OpenHA overwrites its memory there."""
     lines = [f"svc{number} {field.sbin}/registry.sh n1 n2 {field.true}\n" for number in range(129)]
     field.write("services", "".join(lines[:128]))
@@ -327,22 +327,22 @@ def test_more_services_than_the_structure_holds_are_refused(field):
 # -- what runs goes on running --------------------------------------------------------------
 
 
-def test_what_runs_here_is_adopted_as_running(field):
+def test_running_service_is_adopted_as_running(field):
     """STARTED is marked as started, STOPPED and FROZEN_STOP are not; an old mark does not stay."""
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"0\0")
-    started_mark.set_mark(field.root, "busybox")
+    started_mark.set_started(field.root, "busybox")
     field.do()
     assert (field.avail("registry"), field.avail("busybox")) == ("up", "down")
 
 
-def test_what_an_earlier_daemon_of_ours_knew_is_forgotten(field):
+def test_instance_states_of_earlier_daemon_are_discarded(field):
     """OpenHA had the node meanwhile. What other nodes rely on stays: incarnation, epochs and their own."""
     field.root.var.mkdir(parents=True)
     field.root.run.mkdir(parents=True)
     peers = {"n2": StoredPeer(incarnation=4)}
     before = {
-        "registry": StoredInstance(State.FROZEN_START, 5, 2, 7, "root", "back to OpenHA", excused=True),
+        "registry": StoredInstance(State.FROZEN_START, 5, 2, 7, "root", "back to OpenHA", lease_exempt=True),
         "busybox": StoredInstance(State.STOPPED, 6, 1, 8),
     }
     place = field.root.var / STORE_NAME
@@ -359,7 +359,7 @@ def test_what_an_earlier_daemon_of_ours_knew_is_forgotten(field):
 
 
 @pytest.mark.parametrize("content", [b"7\0", b"4\0", b"5\0"])
-def test_what_may_run_is_counted_as_running(field, content):
+def test_possibly_running_service_counts_as_running(field, content):
     """A wrong "stopped" lets two nodes run it; a wrong "running" waits for an operator."""
     field.state("registry", "n1", content)
     assert any("counted as running" in note for note in field.notes())
@@ -368,7 +368,7 @@ def test_what_may_run_is_counted_as_running(field, content):
 
 
 @pytest.mark.parametrize("content", [b"1\0", b"3\0", b"8\0", b"x", b""])
-def test_a_state_that_says_nothing_is_refused(field, content):
+def test_unknown_state_is_refused(field, content):
     """The operator says which, in OpenHA's own words, since nobody can look."""
     field.state("registry", "n1", content)
     (error,) = field.plan().errors
@@ -379,7 +379,7 @@ def test_a_state_that_says_nothing_is_refused(field, content):
     )
 
 
-def test_states_of_other_nodes_are_no_matter(field):
+def test_states_of_other_nodes_are_ignored(field):
     """Only the local instance is imported; the peer's states come over the wire."""
     field.write("services", field.line("registry", "n1", "n2") + "far /f.sh n2 n3 /bin/true\n")
     field.state("registry", "n2", b"3\0")
@@ -396,12 +396,12 @@ def test_a_cluster_link_becomes_a_service_of_the_agent(field):
     (service,) = field.plan().services
     assert (service.agent, service.svcname, service.runs) == ("web", "web", True)
     field.do()
-    assert started_mark.is_marked(field.root, "web")
+    assert started_mark.is_started(field.root, "web")
     (declared,) = NodeAdapter(field.root, "n1").declare().services
     assert (declared.name, declared.svcname) == ("websvc", "web")
 
 
-def test_a_check_script_that_may_switch_a_node_off_is_said_once(field):
+def test_check_script_that_may_fence_is_mentioned_once(field):
     """OpenHA's guide has a stonith command there; `hb.conf` has a better place for it."""
     check = field.sbin / "check.sh"
     check.write_text("#!/bin/sh\n")
@@ -425,7 +425,7 @@ def test_a_cluster_link_without_its_file_is_an_error(field):
     ]
 
 
-def test_a_name_that_the_agent_knows_is_said(field):
+def test_name_known_to_agent_is_mentioned(field):
     """The script of the line is called no more."""
     field.env("registry")
     assert any("it is the agent's service from now on" in note for note in field.notes())
@@ -477,7 +477,7 @@ class Daemon:
         return {"ok": True, "code": 0, "text": ""}
 
 
-def test_what_was_not_frozen_is_unfrozen_later(field):
+def test_services_that_were_not_frozen_are_unfrozen_later(field):
     """STARTED and STOPPED, where the daemon found the same; all else is left to the operator."""
     names = ("runs", "rests", "frozen", "odd", "vanished", "free", "maintained")
     field.write(
@@ -497,8 +497,8 @@ def test_what_was_not_frozen_is_unfrozen_later(field):
         }
     )
     unfrozen = hb_import.unfreeze_imported(field.root, daemon)
-    assert sorted(unfrozen.done) == ["rests", "runs"]
-    assert unfrozen.left == (
+    assert sorted(unfrozen.unfrozen) == ["rests", "runs"]
+    assert unfrozen.skipped == (
         "frozen: was FROZEN_STOP in OpenHA: look, then hbmgr unfreeze frozen",
         "maintained: was START_READY in OpenHA: look, then hbmgr unfreeze maintained",
         "odd: was STARTED in OpenHA, and is FROZEN_STOP now: look, then hbmgr unfreeze odd",
@@ -544,7 +544,7 @@ def test_unfreeze_without_an_import_is_refused(field):
 # -- the command ----------------------------------------------------------------------------
 
 
-def test_a_dry_run_shows_what_is_in_force_of_a_file_full_of_comments(field):
+def test_dry_run_shows_only_effective_lines_of_commented_file(field):
     """The package's hb.conf explains every default: four screens, for the one line that changes."""
     field.root.hb.mkdir(parents=True, exist_ok=True)
     (field.root.hb / "hb.conf").write_text((REPOSITORY / "conf.d/hb.conf").read_text())
@@ -563,7 +563,7 @@ def test_a_dry_run_shows_all_and_writes_nothing(field, golden):
     assert sorted(field.top.rglob("*")) == before
 
 
-def test_an_fhs_tree_with_all_kinds_of_notes(fhs, golden):
+def test_fhs_tree_is_imported_with_all_kinds_of_notes(fhs, golden):
     """Tunables, lines that OpenHA ignores, a link to svcmgr, a service in maintenance."""
     fhs.tunables("FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START=yes\nHEARTBEAT_TALK_DELAY_ON_START=4\n")
     fhs.write("monitor", f"{MONITOR}n1 serial /dev/ttyS0 x\n# comment\n")
@@ -574,7 +574,7 @@ def test_an_fhs_tree_with_all_kinds_of_notes(fhs, golden):
     golden(GOLDEN / "fhs-dry-run.txt", shown(fhs, run(fhs, "import", str(fhs.directory), "--dry-run")))
 
 
-def test_errors_of_the_command(field, import_here, golden):
+def test_import_errors_go_to_stderr_with_exit_6(field, import_here, golden):
     """All at once, on stderr, exit code 6."""
     field.write("monitor", MONITOR.replace("5010 10", "5010 10s"))
     field.state("registry", "n1", b"3\0")
@@ -611,14 +611,14 @@ def test_json_is_one_document(field, import_here):
         (["import", "/x", "--unfreeze"], "takes neither DIR nor --dry-run"),
     ],
 )
-def test_words_that_do_not_fit(words, said):
+def test_invalid_arguments_are_refused(words, said):
     """Refused before anything is read."""
     with pytest.raises(hbmgr.WrongInvocation, match=said):
         hbmgr.run(words)
 
 
 @pytest.mark.parametrize("theirs", [b"0\0", b"2\0", b"3\0", b"7\0"])
-def test_what_was_not_frozen_on_the_other_node_is_not_imported(field, import_here, theirs):
+def test_service_not_frozen_on_peer_is_not_imported(field, import_here, theirs):
     """It starts there as soon as this node is silent, and runs twice: who hurries can still prevent it."""
     field.state("registry", "n1", b"2\0")
     field.state("registry", "n2", theirs)
@@ -626,12 +626,12 @@ def test_what_was_not_frozen_on_the_other_node_is_not_imported(field, import_her
     assert ended.returncode == int(ExitCode.CONFIGURATION)
     assert f"{field.directory}/ezha restart (which stops no service)" in ended.stderr
     assert "on n2: $EZ_BIN/service -A registry freeze-stop" in ended.stderr
-    assert can_run(field.programs)
+    assert is_executable(field.programs)
     field.state("registry", "n2", b"6\0")
     assert import_here().returncode == 0
 
 
-def test_what_to_freeze_first_is_said_while_openha_runs(field, import_here):
+def test_services_to_freeze_first_are_listed_while_openha_runs(field, import_here):
     """There is time then: a dry run notes it, an import names the commands."""
     field.state("registry", "n1", b"2\0")
     field.state("registry", "n2", b"0\0")
@@ -657,10 +657,10 @@ def test_a_state_of_an_earlier_boot_is_not_believed(field):
     assert any("web is said to run here since 2001-09-09" in note for note in field.notes())
     field.state("registry", "n1", b"2\0")
     field.do()
-    assert not started_mark.is_marked(field.root, "web")
+    assert not started_mark.is_started(field.root, "web")
 
 
-def test_of_two_installations_the_one_that_ran_is_imported(field):
+def test_active_one_of_two_installations_is_imported(field):
     """The later layout left the old tree behind, with states of years ago."""
     newer = field.root.top / "etc/openha"
     newer.mkdir(parents=True)

@@ -17,11 +17,16 @@ from agents.trees import make_tree
 
 from opensvc_hb.cli.hbmgr.importing import migrate, migrate_back
 from opensvc_hb.cli.hbmgr.importing.command import is_imported
-from opensvc_hb.cli.hbmgr.importing.migrate import Migration, MoveFailed, MoveRefused, move_here
-from opensvc_hb.cli.hbmgr.importing.migrate_back import move_back
+from opensvc_hb.cli.hbmgr.importing.migrate import (
+    MigrateFailed,
+    Migration,
+    MigrationRefused,
+    migrate_from_openha,
+)
+from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
 from opensvc_hb.cli.hbmgr.importing.source import find_source
-from opensvc_hb.daemon.directories import settle
-from opensvc_hb.daemon.openha.beside import can_run
+from opensvc_hb.daemon.directories import separate_from_agent
+from opensvc_hb.daemon.openha.beside import is_executable
 from opensvc_hb.errors import HbError
 from opensvc_hb.paths import Root
 
@@ -61,29 +66,31 @@ def test_a_daemon_that_cannot_start_leaves_the_node_to_openha(field):
     write_key(field)
     nmond = subprocess.Popen(["sleep", "600"])
     states = {path: path.read_bytes() for path in field.states.glob("*/*")}
-    with pytest.raises(MoveFailed, match=r"key(.|\n)*so OpenHA runs here again, as before"):
-        move_here(move(field, programs=lambda: [(nmond.pid, "nmond")] if nmond.poll() is None else []))
+    with pytest.raises(MigrateFailed, match=r"key(.|\n)*so OpenHA runs here again, as before"):
+        migrate_from_openha(
+            move(field, programs=lambda: [(nmond.pid, "nmond")] if nmond.poll() is None else [])
+        )
     assert nmond.returncode == -15
     assert (field.directory / "called").read_text() == "restart\n"
-    assert can_run(field.programs)
+    assert is_executable(field.programs)
     assert {path: path.read_bytes() for path in field.states.glob("*/*")} == states
 
 
-def test_nothing_ends_before_the_other_node_is_frozen(field):
+def test_nothing_is_stopped_before_peer_is_frozen(field):
     """It says on which node what is to be typed, whichever program runs there."""
     write_key(field)
     field.state("registry", "n2", b"0\0")
-    with pytest.raises(MoveRefused) as refused:
-        move_here(move(field, programs=lambda: [(os.getpid(), "nmond")]))
+    with pytest.raises(MigrationRefused) as refused:
+        migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
     assert str(refused.value).splitlines()[1:] == [
         "on n2: $EZ_BIN/service -A registry freeze-stop (where opensvc-hb runs: hbmgr freeze-stop registry)"
     ]
 
 
-def test_nothing_ends_without_a_key(field):
+def test_nothing_is_stopped_without_key(field):
     """Our daemon would not start."""
-    with pytest.raises(MoveRefused, match="hbmgr keygen on one node"):
-        move_here(move(field, programs=lambda: [(os.getpid(), "nmond")]))
+    with pytest.raises(MigrationRefused, match="hbmgr keygen on one node"):
+        migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
 
 
 class Daemon:
@@ -117,24 +124,24 @@ def ours_runs(monkeypatch):
         (Daemon(here="STOP_FAILED"), "registry is STOP_FAILED here"),
     ],
 )
-def test_the_way_back_is_refused_while_it_would_harm(field, daemon, said):
+def test_unsafe_rollback_is_refused(field, daemon, said):
     """Nothing is frozen, ended or written then."""
     field.do()
-    with pytest.raises(MoveRefused, match=said):
-        move_back(move(field, daemon))
+    with pytest.raises(MigrationRefused, match=said):
+        migrate_to_openha(move(field, daemon))
     assert not (field.directory / "called").exists()
-    assert not can_run(field.programs)
+    assert not is_executable(field.programs)
 
 
-def test_a_way_back_that_was_interrupted_goes_on(field, monkeypatch):
+def test_interrupted_rollback_resumes(field, monkeypatch):
     """Where neither runs ours begins again, which knows all; where OpenHA runs, it says what is frozen."""
     field.do()
     begun = []
-    monkeypatch.setattr(migrate_back, "start_ours", begun.append)
-    with pytest.raises(MoveRefused, match="first freeze it"):
-        move_back(move(field, Daemon(there="STOPPED")))
+    monkeypatch.setattr(migrate_back, "start_daemon", begun.append)
+    with pytest.raises(MigrationRefused, match="first freeze it"):
+        migrate_to_openha(move(field, Daemon(there="STOPPED")))
     assert len(begun) == 1
-    left = move_back(move(field, programs=lambda: [(1, "nmond")]))
+    left = migrate_to_openha(move(field, programs=lambda: [(1, "nmond")]))
     assert left == (
         "on n2: $EZ_BIN/service -A registry unfreeze (where opensvc-hb runs: hbmgr unfreeze registry)",
         "busybox is frozen here: look, then $EZ_BIN/service -A busybox unfreeze",
@@ -147,24 +154,26 @@ def test_a_service_that_openha_does_not_know_keeps_the_node_here(field):
     """Nobody would care for what runs."""
     field.do()
     field.write("services", field.line("busybox", "n2", "n1"))
-    with pytest.raises(MoveRefused, match=r"registry is not in .*services: add it there, or stop it here"):
-        move_back(move(field, Daemon()))
+    with pytest.raises(
+        MigrationRefused, match=r"registry is not in .*services: add it there, or stop it here"
+    ):
+        migrate_to_openha(move(field, Daemon()))
 
 
-def test_there_is_no_way_back_without_openhas_programs(field):
+def test_rollback_is_refused_without_openha_programs(field):
     """Its package may have gone once both nodes had moved: nothing ends for that."""
     field.do()
     (field.directory / "ezha").unlink()
-    with pytest.raises(MoveRefused, match="OpenHA is not installed here"):
-        move_back(move(field, Daemon()))
+    with pytest.raises(MigrationRefused, match="OpenHA is not installed here"):
+        migrate_to_openha(move(field, Daemon()))
 
 
-def test_the_way_back_begins_with_a_protocol_that_openha_understands(field):
+def test_rollback_requires_protocol_that_openha_understands(field):
     """Each node would take the other for dead."""
     field.do()
     (field.root.hb / "hb.conf").write_text("[hb]\nprotocol = native\n")
-    with pytest.raises(MoveRefused, match=r"set protocol = both in hb\.conf, hbmgr reload --force"):
-        move_back(move(field, Daemon()))
+    with pytest.raises(MigrationRefused, match=r"set protocol = both in hb\.conf, hbmgr reload --force"):
+        migrate_to_openha(move(field, Daemon()))
 
 
 class Moved:
@@ -221,12 +230,12 @@ class Moved:
     command = "hbmgr migrate .*/cluster"
 
     def move(self):
-        return move_here(move(self.field, self.ask, lambda: [(1, name) for name in self.openha]))
+        return migrate_from_openha(move(self.field, self.ask, lambda: [(1, name) for name in self.openha]))
 
 
 @pytest.mark.parametrize("moment", ["before", "behind"])
 @pytest.mark.parametrize("deed", ["end_openha", "write_plan", "start_ours", "unfreeze_imported"])
-def test_a_migration_that_was_interrupted_goes_on(field, monkeypatch, deed, moment):
+def test_interrupted_migration_resumes(field, monkeypatch, deed, moment):
     """The same command ends where an undisturbed one does, and imports once."""
     write_key(field)
     field.state("busybox", "n1", b"0\0")
@@ -237,14 +246,14 @@ def test_a_migration_that_was_interrupted_goes_on(field, monkeypatch, deed, mome
     assert "on n2: hbmgr migrate" in node.move()[-1]
     assert (node.openha, node.ours, node.states) == ([], True, {"registry": "STARTED", "busybox": "STOPPED"})
     assert node.deeds.count("write_plan") == 1
-    assert not can_run(field.programs)
+    assert not is_executable(field.programs)
 
     node.states["registry"] = "FROZEN_START"
     node.move()
     assert node.states["registry"] == "FROZEN_START", "what a person has frozen since stays so"
 
 
-def test_what_fails_behind_the_change_names_the_command_that_goes_on(field, monkeypatch):
+def test_failure_after_switchover_names_command_to_resume(field, monkeypatch):
     """Else all is frozen, and nobody takes anything over."""
     write_key(field)
     node = Moved(field, monkeypatch)
@@ -253,14 +262,14 @@ def test_what_fails_behind_the_change_names_the_command_that_goes_on(field, monk
         raise HbError("no answer")
 
     monkeypatch.setattr(migrate, "unfreeze_imported", fail)
-    with pytest.raises(MoveFailed, match=f"no answer\n.*frozen still. Next: {node.command}$"):
+    with pytest.raises(MigrateFailed, match=f"no answer\n.*frozen still. Next: {node.command}$"):
         node.move()
 
 
-def test_the_record_of_an_import_is_found_where_the_first_start_of_the_daemon_has_moved_it(field):
+def test_import_record_is_found_after_daemon_moved_it(field):
     """Beside an installed agent, whose directories go with it."""
     make_tree(field.top, "1.8")
     field.do()
-    settle(Root(field.top))
+    separate_from_agent(Root(field.top))
     assert field.root.var.name == "opensvc-hb"
     assert is_imported(field.root)

@@ -10,7 +10,7 @@ import signal
 import pytest
 
 from opensvc_hb.cli.hbmgr import command
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
+from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure, Step
 from opensvc_hb.errors import ExitCode, HbError
 
 
@@ -30,8 +30,8 @@ def test_the_plan_is_numbered_and_each_step_is_announced(capsys):
     """The operator sees what will happen, and how far it is."""
     log, run = [], procedure()
     steps = [step(log, "stop it"), step(log, "copy it")]
-    run.show(steps)
-    run.carry_out(steps)
+    run.show_plan(steps)
+    run.run_steps(steps)
     assert capsys.readouterr().out == "This will:\n  1. stop it\n  2. copy it\n[1/2] stop it\n[2/2] copy it\n"
     assert (log, run.changed) == (["stop it", "copy it"], True)
 
@@ -39,8 +39,8 @@ def test_the_plan_is_numbered_and_each_step_is_announced(capsys):
 def test_a_failure_undoes_the_failed_step_and_the_earlier_ones_in_reverse_order():
     """The failed step may have done a part of its work."""
     log, run = [], procedure()
-    with pytest.raises(Unfinished, match=r"^step 2 failed: n2: the disk is full\nall steps were undone$"):
-        run.carry_out([step(log, "a"), step(log, "b", do=fail), step(log, "c")])
+    with pytest.raises(Incomplete, match=r"^step 2 failed: n2: the disk is full\nall steps were undone$"):
+        run.run_steps([step(log, "a"), step(log, "b", do=fail), step(log, "c")])
     assert (log, run.changed) == (["a", "undo b", "undo a"], False)
 
 
@@ -53,8 +53,8 @@ def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(numb
 
     log, before = [], signal.signal(number, signal.SIG_DFL)
     try:
-        with pytest.raises(Unfinished, match="step 2 was interrupted"):
-            procedure().carry_out([step(log, "a"), step(log, "b", do=send, undo=send)])
+        with pytest.raises(Incomplete, match="step 2 was interrupted"):
+            procedure().run_steps([step(log, "a"), step(log, "b", do=send, undo=send)])
         assert (log, signal.getsignal(number)) == (["a", "undo a"], signal.SIG_DFL)
     finally:
         signal.signal(number, before)
@@ -63,16 +63,16 @@ def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(numb
 def test_a_step_that_cannot_be_undone_keeps_the_earlier_ones():
     """An application must not be started again while its data are elsewhere."""
     log, run = [], procedure()
-    with pytest.raises(Unfinished, match="step 2 was not undone, nor any before it: n2: the disk is full"):
-        run.carry_out([step(log, "a"), step(log, "b", undo=fail), step(log, "c", do=fail)])
+    with pytest.raises(Incomplete, match="step 2 was not undone, nor any before it: n2: the disk is full"):
+        run.run_steps([step(log, "a"), step(log, "b", undo=fail), step(log, "c", do=fail)])
     assert (log, run.changed) == (["a", "b", "undo c"], True)
 
 
 def test_nothing_is_undone_after_a_final_step():
     """The message says how many steps are done."""
     log = []
-    with pytest.raises(Unfinished, match="2 of 3 steps are done, and stay so"):
-        procedure().carry_out([step(log, "a"), step(log, "b", is_final=True), step(log, "c", do=fail)])
+    with pytest.raises(Incomplete, match="2 of 3 steps are done, and stay so"):
+        procedure().run_steps([step(log, "a"), step(log, "b", is_final=True), step(log, "c", do=fail)])
     assert log == ["a", "b"]
 
 

@@ -11,17 +11,17 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.cli.folding import folded
-from opensvc_hb.cli.hbmgr.arguments import understood
+from opensvc_hb.cli.hbmgr.arguments import reorder_arguments
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.history.following import Follower
+from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.history.origin import add_origins
-from opensvc_hb.cli.hbmgr.status.live import cut
+from opensvc_hb.cli.hbmgr.status.live import truncate
 from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, links_text, services_lines
-from opensvc_hb.cli.hbmgr.times import local_text, since_of
+from opensvc_hb.cli.hbmgr.times import local_text, parse_since
 from opensvc_hb.core.effects import Journal
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.daemon.journal import JournalWriter
-from opensvc_hb.daemon.released_entries import facts_told
+from opensvc_hb.daemon.released_entries import facts_from_text
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
 ZONE = timezone(timedelta(hours=2))
@@ -41,7 +41,7 @@ ZONE = timezone(timedelta(hours=2))
 )
 def test_options_may_stand_on_both_sides_of_the_command(words, taken):
     """Whoever is woken does not remember where they belong."""
-    assert understood(words.split(), COMMANDS) == taken.split()
+    assert reorder_arguments(words.split(), COMMANDS) == taken.split()
 
 
 @pytest.mark.parametrize(
@@ -55,10 +55,10 @@ def test_options_may_stand_on_both_sides_of_the_command(words, taken):
         ("help statuz", "did you mean status"),
     ],
 )
-def test_a_word_that_is_no_command_is_answered_with_one(words, meant):
+def test_unknown_command_gets_suggestion(words, meant):
     """Also words of other programs, and the service before the verb."""
     with pytest.raises(WrongInvocation, match=meant.replace("?", r"\?")):
-        understood(words.split(), COMMANDS)
+        reorder_arguments(words.split(), COMMANDS)
 
 
 def test_times_are_local_with_their_offset():
@@ -83,15 +83,15 @@ NOW = datetime(2026, 6, 19, 3, 0, tzinfo=timezone.utc)
         ("2026-06-01T12:30:00+02:00", datetime(2026, 6, 1, 10, 30, tzinfo=timezone.utc)),
     ],
 )
-def test_a_moment_is_written_as_people_say_it(text, moment):
+def test_time_is_accepted_in_everyday_formats(text, moment):
     """A time of day is the last one that was."""
-    assert since_of(text, NOW) == moment
+    assert parse_since(text, NOW) == moment
 
 
-def test_what_is_no_time_is_refused_with_examples():
+def test_invalid_time_is_refused_with_examples():
     """One line."""
     with pytest.raises(ValueError, match="'soon' is no time: write 2h"):
-        since_of("soon", NOW)
+        parse_since("soon", NOW)
 
 
 def origin_of(folder, *entries):
@@ -100,7 +100,7 @@ def origin_of(folder, *entries):
     writer = JournalWriter(path, "n1")
     for kind, text, *inputs in entries:
         record = writer.stamp(Journal("web", kind, "U12", text, "it was silent", tuple(inputs)))
-        writer.append([replace(record, facts=facts_told(record))])
+        writer.append([replace(record, facts=facts_from_text(record))])
     document = {"node": "n1", "services": {"web": {"instances": {"n1": {"state": "STARTED"}}}}}
     add_origins(document, path)
     origin = document["services"]["web"]["instances"]["n1"]["origin"]
@@ -138,7 +138,7 @@ def test_the_journal_is_followed_over_its_rotation(tmp_path):
     path = tmp_path / "hb.journal"
     writer = JournalWriter(path, "n1", rotate_bytes=400)
     writer.write(Journal("web", "state", "", "0", ""))
-    follower = Follower(path)
+    follower = JournalFollower(path)
     during = writer.stamp(Journal("web", "state", "", "during", ""))
     writer.append([during])
     follower.skip([during])
@@ -155,7 +155,7 @@ def alarms_of(matter, command, *services):
     return {"alarms": [{k: v.replace("SVC", name) for k, v in alarm.items()} for name in services]}
 
 
-def test_what_concerns_many_services_is_told_once():
+def test_alarm_shared_by_many_services_is_shown_once():
     """A screen has 24 lines, and one cause an alarm for each service; the command is for all of them."""
     failed = alarms_of("its start failed here; after the repair:", "hbmgr retry SVC", "web", "db", "mail")
     assert alarm_lines(failed) == [
@@ -168,7 +168,7 @@ def test_what_concerns_many_services_is_told_once():
     assert [line.strip() for line in alarm_lines(moved)[1:]] == ["hbmgr events web", "hbmgr events db"]
 
 
-def test_files_that_are_gone_are_told_once():
+def test_missing_files_are_reported_once():
     """Such an alarm is of the configuration, and has the service as its subject."""
     alarms = [
         {
@@ -201,7 +201,7 @@ def test_alarms_that_differ_stay_apart():
     ]
 
 
-def test_links_keep_their_colours_and_nothing_of_others_moves_the_cursor():
+def test_links_keep_colours_and_foreign_escape_codes_are_neutralised():
     """What a device is called, or an error says, is shown as text; the colours are ours."""
     link = {
         **dict.fromkeys(("device", "address", "last_error", "note"), "\x1b[2J"),
@@ -221,7 +221,7 @@ def test_links_keep_their_colours_and_nothing_of_others_moves_the_cursor():
     assert "\\x1b[2J" in text
 
 
-def test_who_does_not_hear_a_link_is_read_on_a_narrow_screen():
+def test_nodes_not_hearing_link_are_readable_on_narrow_screen():
     """It stands below the link, where the terminal would have broken the line."""
     link = {
         "type": "net",
@@ -255,10 +255,10 @@ def test_the_columns_of_nodes_do_not_follow_the_first_service():
     ]
 
 
-def test_a_line_of_the_live_view_is_cut_but_for_its_colours():
+def test_live_view_line_is_truncated_without_counting_colour_codes():
     """A line that wraps would push the last ones off the screen."""
-    assert cut("\033[31mDOWN\033[0m for 3 s", 6) == "\033[31mDOWN\033[0m f"
-    assert cut("UP", 80) == "UP"
+    assert truncate("\033[31mDOWN\033[0m for 3 s", 6) == "\033[31mDOWN\033[0m f"
+    assert truncate("UP", 80) == "UP"
 
 
 TABLE = """\
@@ -278,7 +278,7 @@ def test_a_table_is_folded_to_the_screen_between_its_columns():
     )
 
 
-def test_events_since_and_their_end_are_chosen_on_the_command_line(tmp_path):
+def test_events_since_filters_by_time_and_rejects_invalid_time(tmp_path):
     """`--since` alone shows all that is later; a wrong time is exit 2."""
     log = tmp_path / "var/log/opensvc"
     log.mkdir(parents=True)
@@ -306,4 +306,4 @@ def test_events_since_and_their_end_are_chosen_on_the_command_line(tmp_path):
 def test_a_time_outside_the_calendar_is_refused_with_examples(text):
     """Not with a traceback."""
     with pytest.raises(ValueError, match="is outside the calendar: write 2h"):
-        since_of(text, NOW)
+        parse_since(text, NOW)

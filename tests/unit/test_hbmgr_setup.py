@@ -13,11 +13,11 @@ from waiting import wait_for
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.command import RUNS, run
+from opensvc_hb.cli.hbmgr.command import HANDLERS, run
 from opensvc_hb.cli.hbmgr.setup import node_steps, services
-from opensvc_hb.cli.hbmgr.setup.joining import CannotJoin, joined, rows_of
+from opensvc_hb.cli.hbmgr.setup.joining import CannotJoin, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.setup.plan import Address, SeenDisk, disks_of_both, ways_between
+from opensvc_hb.cli.hbmgr.setup.plan import Address, DiskInfo, shared_disks, shared_nets
 from opensvc_hb.cli.hbmgr.setup.run import Setup
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError
@@ -52,7 +52,7 @@ class Pair:
 
     def ask(self, name):
         """Return how a node is asked."""
-        ask = node_steps.here(self.roots[name], name)
+        ask = node_steps.local_client(self.roots[name], name)
 
         def asked(request):
             if request["do"] == self.refusing.get(name):
@@ -72,11 +72,11 @@ class Pair:
 
     def set_up(self, *words, source="n1", other=""):
         """Run the command on a node, as a program would; returns its exit code and what it said."""
-        options = make_parser(RUNS).parse_args(["setup", "other", "--format", "json", *words])
+        options = make_parser(HANDLERS).parse_args(["setup", "other", "--format", "json", *words])
         setup = Setup(options, self.roots[source], self.ask(source), self.ask)
         self.procedure = setup.procedure
-        code = setup.do(other or {"n1": "n2", "n2": "n1"}[source], asks=False)
-        return code, "\n".join(setup.procedure.said)
+        code = setup.set_up(other or {"n1": "n2", "n2": "n1"}[source], interactive=False)
+        return code, "\n".join(setup.procedure.output)
 
     def files(self, name):
         """Return what is in a node's directory."""
@@ -133,7 +133,7 @@ def test_another_set_up_is_not_overwritten(pair, disk):
 
 
 @pytest.mark.parametrize(("node", "refused"), [("n2", "judge"), ("n2", "write"), ("n1", "write")])
-def test_one_node_refuses_and_both_are_as_before(pair, node, refused):
+def test_refusal_by_one_node_leaves_both_unchanged(pair, node, refused):
     """Whichever it is, and however far the other one was."""
     pair.refusing[node] = refused
     with pytest.raises(HbError, match=f"{node}: no space left"):
@@ -182,30 +182,30 @@ SEEN = {
         ({"folder": "/etc\x1b[2J"}, "is no plain text"),
     ],
 )
-def test_what_another_node_answers_is_judged_before_anything_rests_on_it(changed, why):
+def test_reply_of_other_node_is_validated_before_use(changed, why):
     """It becomes lines and names of files here, and is shown on a terminal."""
-    assert node_steps.understood("n2", "look", json.dumps(SEEN))["addresses"][0].interface == "eth1"
+    assert node_steps.parse_reply("n2", "look", json.dumps(SEEN))["addresses"][0].interface == "eth1"
     with pytest.raises(SetupRefused, match=why) as refused:
-        node_steps.understood("n2", "look", json.dumps({**SEEN, **changed}))
+        node_steps.parse_reply("n2", "look", json.dumps({**SEEN, **changed}))
     assert str(refused.value).isprintable()
 
 
 @pytest.mark.parametrize("asked", ["judge", "service judge"])
-def test_what_another_node_says_stays_text(asked):
+def test_output_of_other_node_is_escaped(asked):
     """Also where `hbmgr add` asks."""
     said = {"errors": ["\x1b[2J a\nb"]}
-    assert node_steps.understood("n2", asked, json.dumps(said)) == {"errors": ["\\x1b[2J a\nb"]}
+    assert node_steps.parse_reply("n2", asked, json.dumps(said)) == {"errors": ["\\x1b[2J a\nb"]}
     with pytest.raises(SetupRefused, match="n2: what it answers is not of hbmgr setup"):
-        node_steps.understood("n2", asked, "[1]")
+        node_steps.parse_reply("n2", asked, "[1]")
 
 
-def test_a_file_is_written_nowhere_else(pair):
+def test_setup_writes_no_file_outside_allowed_paths(pair):
     """Whoever asks for it."""
     with pytest.raises(SetupRefused, match="is no file of the heartbeat's directory"):
         pair.ask("n1")({"do": "write", "files": [("../x", "evil", 0o644)]})
 
 
-def test_what_a_killed_setup_has_left_is_completed(pair):
+def test_killed_setup_is_completed_by_next_run(pair):
     """So is a node that has replaced another: it gets the files of the one that is left."""
     pair.set_up("--networks-alone")
     files = pair.files("n1")
@@ -225,7 +225,7 @@ def test_a_dry_run_writes_nothing_and_shows_what_each_line_is_for(pair, disk):
         pair.set_up("--disk", "/dev/nowhere", "--dry-run")
 
 
-def test_two_disks_of_one_name_are_found_out(pair, disk):
+def test_different_disks_with_same_name_are_detected(pair, disk):
     """Virtual machines often give each its own disk the same name; one with data on it is left alone."""
     other = disk.with_name("other.img")
     other.write_bytes(bytes(1 << 20))
@@ -248,7 +248,7 @@ def test_two_disks_of_one_name_are_found_out(pair, disk):
         (("--card", "n1=192.0.2.1"), "--card n1=ADDRESS --card n2=ADDRESS"),
     ],
 )
-def test_words_that_do_not_fit_get_one_line(pair, words, said):
+def test_invalid_arguments_give_one_line(pair, words, said):
     """Before anything is written."""
     with pytest.raises(WrongInvocation, match=said) as refused:
         pair.set_up(*words)
@@ -267,20 +267,20 @@ def test_networks_and_disks_that_both_have_are_proposed():
         Address("docker0", "172.17.0.1", 16),
         Address("ens0", "192.0.2.2", 24),
     ]
-    ways = [(way.here.interface, way.there.interface) for way in ways_between(here, there)]
+    ways = [(way.here.interface, way.there.interface) for way in shared_nets(here, there)]
     assert ways == [("eth0", "ens0"), ("eth1", "ens1")]
     disks = [
-        SeenDisk(("/dev/mapper/a", "/dev/disk/by-id/1"), 100, ""),
-        SeenDisk(("/dev/disk/by-id/2",), 50, ""),
+        DiskInfo(("/dev/mapper/a", "/dev/disk/by-id/1"), 100, ""),
+        DiskInfo(("/dev/disk/by-id/2",), 50, ""),
     ]
     others = [
-        SeenDisk(("/dev/disk/by-id/1",), 100, ""),
-        SeenDisk(("/dev/disk/by-id/2",), 50, "an ext file system"),
+        DiskInfo(("/dev/disk/by-id/1",), 100, ""),
+        DiskInfo(("/dev/disk/by-id/2",), 50, "an ext file system"),
     ]
-    assert disks_of_both(disks, others) == [("/dev/disk/by-id/1", 100)]
+    assert shared_disks(disks, others) == [("/dev/disk/by-id/1", 100)]
 
 
-def test_etcd_and_cards_come_with_their_passwords_on_both_nodes(pair, tmp_path):
+def test_etcd_and_bmc_passwords_reach_both_nodes(pair, tmp_path):
     """No output shows these, and root alone reads them."""
     (tmp_path / "secret").write_text("s3cret of etcd\n")
     (tmp_path / "card").write_text("s3cret of the card\n")
@@ -308,9 +308,9 @@ def test_the_plan_comes_first_and_json_says_whether_anything_changed(pair, capsy
     """An error is a JSON document, too."""
 
     def typed(*words):
-        options = make_parser(RUNS).parse_args(["setup", "n2", "--format", "json", *words])
+        options = make_parser(HANDLERS).parse_args(["setup", "n2", "--format", "json", *words])
         setup = Setup(options, pair.roots["n1"], pair.ask("n1"), pair.ask)
-        setup.procedure.run(lambda: setup.do("n2", asks=False))
+        setup.procedure.run(lambda: setup.set_up("n2", interactive=False))
         return json.loads(capsys.readouterr().out)
 
     dry, first, second = (typed("--networks-alone", *more) for more in (["--dry-run"], [], []))
@@ -393,10 +393,8 @@ def test_a_rebuilt_node_gets_the_settings_and_its_services(rebuilt, source):
 def test_beside_an_installed_agent_a_rebuilt_node_gets_the_links_of_that_agent(rebuilt, monkeypatch):
     """Agent 1.5 knows a service by a link to its own command, and an application by numbered links."""
     place = rebuilt.roots["n2"]
-    agent = InstalledAgent(
-        Family.ONE, "1.5", place.top, place.etc, place.var, place.top, place.top / "svcmgr"
-    )
-    monkeypatch.setattr(services, "choose", lambda _place: SimpleNamespace(driving=agent))
+    agent = InstalledAgent(Family.V1, "1.5", place.top, place.etc, place.var, place.top, place.top / "svcmgr")
+    monkeypatch.setattr(services, "choose_agent", lambda _place: SimpleNamespace(active=agent))
     rebuilt.set_up()
     assert (place.etc / "web").readlink() == (place.etc / "web.cluster").readlink() == agent.command
     assert os.access(place.etc / "web.d/S10web.service", os.X_OK)
@@ -460,7 +458,7 @@ def test_no_node_joins_while_a_node_of_the_cluster_is_down(pair):
     assert (pair.files("n1"), pair.files("n3")) == (before, {})
 
 
-def test_a_node_joins_a_cluster_with_cards_only_with_its_own_card(pair, tmp_path):
+def test_node_needs_own_bmc_to_join_fenced_cluster(pair, tmp_path):
     """Else nothing would prove it dead. Its password was saved by Notepad."""
     (tmp_path / "card").write_bytes(b"\xef\xbb\xbfs3cret\r\n")
     access = ["--card-user", "admin", "--card-password-file", str(tmp_path / "card")]
@@ -475,7 +473,7 @@ def test_a_node_joins_a_cluster_with_cards_only_with_its_own_card(pair, tmp_path
         assert (place.hb / "card-n3.password").read_bytes() == b"s3cret\n"
 
 
-def test_a_new_node_gets_a_line_like_each_line_of_an_old_one():
+def test_new_node_gets_links_like_those_of_old_node():
     """Multicast, etcd and OpenHA's long slots; a cable between the old nodes is left out."""
     monitor = """
         n1 net eth0 239.1.1.1 5010 8
@@ -489,16 +487,16 @@ def test_a_new_node_gets_a_line_like_each_line_of_an_old_one():
     addresses = {f"n{at}": [Address("eth1", f"10.0.0.{at}", 30)] for at in (1, 2)}
     addresses["n3"] = [Address("eth1", "10.9.0.3", 24)]
     files = {"nodes": "n1\nn2", "monitor": monitor}
-    nodes, longer = joined(files, "n1", "n3", addresses)
+    nodes, longer = joined_files(files, "n1", "n3", addresses)
     assert nodes.text == "n1\nn2\nn3\n"
-    assert [" ".join(row) for row in rows_of(longer.text)[8:]] == [
+    assert [" ".join(row) for row in parse_rows(longer.text)[8:]] == [
         "n3 net eth0 239.1.1.1 5012 8",
         "n3 disk /dev/hb 64 8",
         "n3 etcd http://vote:2379 /web/n3 8",
     ]
     files["monitor"] = "\n".join(line for line in monitor.splitlines() if " net " not in line)
     with pytest.raises(CannotJoin, match="n3 has no address in a network in which n1 listens"):
-        joined(files, "n1", "n3", addresses)
+        joined_files(files, "n1", "n3", addresses)
 
 
 # -- the way to another node ---------------------------------------------------------------------
@@ -514,13 +512,13 @@ def test_a_new_node_gets_a_line_like_each_line_of_an_old_one():
         ("ssh: Could not resolve hostname n2", "/etc/hosts"),
     ],
 )
-def test_an_unreachable_node_gets_one_line_with_what_to_do(monkeypatch, said, remedy):
+def test_unreachable_node_gets_one_line_with_remedy(monkeypatch, said, remedy):
     """The line has the words of ssh, too."""
     monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', said))
     with pytest.raises(
         SetupRefused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$"
     ) as refused:
-        node_steps.there("n2")({"do": "look"})
+        node_steps.ssh_client("n2")({"do": "look"})
     assert said.splitlines()[-1] in str(refused.value)
 
 
@@ -537,13 +535,13 @@ def step(place, node, request):
     finally:
         (place.top / "cleaned up").touch()
 
-node_steps._HANDS["long"], node_steps.must_be_root, node_steps.EARLIER_STEP_S = step, lambda: None, 0.0
-node_steps.told(Root(pathlib.Path(sys.argv[1])), "n2")
+node_steps._HANDLERS["long"], node_steps.must_be_root, node_steps.EARLIER_STEP_S = step, lambda: None, 0.0
+node_steps.run_remote_step(Root(pathlib.Path(sys.argv[1])), "n2")
 """
 
 
 @pytest.mark.patient
-def test_a_step_ends_with_its_command_and_no_second_one_runs_meanwhile(tmp_path):
+def test_remote_step_ends_with_its_ssh_and_excludes_other_steps(tmp_path):
     """The end of ssh closes the step's output."""
     argv, request = [sys.executable, "-c", LONG_STEP, str(tmp_path)], b'{"do": "long", "service": "web"}'
     with subprocess.Popen(

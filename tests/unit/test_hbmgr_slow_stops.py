@@ -7,7 +7,7 @@ from opensvc_hb.core.config import Config, Service
 from opensvc_hb.core.effects import Journal
 from opensvc_hb.core.journal_entry import Facts
 from opensvc_hb.daemon.journal import JOURNAL_NAME, JournalWriter
-from opensvc_hb.linux.started_mark import set_mark
+from opensvc_hb.linux.started_mark import set_started
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
 
@@ -25,11 +25,11 @@ MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
         pytest.param((MOUNT,), (8.1,), None, id="all that it holds is seen"),
     ],
 )
-def test_a_stop_that_takes_too_long_is_told_before(tmp_path, held, took_s, timeout_s):
+def test_too_slow_stop_is_reported_in_advance(tmp_path, held, took_s, timeout_s):
     """With the timeout for which it would be quick enough."""
     place = Root(tmp_path)
     place.run.mkdir(parents=True)
-    set_mark(place, "web.example.com")
+    set_started(place, "web.example.com")
     journal = JournalWriter(place.log / JOURNAL_NAME, "n1")
     for seconds in took_s:
         facts = Facts(part="stop", after="done", seconds=seconds)

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from opensvc_hb.cli.hbmgr.history.state_now import present_lines, states_now
+from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
 
 WHY = "STOPPED: the peer is silent and not known to be off; only if you know: hbmgr confirm-dead n1"
 
@@ -17,10 +17,12 @@ def status(n1, n2, alarms=()):
 
 def lines(document, target="n2"):
     """What stands above the story of its last move, to `target`."""
-    return present_lines(document, ["web"], target and SimpleNamespace(outage=SimpleNamespace(target=target)))
+    return current_state_lines(
+        document, ["web"], target and SimpleNamespace(outage=SimpleNamespace(target=target))
+    )
 
 
-def test_a_service_that_was_not_taken_over_is_told_before_an_old_story():
+def test_missing_takeover_is_reported_before_older_move():
     """Somebody who reads the old one alone believes that it runs here."""
     alarm = {"service": "web", "text": WHY, "command": "hbmgr confirm-dead n1"}
     other = {"service": "db", "text": "its file is gone"}
@@ -43,10 +45,10 @@ def test_without_an_alarm_the_rule_tells_why():
     ]
 
 
-def test_a_story_that_ends_with_the_present_stands_alone():
+def test_explanation_that_matches_present_state_stands_alone():
     """So does one that no daemon can add to; where it runs elsewhere now is told."""
     assert lines(status("UNKNOWN", "STARTED")) == []
     assert lines(status("STOPPED", "STARTING")) == []
     assert lines(None) == []
     assert lines(status("STARTED", "STOPPED"))[0] == "now: web is STOPPED on n2, STARTED on n1"
-    assert states_now(status("UNKNOWN", "STARTED"), ["web"]) == {"n1": "UNKNOWN", "n2": "STARTED"}
+    assert current_states(status("UNKNOWN", "STARTED"), ["web"]) == {"n1": "UNKNOWN", "n2": "STARTED"}

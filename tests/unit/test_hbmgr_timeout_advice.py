@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from core_builders import NOW, TIMEOUT_S, make_config, make_entry, make_instance, make_node, make_peer
 
-from opensvc_hb.cli.hbmgr.check.timeout_advice import fitting
-from opensvc_hb.core.node_state import Liveness, Written
+from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
+from opensvc_hb.core.node_state import Liveness, SlotWrite
 from opensvc_hb.core.records import replace
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.silence_history import (
@@ -14,8 +14,8 @@ from opensvc_hb.daemon.silence_history import (
     Silence,
     Silences,
     add_silence,
-    path_of,
     read_silences,
+    silences_path,
 )
 from opensvc_hb.paths import Root
 
@@ -47,25 +47,25 @@ def test_the_worst_silence_of_each_hour_is_noted(tmp_path):
     assert written == [Silence(2, pytest.approx(0.4), "deb2")]
 
 
-def test_the_time_of_the_proof_by_the_shared_disk_counts_as_well(tmp_path):
+def test_disk_proof_time_counts_towards_timeout_advice(tmp_path):
     """Two proofs must fit into the part of the timeout behind which a node ends its services."""
     now, written = [7200.0], []
     silences = Silences(tmp_path / "s", lambda _path, worst: written.append(worst), lambda: now[0])
-    state = replace(make_node(make_config(), []), written=Written(4, NOW, NOW + 1.6))
+    state = replace(make_node(make_config(), []), last_write=SlotWrite(4, NOW, NOW + 1.6))
     for _ in range(2):
         silences.follow(state)
         now[0] += 3600.0
     assert written == [Silence(2, pytest.approx(1.6), "/disk")]
     root = Root(tmp_path)
-    path_of(root).parent.mkdir(parents=True)
-    path_of(root).write_text("7 1.7 n2\n" * 24 + "9 1.6 /disk\n")
+    silences_path(root).parent.mkdir(parents=True)
+    silences_path(root).write_text("7 1.7 n2\n" * 24 + "9 1.6 /disk\n")
     links = tuple(replace(link, timeout_s=5.0) for link in state.config.links)
-    (line,) = fitting(root, replace(state.config, links=links))
+    (line,) = timeout_notes(root, replace(state.config, links=links))
     assert "the shared disk took 1.6 s" in line
     assert "With 7 s in monitor" in line
 
 
-def test_a_month_is_kept(tmp_path):
+def test_silence_history_is_kept_for_month(tmp_path):
     """A line that somebody has spoilt is left out."""
     path = tmp_path / "s"
     path.write_text("".join(f"{hour} 0.1 n2\n" for hour in range(KEPT_HOURS)) + "half a li")
@@ -74,7 +74,7 @@ def test_a_month_is_kept(tmp_path):
     assert (len(found), found[0].hour, found[-1]) == (KEPT_HOURS, 1, Silence(KEPT_HOURS, 0.25, "n2"))
 
 
-def test_an_hour_that_cannot_be_written_is_missing(tmp_path):
+def test_unwritable_hour_is_skipped(tmp_path):
     """Its thread would leave a traceback in the log."""
     add_silence(tmp_path / "no-such-folder" / "s", Silence(1, 0.25, "n2"))
     assert read_silences(tmp_path / "no-such-folder" / "s") == []
@@ -92,16 +92,16 @@ def test_an_hour_that_cannot_be_written_is_missing(tmp_path):
         (5.0, 24, 2.0, "a timeout of 5 s is short for these machines: n2 was silent for 2.0 s"),
     ],
 )
-def test_the_timeout_is_compared_with_what_the_machines_do(tmp_path, timeout_s, hours, worst_s, said):
+def test_timeout_is_compared_with_observed_silences(tmp_path, timeout_s, hours, worst_s, said):
     """Three times the longest silence, and never less than 2 s; 5 s before a week has been seen."""
     root = Root(tmp_path)
-    path_of(root).parent.mkdir(parents=True)
-    path_of(root).write_text(
+    silences_path(root).parent.mkdir(parents=True)
+    silences_path(root).write_text(
         "".join(f"{100 + hour} 0.01 n2\n" for hour in range(hours - 1)) + f"99 {worst_s} n2\n"
     )
     config = make_config()
     links = tuple(replace(link, timeout_s=timeout_s) for link in config.links)
     config = replace(config, links=links)
-    lines = fitting(root, replace(config, fenced=frozenset(config.peers)))
+    lines = timeout_notes(root, replace(config, fenced=frozenset(config.peers)))
     assert [line.startswith(said) for line in lines] == [True] * bool(said)
-    assert fitting(root, config) == [line for line in lines if "is short" in line], "it might run twice"
+    assert timeout_notes(root, config) == [line for line in lines if "is short" in line], "it might run twice"

@@ -34,7 +34,7 @@ def status(own="STARTING", theirs="STOPPED", action=ACTION, held_by="", against=
     }
 
 
-def test_the_line_says_what_is_waited_for():
+def test_progress_line_names_awaited_services():
     """Of the services named, by either name; nothing where nothing is under way."""
     assert waiting.waiting_text(status(), ["web"]) == f"web: {WORDS}"
     assert waiting.waiting_text(status(), ["web.svc"]) == f"web: {WORDS}"
@@ -47,7 +47,7 @@ def test_a_switch_waits_for_the_other_node():
     assert waiting.waiting_text(status("STOPPED", "STARTING", None), ["web"]) == "web: STARTING on n2"
 
 
-def test_what_nothing_is_done_for_waits_for_what_its_rule_says():
+def test_idle_service_shows_its_rule_as_reason_for_wait():
     """An order never waits without a reason that can be read."""
     waits = status("STOPPED", "STOPPED", None, held_by="W1")
     assert waiting.waiting_text(waits, ["web"]) == "web: the peer goes first (rule W1)"
@@ -63,16 +63,18 @@ def test_what_nothing_is_done_for_waits_for_what_its_rule_says():
         ("leave", "its file is gone", "", False),
     ],
 )
-def test_what_an_order_leaves_down_is_said_first(verb, here, there, is_down):
+def test_services_that_command_leaves_down_are_reported_first(verb, here, there, is_down):
     """A node that only stops it may start it again."""
-    lines = waiting.down_after(status("STARTED", against={"n1": here, "n2": there}), verb, ["web"])
+    lines = waiting.downtime_warnings(status("STARTED", against={"n1": here, "n2": there}), verb, ["web"])
     assert lines == (["web: it will be down, since nobody takes it: n2 has left"] if is_down else [])
-    assert waiting.down_after(status("STOPPED", against={"n1": here, "n2": there}), verb, ["web"]) == []
+    assert (
+        waiting.downtime_warnings(status("STOPPED", against={"n1": here, "n2": there}), verb, ["web"]) == []
+    )
 
 
-def test_without_a_terminal_it_is_a_line_now_and_then(monkeypatch, capfd):
+def test_without_terminal_progress_is_printed_periodically(monkeypatch, capfd):
     """A log must show what a script waits for."""
-    monkeypatch.setattr(waiting, "LINE_S", 0.01)
+    monkeypatch.setattr(waiting, "LINE_EVERY_S", 0.01)
     asked = threading.Event()
 
     def ask():
@@ -81,14 +83,14 @@ def test_without_a_terminal_it_is_a_line_now_and_then(monkeypatch, capfd):
 
     with open(os.dup(2), "w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        with waiting.shown(ask, ["web"], {"TERM": "dumb"}):
+        with waiting.show_progress(ask, ["web"], {"TERM": "dumb"}):
             assert asked.wait(LIMIT_S)
     assert capfd.readouterr().err.startswith(f"waiting: web: {WORDS}\n")
 
 
 def test_the_line_is_rewritten_and_gone_at_the_end(monkeypatch):
     """It stands on a terminal only, which is as it was when the order has ended."""
-    monkeypatch.setattr(waiting, "STEP_S", 0.01)
+    monkeypatch.setattr(waiting, "REDRAW_S", 0.01)
     terminal, end = pty.openpty()
     drawn = threading.Event()
 
@@ -98,7 +100,7 @@ def test_the_line_is_rewritten_and_gone_at_the_end(monkeypatch):
 
     with open(end, "w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        with waiting.shown(ask, ["web"], {"TERM": "xterm"}):
+        with waiting.show_progress(ask, ["web"], {"TERM": "xterm"}):
             assert drawn.wait(LIMIT_S)
             shown = os.read(terminal, 4096).decode()
         rest = os.read(terminal, 65536).decode()
@@ -107,8 +109,8 @@ def test_the_line_is_rewritten_and_gone_at_the_end(monkeypatch):
     assert rest.endswith(waiting.ERASE)
 
 
-def test_nothing_is_asked_without_a_terminal(capfd):
+def test_progress_is_not_queried_without_terminal(capfd):
     """A script sees the answer alone."""
-    with waiting.shown(lambda: 1 / 0, None, {"TERM": "xterm"}):
+    with waiting.show_progress(lambda: 1 / 0, None, {"TERM": "xterm"}):
         pass
     assert capfd.readouterr() == ("", "")

@@ -11,10 +11,10 @@ import pytest
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.web import server as web_server
-from opensvc_hb.cli.hbmgr.web.command import _moved, _password, address_of, together
-from opensvc_hb.cli.hbmgr.web.page import Line, failure_page, status_page
+from opensvc_hb.cli.hbmgr.web.command import _move_row, _read_password, group_moves, parse_address
+from opensvc_hb.cli.hbmgr.web.page import Row, failure_page, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
-from opensvc_hb.core.history import Cause, Outage, When
+from opensvc_hb.core.history import Cause, Outage, Span
 from opensvc_hb.errors import ConfigurationError, HbError
 
 LOOPBACK = ("127.0.0.1", 0)
@@ -44,7 +44,7 @@ def told(page):
     return [text.strip() for text in re.sub(r"<[^>]*>", "\n", body).split("\n") if text.strip()]
 
 
-def test_the_page_begins_with_one_line_that_says_that_all_is_well():
+def test_healthy_page_begins_with_one_summary_line():
     """Then each node with its services, and only the paths that tell something."""
     page = status_page(document(web=service(n1="STARTED", n2="STOPPED")), [], "now")
     assert "<title>all is well: n1 and n2</title>" in page
@@ -56,7 +56,7 @@ def test_the_page_begins_with_one_line_that_says_that_all_is_well():
     ]
 
 
-def test_what_does_not_simply_run_comes_before_everything_that_does():
+def test_services_with_problems_are_listed_first():
     """The few of 200 services that matter are seen first, and why they are so."""
     alarm = {"service": "web", "text": "web is down: repair it", "command": "hbmgr retry web"}
     order = {"word": "off", "who": "eve", "when": "", "why": "new disk"}
@@ -68,7 +68,7 @@ def test_what_does_not_simply_run_comes_before_everything_that_does():
         "twice": service(n1="STARTED", n2="STARTED"),
         "web": service(n1="START_FAILED", n2="STOPPED"),
     }
-    page = status_page(document(alarm, **services), [Line("n1 → n2: a1", "away 1 s")], "now")
+    page = status_page(document(alarm, **services), [Row("n1 → n2: a1", "away 1 s")], "now")
     assert "<code>hbmgr retry web</code>" in page
     listed = told(page)
     assert listed[listed.index("Not as usual") + 1 : listed.index("201 services")] == [
@@ -81,20 +81,22 @@ def test_what_does_not_simply_run_comes_before_everything_that_does():
     ]
 
 
-def test_services_that_a_node_took_along_are_one_line():
+def test_services_moved_together_share_one_line():
     """Otherwise the last hundred hide all that was before."""
-    when = When(1000.0, 1000.0, 1000.0)
+    when = Span(1000.0, 1000.0, 1000.0)
     moves = [(f"a{number}", Outage(when, when, "n1", "n2")) for number in range(100)]
-    earlier = ("b", Outage(When(10.0, 10.0, 10.0), when, "n1", "n2"))
+    earlier = ("b", Outage(Span(10.0, 10.0, 10.0), when, "n1", "n2"))
     back = ("a1", Outage(when, when, "n2", "n1"))
-    assert together([back, *moves, earlier]) == [[back], moves, [earlier]]
+    assert group_moves([back, *moves, earlier]) == [[back], moves, [earlier]]
 
 
-def test_names_and_reasons_stay_text():
+def test_names_and_reasons_are_escaped():
     """Whatever a service is called, or a script has printed."""
     evil = "<script>alert(1)</script>"
     alarm = {"service": "", "text": evil, "command": evil}
-    page = status_page(document(alarm, **{evil: service(n1="STARTED")}), [Line(evil, evil, more='">')], evil)
+    page = status_page(
+        document(alarm, **{evil: service(n1="STARTED")}), [Row(evil, evil, details='">')], evil
+    )
     assert "<script" not in page + failure_page(evil, evil, evil)
 
 
@@ -128,7 +130,7 @@ def serve():
         server.server_close()
 
 
-def test_it_answers_get_and_head_and_nothing_else(serve):
+def test_server_answers_only_get_and_head(serve):
     """No page of it may load anything, or be shown inside another."""
     ask = serve()
     status, text, answer = ask()
@@ -139,7 +141,7 @@ def test_it_answers_get_and_head_and_nothing_else(serve):
     assert ask(method="POST")[0] == 501
 
 
-def test_a_page_is_made_once_for_all_who_look(serve):
+def test_page_is_rendered_once_for_all_viewers(serve):
     """However many they are, the daemon is asked once."""
     made = []
     ask = serve(status=lambda: made.append(1) or "<p>")
@@ -147,7 +149,7 @@ def test_a_page_is_made_once_for_all_who_look(serve):
     assert made == [1]
 
 
-def test_a_password_is_needed_where_there_is_one(serve, monkeypatch):
+def test_configured_password_is_required(serve, monkeypatch):
     """Whatever the user's name; a wrong one costs time."""
     waited = []
     monkeypatch.setattr(web_server.time, "sleep", waited.append)
@@ -157,7 +159,7 @@ def test_a_password_is_needed_where_there_is_one(serve, monkeypatch):
     for sent, status in (("me:sesame", 200), ("me:other", 401), ("sesame", 401)):
         assert ask(authorization=f"Basic {base64.b64encode(sent.encode()).decode()}")[0] == status
     assert ask(authorization="Basic ?")[0] == 401
-    assert waited == [web_server.WRONG_PASSWORD_S] * 3
+    assert waited == [web_server.WRONG_PASSWORD_DELAY_S] * 3
 
 
 def test_without_a_password_only_this_machine_is_served(serve):
@@ -167,7 +169,7 @@ def test_without_a_password_only_this_machine_is_served(serve):
     assert ask(host="evil.example.com")[0] == 403
 
 
-def test_a_client_that_says_nothing_is_hung_up_on(serve, monkeypatch):
+def test_silent_client_is_disconnected(serve, monkeypatch):
     """Else a few of them would keep all others out."""
     monkeypatch.setattr(web_server, "CONNECTION_S", 0.05)
     with socket.create_connection(serve().address, timeout=20) as silent:
@@ -188,11 +190,11 @@ def test_one_client_too_many_is_sent_away(serve, monkeypatch):
 
 def test_an_address_is_read_or_refused():
     """With what may be written."""
-    assert address_of("8480") == ("127.0.0.1", 8480)
-    assert address_of("[::1]:80") == ("::1", 80)
+    assert parse_address("8480") == ("127.0.0.1", 8480)
+    assert parse_address("[::1]:80") == ("::1", 80)
     for wrong in ("", "n1", "1.2.3.4", "127.0.0.1:99999", "::1:80"):
         with pytest.raises(WrongInvocation, match="write ADDRESS:PORT"):
-            address_of(wrong)
+            parse_address(wrong)
 
 
 @pytest.mark.parametrize(
@@ -206,7 +208,7 @@ def test_an_address_is_read_or_refused():
         (("--certificate-key", "{folder}/open"), "it goes with --certificate"),
     ],
 )
-def test_it_refuses_to_begin_with_one_line(tmp_path, monkeypatch, words, said):
+def test_startup_refusal_is_one_line(tmp_path, monkeypatch, words, said):
     """Nothing listens then."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "open").write_text("sesame\n")
@@ -221,14 +223,14 @@ def test_it_refuses_to_begin_with_one_line(tmp_path, monkeypatch, words, said):
     ("cause", "is_bad", "end"),
     [
         (Cause(), False, "the journal of n2 has the reason"),
-        (Cause("switch by root", is_asked=True), False, "switch by root"),
-        (Cause("n2 was silent", is_lost=True), True, "n2 was silent"),
+        (Cause("switch by root", is_planned=True), False, "switch by root"),
+        (Cause("n2 was silent", is_node_loss=True), True, "n2 was silent"),
     ],
 )
 def test_a_move_is_red_only_if_a_failure_is_known(cause, is_bad, end):
     """The way back of a drill has its reason on the other node."""
-    line = _moved([("web", Outage(When(1.0, 1.0, 1.0), When(2.0, 2.0, 2.0), "n2", "n1", cause))])
-    assert (line.is_bad, line.more.endswith(end)) == (is_bad, True)
+    line = _move_row([("web", Outage(Span(1.0, 1.0, 1.0), Span(2.0, 2.0, 2.0), "n2", "n1", cause))])
+    assert (line.is_bad, line.details.endswith(end)) == (is_bad, True)
 
 
 def test_a_password_file_from_notepad_is_read_or_refused_with_the_remedy(tmp_path):
@@ -236,11 +238,11 @@ def test_a_password_file_from_notepad_is_read_or_refused_with_the_remedy(tmp_pat
     path = tmp_path / "password"
     path.touch(0o600)
     path.write_bytes(b"\xef\xbb\xbfsecret\r\n")
-    assert _password(path) == "secret"
+    assert _read_password(path) == "secret"
     for data, why in (
         (b"\xef\xbb\xbf\r\n", "is missing"),
         ("secret".encode("utf-16"), "save the file as UTF-8"),
     ):
         path.write_bytes(data)
         with pytest.raises(ConfigurationError, match=why):
-            _password(path)
+            _read_password(path)

@@ -32,7 +32,7 @@ def test_a_service_without_a_command_of_its_own_gets_none(root):
     assert list(root.etc.iterdir()) == []
 
 
-def test_what_is_there_is_left_alone(root):
+def test_existing_file_is_not_replaced_by_link(root):
     """A script of the site's own, or a broken link, is not replaced."""
     for name in ("web", "db"):
         (root.etc / name).symlink_to(PROGRAM)

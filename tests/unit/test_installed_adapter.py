@@ -16,24 +16,24 @@ from agents.trees import make_tree
 
 from opensvc_hb.agent.adapter import NodeAdapter
 from opensvc_hb.agent.command import TimedOutError
-from opensvc_hb.agent.foreign_script import ScriptEnd
+from opensvc_hb.agent.foreign_script import ScriptExit
 from opensvc_hb.agent.installed import commands
 from opensvc_hb.agent.installed.adapter import InstalledAdapter
-from opensvc_hb.agent.installed.commands import NoStatus, read_status
-from opensvc_hb.agent.installed.sections import refused_by_its_editor
+from opensvc_hb.agent.installed.commands import NoStatus, parse_status
+from opensvc_hb.agent.installed.sections import edit_config_errors
 from opensvc_hb.agent.installed.services import PING_S, AgentGone
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.core.states import Avail, ProbeStatus
-from opensvc_hb.daemon.alarms.alarm_input import Notices
-from opensvc_hb.daemon.alarms.node import ailing
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.alarms.node import degraded_nodes
 from opensvc_hb.daemon.node_agent import NodeAgent
 from opensvc_hb.installed_agent import find_agent
 from opensvc_hb.linux import started_mark
 from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.locks import lock_now
+from opensvc_hb.linux.locks import try_lock
 from opensvc_hb.ownership import Holding, HoldingKind
 from opensvc_hb.paths import Root
-from opensvc_hb.runner.monitoring_wire import reports_of
+from opensvc_hb.runner.monitoring_wire import resource_reports
 
 WEB = """[DEFAULT]
 nodes = n1 N2
@@ -82,7 +82,7 @@ class Site:
         if self.exit_status:
             say("09:21:23,019 app#1      ERROR   no space left")
         say(self.complaint)
-        return ScriptEnd(self.exit_status)
+        return ScriptExit(self.exit_status)
 
     def _ask(self, argv, timeout_s, environment):
         if argv[0] in self.says:
@@ -92,7 +92,7 @@ class Site:
 
 
 @pytest.mark.parametrize(("version", "wrong", "right"), [("1.5", "conf", "env"), ("2.1", "env", "conf")])
-def test_a_file_that_the_agent_does_not_look_for_is_an_error(tmp_path, version, wrong, right):
+def test_file_with_suffix_that_agent_ignores_is_error(tmp_path, version, wrong, right):
     """Ours reads both endings: after a change of agents the service could never be taken over here."""
     site = Site(tmp_path, version)
     text = WEB.format(more="").replace("[vg#1]", "[disk#1]\ntype = vg")
@@ -111,7 +111,7 @@ def test_a_file_that_the_agent_does_not_look_for_is_an_error(tmp_path, version, 
     assert not site.adapter.declare().errors
 
 
-def test_the_number_that_each_agent_gives_a_service_makes_no_other_file(tmp_path):
+def test_service_id_added_by_agent_is_no_file_difference(tmp_path):
     """Agent 2.1 writes it by itself: an alarm would tell of another version for ever."""
 
     def mark(more):
@@ -123,12 +123,12 @@ def test_the_number_that_each_agent_gives_a_service_makes_no_other_file(tmp_path
     assert mark("") != mark("comment = x")
 
 
-def test_no_agent_is_believed_what_it_saw_before_a_reboot(tmp_path):
+def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
     """1.6 and 1.7 keep statuses on the disk; 1.5 keeps none, and knows no such option."""
     agent = Site(tmp_path, "1.5").agent
-    assert commands.status_question(agent, "web")[1:] == ["-s", "web", "json", "status"]
+    assert commands.status_argv(agent, "web")[1:] == ["-s", "web", "json", "status"]
     (agent.library / "rcDocker.py").touch()
-    assert commands.status_question(agent, "web")[-1] == "--refresh"
+    assert commands.status_argv(agent, "web")[-1] == "--refresh"
 
 
 def test_a_service_is_declared_by_its_file_alone(tmp_path):
@@ -169,7 +169,7 @@ def test_agent_1_5_must_not_start_the_service_at_boot(tmp_path):
     assert site.adapter.declare().errors == ()
 
 
-def test_services_in_a_place_of_the_agents_own_are_not_overlooked(tmp_path):
+def test_services_in_agent_own_directory_are_not_overlooked(tmp_path):
     """Agents 1.5 to 1.7 in /opt have a directory that must be linked."""
     site = Site(tmp_path, "1.5")
     assert site.adapter.declare().errors == ()
@@ -213,7 +213,7 @@ def test_an_agent_that_another_one_replaces_is_not_taken_for_an_earlier_one(tmp_
         ("2.1", ["web", "start", "--local"], ["web", "stop", "--local"]),
     ],
 )
-def test_start_and_stop_are_those_of_a_heartbeat(tmp_path, version, start, stop):
+def test_adapter_starts_and_stops_as_heartbeat_does(tmp_path, version, start, stop):
     """What must end here ends although the agent has it frozen; its flag is there again afterwards."""
     site = Site(tmp_path, version)
     assert site.adapter.start("web") == 0
@@ -226,7 +226,7 @@ def test_start_and_stop_are_those_of_a_heartbeat(tmp_path, version, start, stop)
     assert site.agent.service_flag("web").exists()
 
 
-def test_the_leave_to_start_is_asked_behind_the_agents_other_actions(tmp_path):
+def test_start_permit_is_checked_after_other_agent_actions_finish(tmp_path):
     """The agent would wait for them itself, and begin when another node has started the service."""
     site = Site(tmp_path, "1.8")
     lock = site.agent.action_lock("web")
@@ -237,7 +237,7 @@ def test_the_leave_to_start_is_asked_behind_the_agents_other_actions(tmp_path):
 
     def may_begin():
         with lock.open() as file:
-            was_free.append(lock_now(file.fileno()))
+            was_free.append(try_lock(file.fileno()))
         return False
 
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
@@ -247,7 +247,7 @@ def test_the_leave_to_start_is_asked_behind_the_agents_other_actions(tmp_path):
     assert (was_free, site.calls) == ([True], [])
 
 
-def test_the_status_tells_what_became_of_a_start_and_not_its_end(tmp_path, capsys):
+def test_status_decides_start_result_instead_of_exit_code(tmp_path, capsys):
     """An agent ends with 0 after a failed launcher, and with 1 after something that does not matter."""
     site = Site(tmp_path, "1.8")
     site.status = {"ip#1": "up", "app#1": "down"}
@@ -264,7 +264,7 @@ def test_the_status_tells_what_became_of_a_start_and_not_its_end(tmp_path, capsy
 
 
 @pytest.mark.parametrize(("says", "avail"), [(0, Avail.MIXED), (3, Avail.DOWN), (5, Avail.MIXED)])
-def test_a_launcher_that_failed_to_stop_is_asked_whether_it_is_up(tmp_path, says, avail):
+def test_launcher_is_probed_after_failed_stop(tmp_path, says, avail):
     """The agent goes on, ends with 0, and asks it no more: its address is down, so it calls the rest n/a."""
     site = Site(tmp_path, "1.8")
     script = tmp_path / "db"
@@ -292,7 +292,7 @@ def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(tmp_path, mo
     assert site.adapter.held("web").avail is Avail.DOWN
 
 
-def test_the_agent_resolves_what_a_service_holds(tmp_path):
+def test_agent_resolves_holdings_of_service(tmp_path):
     """References, a volume's own file, a host name and containers; and only a stop proves their end."""
     site = Site(tmp_path, "2.1")
     (site.root.etc / "vol").mkdir()
@@ -306,7 +306,7 @@ def test_the_agent_resolves_what_a_service_holds(tmp_path):
         assert argv[2:] == ["get", "--kw", "fs#1.mnt", "--eval"]
         return CommandResult(tuple(argv), 0, f"/srv/of-{argv[1]}\n", "")
 
-    site.adapter._ask = ask
+    site.adapter._query = ask
     (declared,) = site.adapter.declare().services
     assert set(map(str, declared.holds)) >= {
         "mount point /srv/of-web",
@@ -318,9 +318,7 @@ def test_the_agent_resolves_what_a_service_holds(tmp_path):
 
 
 @pytest.mark.parametrize(("status", "complaint"), [(-9, ""), (1, ""), (0, "09:21:23 ERROR app#1 it failed")])
-def test_a_killed_or_failed_stop_at_the_end_of_the_lease_has_not_ended_the_service(
-    tmp_path, status, complaint
-):
+def test_killed_or_failed_stop_at_lease_expiry_does_not_count_as_stopped(tmp_path, status, complaint):
     """The agent's status says down, but nobody knows all that the agent has started."""
     site = Site(tmp_path, "1.8")
     site.write()
@@ -340,15 +338,15 @@ def test_an_agent_that_answers_late_is_called_slow(tmp_path):
     def late(*_words):
         raise TimedOutError("svcmgr did not end within 50 s, killed")
 
-    site.adapter._ask = late
+    site.adapter._query = late
     with pytest.raises(NoStatus) as told:
         site.adapter.status("web")
     known = NodeAgent(site.root, lambda _flags: None)
     slow = "web: OpenSVC agent 1.8-0 needs more than 50 s to tell its status"
-    assert (known.complaint(str(told.value)), known.slowness(str(told.value))) == ("", slow)
-    assert known.complaint("web: svcmgr: command not found")
+    assert (known.failure_text(str(told.value)), known.slowness_text(str(told.value))) == ("", slow)
+    assert known.failure_text("web: svcmgr: command not found")
     state = SimpleNamespace(config=SimpleNamespace(links=()), peers={})
-    [alarm] = ailing(SimpleNamespace(notices=Notices(slow_agent=slow), state=state))
+    [alarm] = degraded_nodes(SimpleNamespace(problems=DaemonProblems(slow_agent=slow), state=state))
     assert f"the agent of this node is slow, and so are its starts and stops: {slow}" in alarm.line
 
 
@@ -362,7 +360,7 @@ def test_a_line_for_which_agent_1_8_refuses_every_change_is_named(tmp_path, vers
     path = site.root.etc / "web.conf"
     path.write_text(path.read_text().replace("OpenHA", written))
     what = "refuses every 'edit config' for 'OpenHA': write openha"
-    assert list(refused_by_its_editor(site.root, site.agent)) == (
+    assert list(edit_config_errors(site.root, site.agent)) == (
         [f"{path}:5: hb#0.type: OpenSVC agent 1.8-0 {what}"] if is_named else []
     )
 
@@ -372,11 +370,11 @@ def test_the_status_of_every_agent_is_read():
     early = 'send web.env OK\n{"avail": "up", "resources": {"app": {"status": "up", "log": "# old\\n"}}}'
     later = '{"web": {"frozen": true, "resources": {"app#1": {"status": "down", "log": "warn: a: b\\n"}}}}'
     newest = '{"frozen": 0, "resources": {"app#1": {"status": "up", "log": ["info: x", "warn: y"]}}}'
-    assert read_status("web", early)["resources"]["app"]["log"] == "info: old\n"
-    assert read_status("web", later)["frozen"] is True
-    assert read_status("web", newest)["resources"]["app#1"]["log"] == "info: x\nwarn: y\n"
+    assert parse_status("web", early)["resources"]["app"]["log"] == "info: old\n"
+    assert parse_status("web", later)["frozen"] is True
+    assert parse_status("web", newest)["resources"]["app#1"]["log"] == "info: x\nwarn: y\n"
     with pytest.raises(NoStatus, match="web: the agent did not tell its status: web: service does not exist"):
-        read_status("web", "", "web: service does not exist\n")
+        parse_status("web", "", "web: service does not exist\n")
 
 
 def _monitored(tmp_path):
@@ -391,7 +389,7 @@ def _monitored(tmp_path):
 def test_the_probe_after_a_start_reports_the_monitored_resources(tmp_path):
     """The daemon takes its document for a status. A resource that is missing there would be an alarm."""
     document = _monitored(tmp_path).adapter.examine("web", was_started=True).document
-    assert [(each.rid, each.answer) for each in reports_of(document)] == [("ip#1", ProbeStatus.UP)]
+    assert [(each.rid, each.status) for each in resource_reports(document)] == [("ip#1", ProbeStatus.UP)]
 
 
 def test_an_adopted_service_is_marked_as_started(tmp_path):
@@ -399,7 +397,7 @@ def test_an_adopted_service_is_marked_as_started(tmp_path):
     site = _monitored(tmp_path)
     site.root.run.mkdir(parents=True, exist_ok=True)
     assert site.adapter.verify("web").avail is Avail.UP
-    assert started_mark.is_marked(site.root, "web")
+    assert started_mark.is_started(site.root, "web")
 
 
 @pytest.mark.parametrize(("rid", "verbs"), [("ip#1", ["start"]), ("app#1", ["stop", "start"])])

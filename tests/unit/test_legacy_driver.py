@@ -24,7 +24,7 @@ from agents.commands import ACTIONS_OF, OPTIONS
 from agents.trees import make_tree
 from waiting import LIMIT_S
 
-from opensvc_hb.cli.hbmgr.agent_driver import KEPT
+from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
 from opensvc_hb.installed_agent import find_agent
 
 DRIVER = Path(__file__).parents[2] / "drivers/legacy/resHbOpenHA.py"
@@ -111,7 +111,7 @@ class Node:
         )
         self.program = self.library / ("early.py" if version == "1.5" else "svcmgr.py")
         assert SHORT_LIMIT in DRIVER.with_name("opensvc_hb_daemon.py").read_text()
-        (self.library / DRIVER.name).rename(self.library / f"{DRIVER.name}{KEPT}")
+        (self.library / DRIVER.name).rename(self.library / f"{DRIVER.name}{BACKUP_SUFFIX}")
         for path in DRIVER.parent.glob("*.py"):
             # the daemon of these tests is a thread of a busy process
             text = path.read_text().replace(SHORT_LIMIT, f"\nANSWER_S = {LIMIT_S}\n")
@@ -144,7 +144,7 @@ class Node:
 
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
-def test_the_agent_shows_the_state_of_this_moment(tmp_path, version, python):
+def test_agent_shows_current_heartbeat_state(tmp_path, version, python):
     """Without --refresh; started is up, stopped is down, all else is a warning that names it."""
     node = Node(tmp_path, version, python)
     daemon = Daemon(node.socket)
@@ -164,7 +164,7 @@ def test_the_agent_shows_the_state_of_this_moment(tmp_path, version, python):
 
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
-def test_what_a_person_orders_reaches_the_daemon(tmp_path, version, python):
+def test_manual_action_reaches_daemon(tmp_path, version, python):
     """What the heartbeat orders, and what is limited to a resource, does not."""
     node = Node(tmp_path, version, python)
     daemon = Daemon(node.socket)
@@ -198,7 +198,7 @@ def test_provision_needs_a_stopped_service_and_no_option(tmp_path, version):
 
 
 @pytest.mark.patient
-def test_a_daemon_without_wishes_is_asked_for_this_node(tmp_path, python):
+def test_daemon_without_target_support_gets_per_node_command(tmp_path, python):
     """As during an upgrade: the driver may be newer than the daemon that runs."""
     node = Node(tmp_path, "1.8", python)
     daemon = Daemon(node.socket)
@@ -210,7 +210,7 @@ def test_a_daemon_without_wishes_is_asked_for_this_node(tmp_path, python):
 
 
 @pytest.mark.patient
-def test_freeze_and_thaw_of_agent_1_8_are_the_heartbeats_too(tmp_path, python):
+def test_freeze_and_thaw_of_agent_1_8_also_apply_to_heartbeat(tmp_path, python):
     """A daemon that refuses, or is not there, leaves the agent's own flag as it is."""
     node = Node(tmp_path, "1.8", python)
     status, output = node.svcmgr("freeze")
@@ -226,7 +226,7 @@ def test_freeze_and_thaw_of_agent_1_8_are_the_heartbeats_too(tmp_path, python):
 
 
 @pytest.mark.patient
-def test_a_refused_stop_leaves_nothing_and_a_thaw_thaws(tmp_path, python):
+def test_refused_stop_leaves_no_target_and_thaw_works(tmp_path, python):
     """The daemon would keep the word, and stop the service when it is thawed."""
     node = Node(tmp_path, "1.8", python)
     daemon = Daemon(node.socket)
@@ -271,7 +271,7 @@ print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], on
 
 
 @pytest.mark.patient
-def test_a_daemon_that_is_slow_costs_half_a_second_once(tmp_path, python):
+def test_slow_daemon_costs_half_a_second_once(tmp_path, python):
     """And nobody is fenced because this node's daemon does not answer, or is not there."""
     node = Node(tmp_path, "1.8", python)
 
@@ -302,9 +302,7 @@ print(hb.need_stonith())
 
 @pytest.mark.patient
 @pytest.mark.parametrize("place", ["etc/openha", "usr/local/cluster/conf"])
-def test_the_agents_own_driver_serves_openha_before_the_migration_and_after_the_way_back(
-    tmp_path, python, place
-):
+def test_original_driver_serves_openha_before_migration_and_after_rollback(tmp_path, python, place):
     """Otherwise `SVC.stonith` would no longer fence for it."""
     node = Node(tmp_path, "1.8", python)
     program = (
@@ -426,7 +424,7 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "test/svc/web stop", "refused"),
     ],
 )
-def test_what_an_action_of_agent_2_1_leads_to(tmp_path, state, typed, result):
+def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, result):
     """The daemon knows only the `web` of the root namespace. A second state is that of the other node."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     daemon = Daemon(tmp_path / "hb.sock")

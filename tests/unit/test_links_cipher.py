@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.links import cipher
-from opensvc_hb.links.cipher import CipherError, Cryptography, OpenSsl, derive, load_openssl, maker
+from opensvc_hb.links.cipher import CipherError, Cryptography, OpenSsl, cipher_factory, derive, load_openssl
 
 KEY = bytes.fromhex("feffe9928665731c6d6a8f9467308308" * 2)
 NONCE = bytes.fromhex("cafebabefacedbaddecaf888")
@@ -42,7 +42,7 @@ BOTH = pytest.mark.parametrize("make", [by_openssl, Cryptography])
 
 @BOTH
 @pytest.mark.parametrize("example", EXAMPLES.values(), ids=EXAMPLES)
-def test_it_gives_the_standards_examples(make, example):
+def test_cipher_matches_standard_test_vectors(make, example):
     """Sealed, and opened again; a second time by the same cipher."""
     key, nonce, plain, clear, sealed = example
     made = make(key)
@@ -51,7 +51,7 @@ def test_it_gives_the_standards_examples(make, example):
         assert made.open(nonce, bytes.fromhex(sealed), clear) == plain
 
 
-def test_a_key_is_derived_as_the_standard_has_it():
+def test_key_derivation_matches_rfc_5869():
     """RFC 5869, test case 3: no salt, no purpose; its first 32 bytes."""
     key = "8da4e775a563c18f715f802a063c5a31b8a11f5c5ee1879ec3454e5f3c738d2d"
     derived = derive(bytes.fromhex("0b" * 22), b"")
@@ -59,7 +59,7 @@ def test_a_key_is_derived_as_the_standard_has_it():
 
 
 @BOTH
-def test_what_was_changed_does_not_open_and_the_next_does(make):
+def test_tampered_message_is_rejected_and_next_one_opens(make):
     """One bit anywhere: sealed part, tag, clear part, nonce, key; or something is missing."""
     made = make(KEY)
     sealed = made.seal(NONCE, PLAIN, CLEAR)
@@ -72,7 +72,7 @@ def test_what_was_changed_does_not_open_and_the_next_does(make):
     assert make(bytes(32)).open(NONCE, sealed, CLEAR) is None
 
 
-def test_one_library_opens_what_the_other_has_sealed():
+def test_crypto_libraries_open_each_others_messages():
     """From nothing to more than a datagram; thus nodes of all releases hear each other."""
     ours, theirs = by_openssl(KEY), Cryptography(KEY)
     for size in (0, 1, 15, 16, 17, 181, 1200, 9000):
@@ -84,9 +84,9 @@ def test_one_library_opens_what_the_other_has_sealed():
 @pytest.fixture
 def anew():
     """Have the library chosen anew, in the test and after it."""
-    maker.cache_clear()
+    cipher_factory.cache_clear()
     yield
-    maker.cache_clear()
+    cipher_factory.cache_clear()
 
 
 @pytest.mark.usefixtures("anew")
@@ -95,10 +95,10 @@ def anew():
     [None, SimpleNamespace(__file__=_ctypes.__file__), SimpleNamespace(__file__="/")],
     ids=["no OpenSSL", "one without these functions", "one that cannot be loaded"],
 )
-def test_without_hashlibs_openssl_the_package_cryptography_seals(monkeypatch, hashlib_has):
+def test_cryptography_package_is_used_when_hashlib_lacks_openssl(monkeypatch, hashlib_has):
     """An interpreter may be built without it, or hide it."""
     monkeypatch.setitem(sys.modules, "_hashlib", hashlib_has)
-    assert maker() is Cryptography
+    assert cipher_factory() is Cryptography
 
 
 @pytest.mark.usefixtures("anew")
@@ -107,10 +107,10 @@ def test_a_library_that_seals_otherwise_than_the_standard_is_not_used(monkeypatc
     monkeypatch.setattr(cipher, "_EXAMPLE_SEALED", bytes(76))
     with pytest.raises(CipherError, match="the standard's example"):
         load_openssl()
-    assert maker() is Cryptography
+    assert cipher_factory() is Cryptography
 
 
-def test_a_refusal_of_the_library_is_told():
+def test_library_error_is_reported():
     """Nothing is sent half sealed, and the cipher works again afterwards."""
     made = by_openssl(KEY)
     real = made._library

@@ -10,21 +10,21 @@ from dataclasses import replace
 import pytest
 from links_builders import KEYRING, NODES, make_beat, make_link, make_table
 
-from opensvc_hb.core.messages import Beat, Hearing, LinkHeard
+from opensvc_hb.core.messages import Ack, Beat, LinkAck
 from opensvc_hb.links.codec_native import (
     DATAGRAM_MAX_BYTES,
-    MIXED_BITS,
+    NONCE_HASH_BITS,
     BeatTooLargeError,
     ClearHeader,
     Opener,
-    PieceKept,
+    PartialTable,
     Rejected,
     RejectReason,
     Sealer,
     open_captured,
     read_clear_header,
 )
-from opensvc_hb.links.keyring import ClusterKey, Keyring, opened_by, rotate
+from opensvc_hb.links.keyring import ClusterKey, Keyring, accepted_key_ids, rotate
 from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
 
 LINK = make_link()
@@ -46,7 +46,7 @@ def seal_one(beat, **changes):
     return datagram
 
 
-def test_links_a_steady_beat_is_small(record_property):
+def test_steady_beat_is_small(record_property):
     """Two nodes and three links: a steady beat stays under 300 bytes on the wire."""
     datagram = seal_one(make_beat(services=1000))
     record_property("steady_bytes", len(datagram))
@@ -55,14 +55,14 @@ def test_links_a_steady_beat_is_small(record_property):
 
 
 @pytest.mark.parametrize("times", [(0, 0, 0), (0, 1_766_000_000, 0), (1_766_000_000, 1, 1)])
-def test_links_a_table_says_when_the_files_were_written(times):
+def test_table_carries_modification_times_of_files(times):
     """Of those that have changed lately."""
-    table = tuple(replace(entry, file_at=at) for entry, at in zip(make_table(3), times))
+    table = tuple(replace(entry, file_mtime=at) for entry, at in zip(make_table(3), times))
     assert TableDecoder().decode(TableEncoder().encode(table)) == table
 
 
 @pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (100, 1), (1000, 9)])
-def test_links_a_table_fits_few_datagrams(record_property, services, datagrams_max):
+def test_table_fits_few_datagrams(record_property, services, datagrams_max):
     """A table is split into datagrams of at most 1,200 bytes; 1,000 services fit a handful."""
     beat = make_beat(services=services)
     datagrams = make_sealer().seal(beat, with_table=True)
@@ -73,21 +73,21 @@ def test_links_a_table_fits_few_datagrams(record_property, services, datagrams_m
     assert [opener.open(datagram) for datagram in datagrams][-1] == beat
 
 
-def test_links_the_first_piece_counts_as_a_beat_and_the_last_brings_the_table():
+def test_first_piece_counts_as_a_beat_and_the_last_brings_the_table():
     """A table in pieces: a steady beat at once, pieces kept, then the beat again with its table."""
     beat = make_beat(services=1000)
     opener = make_opener()
     datagrams = make_sealer().seal(beat, with_table=True)
     opened = [opener.open(datagram) for datagram in datagrams]
     assert opened[0] == replace(beat, table=None)
-    assert all(isinstance(piece, PieceKept) for piece in opened[1:-1])
+    assert all(isinstance(piece, PartialTable) for piece in opened[1:-1])
     assert opened[-1] == beat
     again = opener.open(datagrams[0])
     assert isinstance(again, Rejected)
     assert again.reason is RejectReason.REPLAYED
 
 
-def test_links_a_lost_piece_costs_the_table_and_not_the_beat():
+def test_lost_piece_costs_the_table_and_not_the_beat():
     """A beat whose table lost a piece is a steady beat; the next sending completes the table."""
     sealer, opener = make_sealer(), make_opener()
     first = make_beat(sequence=1, services=1000)
@@ -101,7 +101,7 @@ def test_links_a_lost_piece_costs_the_table_and_not_the_beat():
     assert isinstance(opened[1], Rejected)
 
 
-def test_links_pieces_of_one_table_may_come_with_different_beats():
+def test_pieces_of_one_table_may_come_with_different_beats():
     """On disk each piece of a table comes with the newest head; the table is complete all the same."""
     sealer, opener = make_sealer(), make_opener()
     start, sequence, opened = 0, 0, []
@@ -116,7 +116,7 @@ def test_links_pieces_of_one_table_may_come_with_different_beats():
     assert opened[-1] == make_beat(sequence=sequence, services=1000)
 
 
-def test_links_pieces_of_two_tables_are_never_mixed():
+def test_pieces_of_two_tables_are_never_mixed():
     """A table that changed in the middle begins anew."""
     sealer, opener = make_sealer(), make_opener()
     old = make_beat(sequence=1, services=1000)
@@ -127,14 +127,14 @@ def test_links_pieces_of_two_tables_are_never_mixed():
     assert opened[-1] == new
 
 
-def test_links_an_empty_table_is_a_table():
+def test_empty_table_is_a_table():
     """No service at all is something else than a steady beat."""
     beat = replace(make_beat(), table=())
     [datagram] = make_sealer().seal(beat, with_table=True)
     assert make_opener().open(datagram) == beat
 
 
-def test_links_a_replayed_or_late_beat_is_refused():
+def test_replayed_or_late_beat_is_refused():
     """On one link (incarnation, sequence) must grow."""
     sealer, opener = make_sealer(), make_opener()
     early, late = (sealer.seal(make_beat(sequence=n), with_table=False)[0] for n in (1, 2))
@@ -150,7 +150,7 @@ def test_links_a_replayed_or_late_beat_is_refused():
     )
 
 
-def test_links_an_incarnation_below_the_floor_is_refused():
+def test_incarnation_below_the_floor_is_refused():
     """What an earlier daemon of ours accepted is the least this one accepts."""
     opener = make_opener(floors={NODES[0]: 8})
     rejected = opener.open(seal_one(make_beat(incarnation=7)))
@@ -160,7 +160,7 @@ def test_links_an_incarnation_below_the_floor_is_refused():
     assert isinstance(opener.open(seal_one(make_beat(incarnation=8))), Beat)
 
 
-def test_links_every_reason_for_refusing_is_told_apart():
+def test_each_rejection_reason_is_counted_separately():
     """Junk, strangers, other links, keys and nodes are counted under their own reasons."""
     good = seal_one(make_beat())
     foreign = Keyring(b"x" * 16, KEYRING.keys)
@@ -191,7 +191,7 @@ def test_links_every_reason_for_refusing_is_told_apart():
     assert isinstance(opener.open(good), Beat)
 
 
-def test_links_every_clear_byte_is_authenticated():
+def test_every_clear_byte_is_authenticated():
     """Whatever single byte of a datagram is changed, it is refused."""
     good = seal_one(make_beat())
     opener = make_opener()
@@ -202,7 +202,7 @@ def test_links_every_clear_byte_is_authenticated():
     assert isinstance(opener.open(good), Beat)
 
 
-def test_links_two_sealers_never_share_a_nonce():
+def test_two_sealers_never_share_a_nonce():
     """Two lives of a daemon seal the same beat with other sessions, so with other keys."""
     one, other = (seal_one(make_beat()) for _ in range(2))
     headers = [read_clear_header(datagram) for datagram in (one, other)]
@@ -210,34 +210,36 @@ def test_links_two_sealers_never_share_a_nonce():
     assert one[len(one) // 2 :] != other[len(other) // 2 :]
     sealer = make_sealer()
     counters = [
-        read_clear_header(datagram).counter >> MIXED_BITS
+        read_clear_header(datagram).counter >> NONCE_HASH_BITS
         for sequence in (1, 2)
         for datagram in sealer.seal(make_beat(sequence=sequence, services=1000), with_table=True)
     ]
     assert counters == list(range(1, len(counters) + 1))
 
 
-def test_links_a_machine_put_back_to_a_snapshot_seals_nothing_else_with_an_old_nonce():
+def test_restored_snapshot_never_reuses_nonce_for_other_content():
     """With its memory it has its session and its counter again: so the nonce comes of the content, too."""
     snapshot = make_sealer()
     said = [copy.copy(snapshot).seal(make_beat(sequence=7, left=left), False)[0] for left in (False, True)]
     headers = [read_clear_header(datagram) for datagram in said]
     assert headers[0].session == headers[1].session
-    assert headers[0].counter >> MIXED_BITS == headers[1].counter >> MIXED_BITS
+    assert headers[0].counter >> NONCE_HASH_BITS == headers[1].counter >> NONCE_HASH_BITS
     assert headers[0].counter != headers[1].counter
 
 
-def test_links_a_beat_says_which_keys_its_node_opens():
+def test_beat_says_which_keys_its_node_opens():
     """By marks that tell nothing of the keys; to release 0.1.0 they are a node of no name."""
     ring = rotate(KEYRING)
     beat = make_opener().open(seal_one(make_beat(), keyring=ring))
-    assert opened_by(beat.opens, ring.marks) == ring.key_ids
-    assert opened_by(beat.opens, rotate(KEYRING).marks) == KEYRING.key_ids, "another second key"
-    assert opened_by(b"", ring.marks) is None
+    assert accepted_key_ids(beat.key_fingerprints, ring.fingerprints) == ring.key_ids
+    assert accepted_key_ids(beat.key_fingerprints, rotate(KEYRING).fingerprints) == KEYRING.key_ids, (
+        "another second key"
+    )
+    assert accepted_key_ids(b"", ring.fingerprints) is None
     assert beat == make_beat()
 
 
-def test_links_the_clear_header_can_be_read_without_a_key():
+def test_clear_header_can_be_read_without_a_key():
     """Who decodes a capture sees whose beat it is, and of which cluster and link."""
     header = read_clear_header(seal_one(make_beat(), session=b"s" * 16))
     tags = (KEYRING.cluster_tag, header.link_tag)
@@ -246,7 +248,7 @@ def test_links_the_clear_header_can_be_read_without_a_key():
     assert read_clear_header(bytes(9384)).reason is RejectReason.NOT_OURS
 
 
-def test_links_a_capture_is_opened_with_the_key_alone():
+def test_capture_is_opened_with_the_key_alone():
     """Who has the cluster's key reads any captured datagram, old or not, without the monitor file."""
     beat = make_beat(services=3)
     [datagram] = make_sealer().seal(beat, with_table=True)
@@ -259,7 +261,7 @@ def test_links_a_capture_is_opened_with_the_key_alone():
     assert open_captured(seal_one(beat), KEYRING) == replace(beat, table=None)
 
 
-def test_links_a_capture_that_cannot_be_opened_says_why():
+def test_capture_that_cannot_be_opened_says_why():
     """A capture of strangers, of an unknown key, or damaged, is refused with its reason."""
     datagram = seal_one(make_beat())
     cases = [
@@ -272,7 +274,7 @@ def test_links_a_capture_that_cannot_be_opened_says_why():
         assert open_captured(data, keyring).reason is reason
 
 
-def test_links_many_sessions_keep_a_bounded_number_of_keys():
+def test_many_sessions_keep_a_bounded_number_of_keys():
     """A peer that restarts a thousand times is still heard, at every restart."""
     opener = make_opener()
     for incarnation in range(1, 100):
@@ -282,14 +284,14 @@ def test_links_many_sessions_keep_a_bounded_number_of_keys():
 def crowd(nodes, letters, paths, sequence=1, services=0):
     """A beat of the first of many nodes with long names."""
     names = [f"n{number:02d}".ljust(letters, "x") for number in range(nodes)]
-    links = tuple(LinkHeard(path, sequence) for path in range(paths))
-    hearings = tuple(Hearing(name, 1 << 60, sequence, b"d" * 8, links) for name in names[1:])
-    return replace(make_beat(sequence=sequence, services=services), hearings=hearings, cards=b"c" * 18)
+    links = tuple(LinkAck(path, sequence) for path in range(paths))
+    hearings = tuple(Ack(name, 1 << 60, sequence, b"d" * 8, links) for name in names[1:])
+    return replace(make_beat(sequence=sequence, services=services), acks=hearings, macs=b"c" * 18)
 
 
 @pytest.mark.parametrize("services", [0, 1000])
 @pytest.mark.parametrize(("letters", "paths"), [(3, 2), (24, 3), (24, 5), (63, 3)])
-def test_links_sixteen_nodes_with_long_names_are_named_in_three_beats(letters, paths, services):
+def test_sixteen_nodes_with_long_names_are_named_in_three_beats(letters, paths, services):
     """In four with a table. On every link the same ones: a peer reads what comes first of a beat."""
     tables = TableEncoder()
     ends = [(Sealer(KEYRING, NODES[0], LINK.id, None, tables), make_opener()) for _link in range(2)]
@@ -301,27 +303,27 @@ def test_links_sixteen_nodes_with_long_names_are_named_in_three_beats(letters, p
         assert len(both[0]) <= 40
         first, other = [opener.open(datagrams[0]) for (_sealer, opener), datagrams in zip(ends, both)]
         assert first == other
-        assert set(first.hearings) <= set(beat.hearings)
-        named.append({hearing.node for hearing in first.hearings})
+        assert set(first.acks) <= set(beat.acks)
+        named.append({hearing.node for hearing in first.acks})
     row = 4 if services else 3
     assert all(len(set().union(*named[at : at + row])) == 15 for at in range(len(named) - row))
 
 
-def test_links_what_is_new_of_a_peer_is_said_first():
+def test_new_ack_for_peer_is_sent_first():
     """It may wait for this acknowledgement."""
     sealer, opener = make_sealer(), make_opener()
     for sequence in range(1, 4):
         opener.open(sealer.seal(crowd(24, 24, 3, sequence), with_table=False)[0])
     beat = crowd(24, 24, 3, 4)
     for place in (0, 11, 22):
-        changed = [*beat.hearings]
+        changed = [*beat.acks]
         changed[place] = replace(changed[place], table_digest=b"new" + bytes([place]))
-        beat = replace(beat, hearings=tuple(changed), sequence=beat.sequence + 1)
+        beat = replace(beat, acks=tuple(changed), sequence=beat.sequence + 1)
         opened = opener.open(sealer.seal(beat, with_table=False)[0])
-        assert changed[place] in opened.hearings
+        assert changed[place] in opened.acks
 
 
-def test_links_a_beat_that_cannot_fit_is_said():
+def test_oversized_beat_raises_error():
     """A head longer than a datagram is an error of its own, not a datagram that is too long."""
     with pytest.raises(BeatTooLargeError, match="of 1 peers has no room in a beat"):
         make_sealer().seal(crowd(2, 3, 200), with_table=False)
@@ -329,12 +331,12 @@ def test_links_a_beat_that_cannot_fit_is_said():
         make_sealer().seal(crowd(2, 3, 200, services=3), with_table=True)
 
 
-def test_links_reasons_are_words_in_json():
+def test_rejection_reasons_are_strings_in_json():
     """Counters by reason go into JSON as they are."""
     assert json.loads(json.dumps({RejectReason.TOO_SHORT: 3})) == {"too short": 3}
 
 
-def test_links_a_flood_of_junk_is_refused_at_once():
+def test_flood_of_junk_is_refused_at_once():
     """A hundred thousand junk datagrams are refused without an exception, and a beat still counts."""
     opener = make_opener()
     junk = [os.urandom(200) for _ in range(1000)]

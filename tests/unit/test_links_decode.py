@@ -32,9 +32,9 @@ def decoded(tmp_path):
     return decode
 
 
-def test_links_decode_shows_the_lease_of_a_slot(decoded):
+def test_decode_shows_the_lease_of_a_slot(decoded):
     """Node, claim and T stand in the JSON and in the text, checked with the key."""
-    document = decoded(make_slot(LINK, 5, claims=NODES[1]), KEYRING)
+    document = decoded(make_slot(LINK, 5, claimed_node=NODES[1]), KEYRING)
     assert document["kind"] == "slot"
     assert document["opened"]
     assert document["lease"] == {
@@ -54,7 +54,7 @@ def test_links_decode_shows_the_lease_of_a_slot(decoded):
     assert "claims nothing" in decoded_text(decoded(make_slot(LINK, 5), KEYRING))
 
 
-def test_links_decode_finds_every_slot_of_a_disk_that_begins_with_one(decoded):
+def test_decode_finds_every_slot_of_a_disk_that_begins_with_one(decoded):
     """The first is the document, the others stand in it, each with its block; a lone slot has no block."""
     disk = make_slot(LINK, 5) + make_slot(LINK, 6) + bytes(SLOT_BYTES)
     document = decoded(disk, KEYRING)
@@ -63,7 +63,7 @@ def test_links_decode_finds_every_slot_of_a_disk_that_begins_with_one(decoded):
     assert "block" not in decoded(make_slot(LINK, 5), KEYRING)
 
 
-def test_links_decode_says_when_a_lease_is_only_a_claim(decoded):
+def test_decode_flags_lease_that_it_cannot_authenticate(decoded):
     """Without the key, or with another, what stands in clear is shown, and why it is not to be believed."""
     slot = make_slot(LINK, 5)
     assert decoded(slot)["lease"]["problem"] == "not checked, for want of the key"
@@ -74,7 +74,7 @@ def test_links_decode_says_when_a_lease_is_only_a_claim(decoded):
     assert document["lease"]["node"] == NODES[0]
 
 
-def test_links_decode_of_a_slot_without_a_lease_says_so(decoded):
+def test_decode_reports_slot_without_lease(decoded):
     """A slot of an earlier version is decoded as ever, and its lease is none."""
     slot = make_slot(LINK, 5, lease=bytes(BLOCK_BYTES))
     document = decoded(slot, KEYRING)
@@ -83,7 +83,7 @@ def test_links_decode_of_a_slot_without_a_lease_says_so(decoded):
     assert "lease none: written by a version without lease\n" in decoded_text(document)
 
 
-def test_links_decode_of_a_beat_has_no_lease(decoded):
+def test_decode_of_a_beat_has_no_lease(decoded):
     """A captured datagram of a network has none, and a file that is nothing is refused."""
     [datagram] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(1), with_table=False)
     document = decoded(datagram, KEYRING)

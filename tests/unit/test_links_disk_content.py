@@ -8,17 +8,17 @@ from links_builders import KEYRING, NODES, make_link, make_slot
 
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.core.states import State
-from opensvc_hb.links.disk_content import in_the_way
+from opensvc_hb.links.disk_content import foreign_data_at
 from opensvc_hb.links.keyring import generate
-from opensvc_hb.links.openha_packet import Structure, encode, encode_slot
+from opensvc_hb.links.openha_packet import OpenHaPacket, encode, encode_slot
 from opensvc_hb.links.sectors import Extent
 from opensvc_hb.links.slot import SLOT_BLOCKS
 
 SERVICES = tuple((f"svc{n}", State.STARTED) for n in range(100))
 OURS = make_slot(make_link(type=LinkType.DIO))
 OTHERS = make_slot(make_link(type=LinkType.DIO), keyring=generate())
-OPENHA = {node: encode_slot(encode(Structure(node, SERVICES, 1795348080, 111))) for node in NODES}
-IDLE = encode_slot(encode(Structure(NODES[0], (), 1795348080, 111, up=0, is_cleared=False)))
+OPENHA = {node: encode_slot(encode(OpenHaPacket(node, SERVICES, 1795348080, 111))) for node in NODES}
+IDLE = encode_slot(encode(OpenHaPacket(NODES[0], (), 1795348080, 111, up=0, is_cleared=False)))
 EXT = bytes(1080) + b"\x53\xef" + bytes(100)
 
 
@@ -33,7 +33,7 @@ def disk(*parts, size=4 << 20):
 def look(data, offset, *others):
     """What is in the way of a slot, beside which others have theirs."""
     place, *beside = (Extent(start, start + SLOT_BLOCKS) for start in (offset, *others))
-    return in_the_way(
+    return foreign_data_at(
         lambda part: data[part.start * 512 : part.end * 512], place, beside, NODES[0], KEYRING.cluster_tag
     )
 
@@ -72,7 +72,7 @@ def look(data, offset, *others):
         *("the other node has moved on", "the same, other offsets"),
     ],
 )
-def test_a_disk_of_heartbeats_is_written_without_a_question(data, offset):
+def test_heartbeat_disk_is_written_without_confirmation(data, offset):
     """Whatever OpenHA or an earlier release has left there, and wherever the lines have been."""
     assert look(data, offset) == ""
 
@@ -87,12 +87,12 @@ def test_a_disk_of_heartbeats_is_written_without_a_question(data, offset):
         (disk((100, b"hello")), "data of an unknown kind"),
     ],
 )
-def test_anything_else_is_somebodys_data(data, what, offset):
+def test_any_other_content_counts_as_foreign_data(data, what, offset):
     """Also where the place itself is empty: a file system has such holes."""
     assert look(data, offset) == what
 
 
-def test_a_former_disk_of_the_heartbeat_is_somebodys_data():
+def test_reused_heartbeat_disk_counts_as_foreign_data():
     """A new use leaves some of its slots as they were."""
     data = disk((16, OURS), (0, EXT))
     assert look(data, 16, 32) == ""
@@ -109,7 +109,7 @@ def test_the_slot_of_another_cluster_is_not_replaced():
     ("program", "options", "what"),
     [("mkfs.ext4", ["-q", "-F"], "ext"), ("mkfs.xfs", ["-q"], "xfs"), ("mkswap", [], "swap")],
 )
-def test_what_the_real_tools_write_is_known(tmp_path, program, options, what):
+def test_signatures_of_real_tools_are_recognised(tmp_path, program, options, what):
     """At each offset that people take for the two nodes."""
     if shutil.which(program) is None:
         pytest.fail(f"{program} is missing: system-packages.txt")

@@ -27,8 +27,8 @@ from opensvc_hb.links.base import etcd_carriers
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.etcd import EtcdCarrier
 from opensvc_hb.links.etcd_access import NO_ACCESS, Access
-from opensvc_hb.links.etcd_check import check_etcd, place_notes
-from opensvc_hb.links.etcd_memory import Memories, Memory, Place
+from opensvc_hb.links.etcd_check import check_etcd, placement_notes
+from opensvc_hb.links.etcd_memory import Endpoint, EtcdIdentities, EtcdIdentity
 from opensvc_hb.links.slot import SLOT_BYTES
 
 pytestmark = pytest.mark.patient
@@ -128,7 +128,7 @@ def relay():
 # --- a slot -------------------------------------------------------------------------------
 
 
-def test_etcd_what_one_writes_the_other_reads_next(ends):
+def test_write_by_one_node_is_read_by_other(ends):
     """From nothing, over a beat, to the next one; and no more is kept than was said."""
     link = line()
     writer, reader = ends(link, LinkRole.SENDER), ends(link)
@@ -142,7 +142,7 @@ def test_etcd_what_one_writes_the_other_reads_next(ends):
 
 
 @pytest.mark.parametrize("value", [b"somebody's", b"x" * (SLOT_BYTES + 1)])
-def test_etcd_a_key_that_is_somebody_elses_is_no_slot(ends, value):
+def test_foreign_key_is_replaced_and_reported(ends, value):
     """It is replaced, as on a disk, and that is said."""
     link = line()
     etcd_bed.shared().put(link.address, value)
@@ -153,7 +153,7 @@ def test_etcd_a_key_that_is_somebody_elses_is_no_slot(ends, value):
     assert ends(link).read() == content
 
 
-def test_etcd_a_write_that_was_under_way_for_long_undoes_nothing(ends):
+def test_delayed_write_overwrites_nothing_newer(ends):
     """It replaces what was there when we looked, and nothing newer."""
     link = line()
     late, quick = ends(link, LinkRole.SENDER), ends(link, LinkRole.SENDER)
@@ -164,7 +164,7 @@ def test_etcd_a_write_that_was_under_way_for_long_undoes_nothing(ends):
     assert ends(link).read() == newer
 
 
-def test_etcd_a_write_whose_answer_was_lost_is_written_once(ends, relay):
+def test_etcd_write_whose_answer_was_lost_is_written_once(ends, relay):
     """It is asked for again, and found to be there."""
     link = line(relay.url)
     writer, content = ends(link, LinkRole.SENDER), make_slot(link)
@@ -174,7 +174,7 @@ def test_etcd_a_write_whose_answer_was_lost_is_written_once(ends, relay):
     assert writer.read() == content
 
 
-def test_etcd_a_server_that_hangs_is_given_up_in_time(ends, relay):
+def test_etcd_server_that_hangs_is_given_up_in_time(ends, relay):
     """With one line; and it is used again when it answers."""
     link = line(relay.url, timeout_s=2.0)
     reader = ends(link)
@@ -188,14 +188,14 @@ def test_etcd_a_server_that_hangs_is_given_up_in_time(ends, relay):
     assert etcd_bed.shared().wait(reader.read) == bytes(SLOT_BYTES)
 
 
-def test_etcd_a_write_can_be_tried_without_one(ends):
+def test_write_access_can_be_tested_without_changing_slot(ends):
     """It is the same slot as before, also for who looks for changes."""
     link = line()
     writer, content = ends(link, LinkRole.SENDER), make_slot(link)
-    writer.try_writing()
+    writer.check_writable()
     assert etcd_bed.shared().get(link.address) is None
     writer.write(content)
-    ends(link).try_writing()
+    ends(link).check_writable()
     content = make_slot(link, 2)
     writer.write(content)
     assert ends(link).read() == content
@@ -204,14 +204,14 @@ def test_etcd_a_write_can_be_tried_without_one(ends):
 # --- which etcd ---------------------------------------------------------------------------
 
 
-def test_etcd_two_that_know_nothing_of_each_other_are_no_vote(ends, etcd_of):
+def test_two_unrelated_etcd_clusters_are_refused(ends, etcd_of):
     """Each would grant its vote to another node: refused before anything is read there."""
     urls = [etcd_of(name).ready().url for name in ("one", "two")]
     with pytest.raises(OSError, match="an etcd of 1 member, while 2 URLs are named"):
         ends(line(",".join(urls))).read()
 
 
-def test_etcd_one_that_was_made_anew_proves_nothing_of_before(ends, etcd_of):
+def test_recreated_etcd_proves_nothing_about_past(ends, etcd_of):
     """Its address, name and number are those of the old one; its history is shorter."""
     old = etcd_of("old")
     link = line(old.ready().url)
@@ -225,14 +225,14 @@ def test_etcd_one_that_was_made_anew_proves_nothing_of_before(ends, etcd_of):
         reader.read()
 
 
-def test_etcd_another_one_is_not_believed_because_the_line_was_opened_anew(ends, etcd_of):
+def test_replaced_etcd_is_not_trusted_just_because_link_was_reopened(ends, etcd_of):
     """Neither after a lost connection, nor after a reload; a timeout later it is."""
     clock = HandClock()
     old = etcd_of("old")
     link = line(old.ready().url, timeout_s=100.0)
     slow = make_link(timeout_s=200.0)
     config = make_config(NODES[0], [link, slow])
-    make = etcd_carriers(NO_ACCESS, Memories(clock=clock), config)[LinkType.ETCD]
+    make = etcd_carriers(NO_ACCESS, EtcdIdentities(clock=clock), config)[LinkType.ETCD]
     writer = make(link, KEYRING.cluster_tag)
     writer.open(LinkRole.SENDER)
     for sequence in (1, 2, 3):
@@ -253,12 +253,12 @@ def test_etcd_another_one_is_not_believed_because_the_line_was_opened_anew(ends,
     after_reload.close()
 
 
-def test_etcd_another_one_with_as_long_a_history_is_known_by_its_key(ends, etcd_of):
+def test_replaced_etcd_with_equally_long_history_is_detected_by_key(ends, etcd_of):
     """Two may have one name, and the younger one more revisions by now: our key there is younger, too."""
     clock = HandClock()
     etcd = etcd_of().ready()
     link = line(etcd.url)
-    writer = ends(link, LinkRole.SENDER, memory=Memory(clock=clock))
+    writer = ends(link, LinkRole.SENDER, identity=EtcdIdentity(clock=clock))
     for sequence in (1, 2):
         writer.write(make_slot(link, sequence))
     etcd.stop()
@@ -273,10 +273,10 @@ def test_etcd_another_one_with_as_long_a_history_is_known_by_its_key(ends, etcd_
     writer.write(make_slot(link, 3))
 
 
-def test_etcd_a_key_that_somebody_deletes_is_no_other_etcd(ends):
+def test_deleted_key_does_not_count_as_replaced_etcd(ends):
     """Somebody tidies up behind a dead node: the one that is left must not lose its lease for that."""
     ours, theirs = line(), line(node=NODES[1])
-    make = etcd_carriers(NO_ACCESS, Memories(), make_config(NODES[0], [ours, theirs]))[LinkType.ETCD]
+    make = etcd_carriers(NO_ACCESS, EtcdIdentities(), make_config(NODES[0], [ours, theirs]))[LinkType.ETCD]
     last_word = make_slot(theirs)
     ends(theirs, LinkRole.SENDER).write(last_word)
     ear, writer = make(theirs, KEYRING.cluster_tag), make(ours, KEYRING.cluster_tag)
@@ -298,7 +298,7 @@ def _delete(address):
     etcd_bed.shared().ask("kv/deleterange", {"key": base64.b64encode(address.encode()).decode()})
 
 
-def test_etcd_another_one_gives_no_lease_before_the_other_node_is_there(ends, etcd_of, tmp_path):
+def test_replaced_etcd_gives_no_lease_until_peer_writes_there(ends, etcd_of, tmp_path):
     """It may still read the old one, and take over where it sees no write."""
     clock = HandClock()
     old, new = etcd_of("old").ready(), etcd_of("new").ready()
@@ -306,7 +306,7 @@ def test_etcd_another_one_gives_no_lease_before_the_other_node_is_there(ends, et
         relay = Relay(old)
         closed.callback(relay.close)
         first, second = line(relay.url), line(relay.url, node=NODES[1])
-        memories = Memories(tmp_path / "doubts", clock)
+        memories = EtcdIdentities(tmp_path / "doubts", clock)
         make = etcd_carriers(NO_ACCESS, memories, make_config(NODES[0], [first, second]))[LinkType.ETCD]
         writer, ear = make(first, KEYRING.cluster_tag), make(second, KEYRING.cluster_tag)
         closed.callback(writer.close)
@@ -326,7 +326,7 @@ def test_etcd_another_one_gives_no_lease_before_the_other_node_is_there(ends, et
                 _written(writer, make_slot(first, sequence))
         assert new.get(first.address) is not None, "the other node is to see that we are there"
         writer.close()
-        restarted = Memories(tmp_path / "doubts", clock)
+        restarted = EtcdIdentities(tmp_path / "doubts", clock)
         make = etcd_carriers(NO_ACCESS, restarted, make_config(NODES[0], [first, second]))[LinkType.ETCD]
         writer = make(first, KEYRING.cluster_tag)
         closed.callback(writer.close)
@@ -349,26 +349,26 @@ def _written(writer, content):
     writer.write(content)
 
 
-def test_etcd_a_line_that_learns_of_it_late_brings_no_new_doubt():
+def test_link_that_notices_replacement_late_adds_no_new_doubt():
     """The next daemon would end what runs here if the other node is dead by then."""
-    place = Place()
-    writer, ear = Memory(place), Memory(place)
+    place = Endpoint()
+    writer, ear = EtcdIdentity(place), EtcdIdentity(place)
     for memory, cluster in ((writer, "old"), (ear, "old"), (writer, "new")):
-        memory.saw(cluster, 5)
+        memory.note_header(cluster, 5)
     assert place.is_doubted
     for revision in (1, 2):
-        writer.saw_others([revision])
-    ear.saw("new", 7)
-    assert ear.objection(60.0)
+        writer.note_peer_keys([revision])
+    ear.note_header("new", 7)
+    assert ear.distrust_reason(60.0)
     assert not place.is_doubted
 
 
-def test_etcd_what_a_copy_says_of_the_other_node_is_nothing(ends, etcd_of):
+def test_peer_slot_in_copied_etcd_proves_nothing(ends, etcd_of):
     """It was there when the copy was made: the other node may live, and write to the original."""
     clock = HandClock()
     etcd = etcd_of()
-    link, memory = line(etcd.ready().url), Memory(clock=clock)
-    writer, reader = ends(link, LinkRole.SENDER), ends(link, memory=memory)
+    link, memory = line(etcd.ready().url), EtcdIdentity(clock=clock)
+    writer, reader = ends(link, LinkRole.SENDER), ends(link, identity=memory)
     writer.write(make_slot(link, 1))
     etcd.stop()
     shutil.copytree(etcd.folder / "data", etcd.folder / "copy")
@@ -385,7 +385,7 @@ def test_etcd_what_a_copy_says_of_the_other_node_is_nothing(ends, etcd_of):
     with pytest.raises(OSError, match="an older copy of etcd answers there"):
         reader.read()
     clock.now += link.timeout_s
-    for end in (reader, ends(link, memory=memory)):
+    for end in (reader, ends(link, identity=memory)):
         end.open(LinkRole.LISTENER)
         assert end.read() == bytes(SLOT_BYTES)
     writer = ends(link, LinkRole.SENDER)
@@ -394,7 +394,7 @@ def test_etcd_what_a_copy_says_of_the_other_node_is_nothing(ends, etcd_of):
     assert reader.read() == living
 
 
-def test_etcd_a_member_that_dies_is_no_failure_and_two_of_three_are(ends, etcd_of):
+def test_etcd_survives_loss_of_one_member_but_not_two_of_three(ends, etcd_of):
     """The next one is asked at once; the last one alone answers nothing from its memory."""
     ports = {name: (free_port(), free_port()) for name in ("a", "b", "c")}
     cluster = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
@@ -412,7 +412,7 @@ def test_etcd_a_member_that_dies_is_no_failure_and_two_of_three_are(ends, etcd_o
     assert members[2].url in failed.value.strerror
 
 
-def test_etcd_a_member_that_is_replaced_is_no_failure(ends, etcd_of, nobody):
+def test_etcd_member_that_is_replaced_is_no_failure(ends, etcd_of, nobody):
     """For a while there are fewer members than URLs; what was made anew by mistake is passed over."""
     ports = {name: (free_port(), free_port()) for name in ("a", "b")}
     cluster = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
@@ -430,7 +430,7 @@ def test_etcd_a_member_that_is_replaced_is_no_failure(ends, etcd_of, nobody):
         ends(strays).read()
 
 
-def test_etcd_a_full_database_is_said(ends, etcd_of):
+def test_full_etcd_database_is_reported(ends, etcd_of):
     """Reads go on, writes do not."""
     etcd = etcd_of(options=("--quota-backend-bytes", "200000")).ready()
     link = line(etcd.url)
@@ -449,7 +449,7 @@ def test_etcd_a_full_database_is_said(ends, etcd_of):
     with pytest.raises(OSError, match="its database is full, and takes no more writes"):
         writer.write(make_slot(link))
     with pytest.raises(OSError, match="its database is full"):
-        writer.try_writing()
+        writer.check_writable()
     [obstacle] = check_etcd([link], NODES[0], NO_ACCESS, ()).obstacles
     assert "its database is full" in obstacle
 
@@ -473,7 +473,7 @@ def guarded(etcd, password="secret"):
     return etcd
 
 
-def test_etcd_a_user_has_his_own_keys_and_is_known_after_a_restart(ends, etcd_of, tmp_path):
+def test_etcd_user_has_own_keys_and_logs_in_again_after_restart(ends, etcd_of, tmp_path):
     """A token that etcd has forgotten is had anew; nothing that is shown holds the password."""
     etcd = guarded(etcd_of().ready())
     (tmp_path / "password").write_text("secret\n")
@@ -495,7 +495,7 @@ def test_etcd_a_user_has_his_own_keys_and_is_known_after_a_restart(ends, etcd_of
     assert "wrong" not in str(failed.value)
 
 
-def test_etcd_a_user_is_no_matter_where_nobody_is_asked(ends, tmp_path):
+def test_user_is_harmless_when_etcd_has_no_authentication(ends, tmp_path):
     """So that one can be set up before etcd asks for it; a program may print the password."""
     script = tmp_path / "password"
     script.write_text("#!/bin/sh\necho secret\n")
@@ -508,7 +508,7 @@ def test_etcd_a_user_is_no_matter_where_nobody_is_asked(ends, tmp_path):
 # --- hbmgr check --------------------------------------------------------------------------
 
 
-def test_etcd_check_says_who_has_written_nothing_there(ends):
+def test_check_names_nodes_that_never_wrote_to_etcd(ends):
     """Nothing while both have; each node that has not, by name."""
     first, second = line(), line(node=NODES[1])
     new = check_etcd([first, second], NODES[0], NO_ACCESS, ())
@@ -521,7 +521,7 @@ def test_etcd_check_says_who_has_written_nothing_there(ends):
     assert check_etcd([first, second], NODES[0], NO_ACCESS, ()).obstacles == []
 
 
-def test_etcd_check_names_two_etcds_and_one_that_is_silent(etcd_of, nobody):
+def test_check_reports_unrelated_and_silent_etcd_servers(etcd_of, nobody):
     """What the daemon will not use is found before it is needed."""
     urls = [etcd_of(name).ready().url for name in ("one", "two")]
     link = line(",".join(urls))
@@ -534,13 +534,13 @@ def test_etcd_check_names_two_etcds_and_one_that_is_silent(etcd_of, nobody):
     assert silent == f"etcd: {nobody}: Connection refused{page}"
 
 
-def test_etcd_check_says_what_an_etcd_on_a_node_costs():
+def test_check_warns_about_etcd_on_cluster_node():
     """When that node dies, so does the vote."""
     links = [line("http://192.0.2.1:2379"), make_link(type=LinkType.UNICAST, address="192.0.2.2")]
 
     def notes(*hosts):
         urls = [f"http://{host}:2379" for host in hosts]
-        return "\n".join(place_notes(urls, links, NODES[0], NO_ACCESS, ("192.0.2.1",)))
+        return "\n".join(placement_notes(urls, links, NODES[0], NO_ACCESS, ("192.0.2.1",)))
 
     assert "runs on this node: if that dies, etcd dies with it" in notes("192.0.2.1")
     assert "runs on one of the nodes: if that dies" in notes("192.0.2.2")
@@ -548,9 +548,9 @@ def test_etcd_check_says_what_an_etcd_on_a_node_costs():
     assert notes("192.0.2.3") == notes("192.0.2.1", "192.0.2.3", "192.0.2.4") == ""
 
 
-def test_etcd_check_sees_a_history_that_is_never_cut(monkeypatch):
+def test_check_warns_about_etcd_without_compaction(monkeypatch):
     """Each beat stays in the database for ever, unless somebody has it compacted."""
-    monkeypatch.setattr("opensvc_hb.links.etcd_check.KEPT_MAX_S", 1.0)
+    monkeypatch.setattr("opensvc_hb.links.etcd_check.HISTORY_MAX_S", 1.0)
     link = line()
     for value in (b"1", b"2", b"3"):
         etcd_bed.shared().put(link.address, value)
@@ -558,7 +558,7 @@ def test_etcd_check_sees_a_history_that_is_never_cut(monkeypatch):
     assert any("keeps every beat for ever" in note for note in notes)
 
 
-def test_etcd_costs_nothing_where_no_line_names_it():
+def test_etcd_modules_are_not_loaded_without_etcd_link():
     """A daemon without such a line loads neither HTTP nor TLS."""
     code = (
         "import sys, opensvc_hb.daemon.main; print([m for m in ('http.client', 'ssl') if m in sys.modules])"
@@ -569,7 +569,7 @@ def test_etcd_costs_nothing_where_no_line_names_it():
     assert done.stdout == "[]\n"
 
 
-def test_etcd_errors_have_numbers_that_the_links_understand(ends, nobody):
+def test_etcd_errors_have_errno_that_links_understand(ends, nobody):
     """A link that fails is tried again; nobody takes it for a missing device."""
     with pytest.raises(OSError, match="Connection refused") as failed:
         ends(line(nobody, timeout_s=0.2)).read()

@@ -15,7 +15,7 @@ from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.etcd import EtcdCarrier
 from opensvc_hb.links.etcd_access import Access, AccessError
 from opensvc_hb.links.etcd_check import check_etcd
-from opensvc_hb.links.etcd_client import LATE
+from opensvc_hb.links.etcd_client import TIMEOUT_TEXT
 
 
 def settings_of(folder, text, **words):
@@ -42,7 +42,7 @@ def settings_of(folder, text, **words):
         ("user = hb\npassword_script = {junk}", "5: etcd.password_script: {junk} cannot be executed: chmod"),
     ],
 )
-def test_etcd_what_is_wrong_is_found_when_it_is_configured(tmp_path, text, said):
+def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, said):
     """With file, line, section and keyword; no password is ever shown."""
     files = {"junk": tmp_path / "junk", "open": tmp_path / "open"}
     files["junk"].write_text("secret\n")
@@ -56,7 +56,7 @@ def test_etcd_what_is_wrong_is_found_when_it_is_configured(tmp_path, text, said)
     assert "secret" not in line
 
 
-def test_etcd_a_file_that_is_missing_does_not_keep_a_daemon_from_its_start(tmp_path):
+def test_missing_etcd_file_does_not_block_daemon_start(tmp_path):
     """The link is DOWN until it is there, and that is said."""
     settings = settings_of(tmp_path, "ca = /no/such/file", takes_late=True)
     assert settings.etcd == Access(ca="/no/such/file")
@@ -64,14 +64,14 @@ def test_etcd_a_file_that_is_missing_does_not_keep_a_daemon_from_its_start(tmp_p
 
 
 @pytest.mark.parametrize("text", ["secret", "secret\n", "secret\r\n", "\ufeffsecret\r\n", "secret\n\n"])
-def test_etcd_a_password_is_what_its_file_shows(tmp_path, text):
+def test_etcd_password_is_stripped_of_editor_artefacts(tmp_path, text):
     """Whatever an editor leaves around it."""
     path = tmp_path / "password"
     path.write_bytes(text.encode())
     assert Access(user="hb", password_file=str(path)).password() == "secret"
 
 
-def test_etcd_a_password_that_is_not_there_is_named(tmp_path):
+def test_missing_etcd_password_is_reported(tmp_path):
     """It would be refused there, and the user be suspected."""
     path = tmp_path / "password"
     path.write_text("\n")
@@ -93,7 +93,7 @@ def secured(tmp_path):
 
 
 @pytest.mark.patient
-def test_etcd_is_reached_by_tls_with_a_certificate_of_ours(secured, tmp_path):
+def test_etcd_is_reached_by_tls_with_client_certificate(secured, tmp_path):
     """As hb.conf says it; whoever has none, another authority or no TLS at all is told so."""
     etcd, authority = secured
     certificate, key = authority.sign("")
@@ -116,7 +116,7 @@ def test_etcd_is_reached_by_tls_with_a_certificate_of_ours(secured, tmp_path):
             link = make_link(**{**values, "timeout_s": timeout_s}, device=url)
             with pytest.raises(OSError, match="http") as failed:
                 ends(link, access)
-            if LATE not in str(failed.value):
+            if TIMEOUT_TEXT not in str(failed.value):
                 break
         return str(failed.value)
 

@@ -73,11 +73,11 @@ def user(tmp_path):
 def ask(urls, access):
     """Look at a key; return at which URL."""
     with contextlib.closing(EtcdClient(urls, access, 5.0)) as client:
-        client.ask("kv/range", {"key": "AA=="})
+        client.request("kv/range", {"key": "AA=="})
         return client.url
 
 
-def test_etcd_the_list_of_members_is_asked_for_by_the_user(member, user):
+def test_member_list_is_requested_with_login(member, user):
     """With several URLs; etcd 3.4.43, 3.5.29, 3.6.10 and later tell it nobody else."""
     urls = [member(), member()]
     assert ask(urls, user) == urls[0]
@@ -88,7 +88,7 @@ def test_etcd_the_list_of_members_is_asked_for_by_the_user(member, user):
     assert ask([member(members=1), urls[0]], user) == urls[0]
 
 
-def test_etcd_a_list_of_members_that_root_alone_may_see_is_no_end(member, user):
+def test_root_only_member_list_is_not_fatal(member, user):
     """So it is in one release of each line. What else is forbidden is said."""
     urls = [member(list=FORBIDDEN), member(list=FORBIDDEN)]
     assert ask(urls, user) == urls[0]
@@ -97,13 +97,13 @@ def test_etcd_a_list_of_members_that_root_alone_may_see_is_no_end(member, user):
 
 
 @pytest.mark.parametrize("error", [LEARNER, STARTING], ids=["learner", "starting"])
-def test_etcd_a_member_that_cannot_answer_yet_is_passed_over(member, user, error):
+def test_etcd_member_that_cannot_answer_yet_is_passed_over(member, user, error):
     """Another one can; from etcd 3.6 on its code is that of a final word."""
     urls = [member(range=error), member()]
     assert ask(urls, user) == urls[1]
 
 
-def test_etcd_a_login_that_takes_most_of_the_time_is_waited_for(member, user):
+def test_etcd_login_that_takes_most_of_the_time_is_waited_for(member, user):
     """As on a busy machine: a new connection would begin it again, each time."""
     logins = []
 
@@ -111,5 +111,5 @@ def test_etcd_a_login_that_takes_most_of_the_time_is_waited_for(member, user):
         logins.append(threading.Event().wait(0.6 * WITHIN_S))
 
     with contextlib.closing(EtcdClient([member(login=login)], user, WITHIN_S)) as client:
-        client.ask("kv/range", {"key": "AA=="})
+        client.request("kv/range", {"key": "AA=="})
     assert len(logins) == 1

@@ -11,15 +11,15 @@ from waiting import wait_for
 
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.core.messages import link_tag
-from opensvc_hb.links.carrier import NATIVE_SHAPE, CarrierFormat, LinkRole, Stranger
+from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, ForeignKind, LinkRole
 from opensvc_hb.links.codec_native import RejectReason, Sealer
 from opensvc_hb.links.flood import REFUSED_MAX, FloodGate
 from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.openha_packet import STRUCTURE_BYTES, Structure, encode
-from opensvc_hb.links.socket_filter import unread
+from opensvc_hb.links.openha_packet import PACKET_BYTES, OpenHaPacket, encode
+from opensvc_hb.links.socket_filter import drop_count
 from opensvc_hb.links.unicast import UnicastCarrier
 
-ALL = Stranger.NAMESAKE | Stranger.STRUCTURE
+ALL = ForeignKind.DUPLICATE_NODE | ForeignKind.OPENHA_PACKET
 OTHERS = Keyring(bytes(16), (ClusterKey(1, bytes(32)),))
 EVERY_S = 0.25
 
@@ -43,23 +43,23 @@ def line(request):
     )
     ends = []
 
-    def heard(datagrams, strangers, shape=NATIVE_SHAPE):
+    def heard(datagrams, strangers, shape=NATIVE_FORMAT):
         """Return which of the datagrams a listener that refuses these strangers is given."""
         listener, sender = (UnicastCarrier(link, KEYRING.cluster_tag, shape) for _ in range(2))
         ends.extend((listener, sender))
         listener.open(LinkRole.LISTENER)
         sender.open(LinkRole.SENDER)
-        assert listener.refuse(strangers) == 0
+        assert listener.set_filter(strangers) == 0
         for datagram in datagrams:
             sender.write(datagram)
         read = []
 
         def all_came():  # a busy kernel may take its time to bring them
             read.extend(iter(listener.read, None))
-            return len(read) + unread(listener._socket) == len(datagrams)
+            return len(read) + drop_count(listener._socket) == len(datagrams)
 
         wait_for(all_came, "every datagram, read or refused")
-        assert listener.refuse(None) == len(datagrams) - len(read)
+        assert listener.set_filter(None) == len(datagrams) - len(read)
         sender.write(b"junk")
         assert wait_for(listener.read, "what is refused no more").datagram == b"junk"
         listener.close()
@@ -76,10 +76,10 @@ def sealed(link, keyring=KEYRING, node=NODES[0], link_id=None):
 
 
 def structure():
-    return encode(Structure(node=NODES[0], services=(), elapsed=1, pid=1))
+    return encode(OpenHaPacket(node=NODES[0], services=(), elapsed=1, pid=1))
 
 
-def test_a_beat_of_our_cluster_comes_through_whatever_is_refused(line):
+def test_beat_of_our_cluster_always_passes_filter(line):
     """Of this line and of another, alone and behind a structure: what is wrong with it is told by name."""
     link, heard = line
     ours = [
@@ -91,7 +91,7 @@ def test_a_beat_of_our_cluster_comes_through_whatever_is_refused(line):
     assert heard(ours, ALL) == ours
 
 
-def test_junk_stays_with_the_kernel(line):
+def test_junk_is_dropped_by_kernel(line):
     """Too short, nobody's, of another version, of another cluster's other lines."""
     link, heard = line
     beat = sealed(link)
@@ -104,25 +104,25 @@ def test_junk_stays_with_the_kernel(line):
         sealed(link, OTHERS, node=f"{NODES[0]}x"),
         sealed(link, OTHERS, link_id="other"),
     ]
-    assert heard([*junk, beat], Stranger.NONE) == [beat]
+    assert heard([*junk, beat], ForeignKind.NONE) == [beat]
 
 
-def test_strangers_that_tell_something_come_through_unless_they_were_told_of(line):
+def test_informative_foreign_datagrams_pass_until_reported(line):
     """Another key on this very line, and a node that runs OpenHA."""
     link, heard = line
     namesake = sealed(link, OTHERS)
     both = [namesake, structure()]
-    assert heard(both, Stranger.NONE) == both
-    assert heard(both, Stranger.NAMESAKE) == [structure()]
-    assert heard(both, Stranger.STRUCTURE) == [namesake]
+    assert heard(both, ForeignKind.NONE) == both
+    assert heard(both, ForeignKind.DUPLICATE_NODE) == [structure()]
+    assert heard(both, ForeignKind.OPENHA_PACKET) == [namesake]
     assert heard(both, ALL) == []
 
 
-def test_a_structure_is_never_refused_where_it_is_understood(line):
+def test_openha_packet_passes_filter_if_protocol_allows_it(line):
     """`protocol = both` and `openha`: it has no mark by which the kernel could tell it."""
     _, heard = line
-    told = [structure(), bytes(STRUCTURE_BYTES)]
-    assert heard([b"junk", *told], ALL, CarrierFormat(has_structures=True)) == told
+    told = [structure(), bytes(PACKET_BYTES)]
+    assert heard([b"junk", *told], ALL, CarrierFormat(accepts_openha=True)) == told
 
 
 class Kernel:
@@ -139,7 +139,7 @@ class Kernel:
 def flooded(gate, now, reason=RejectReason.NOT_OURS, count=REFUSED_MAX, **told):
     times = {"namesake_at": -1000.0, "structure_at": None, **told}
     for _ in range(count):
-        gate.refused(reason, now, **times)
+        gate.on_rejected(reason, now, **times)
 
 
 def test_a_gate_closes_under_a_flood_and_opens_a_quarter_of_a_timeout_later():
@@ -149,15 +149,15 @@ def test_a_gate_closes_under_a_flood_and_opens_a_quarter_of_a_timeout_later():
     flooded(gate, 10.0, count=REFUSED_MAX - 1)
     assert (kernel.asked, gate.wait_s(10.0)) == ([], float("inf"))
     flooded(gate, 10.0, count=50)
-    assert kernel.asked == [Stranger.NONE]
-    assert (gate.look(10.2), gate.wait_s(10.2)) == (0, pytest.approx(0.05))
-    assert gate.look(10.25) == 1000
-    assert kernel.asked == [Stranger.NONE, None]
+    assert kernel.asked == [ForeignKind.NONE]
+    assert (gate.update(10.2), gate.wait_s(10.2)) == (0, pytest.approx(0.05))
+    assert gate.update(10.25) == 1000
+    assert kernel.asked == [ForeignKind.NONE, None]
     flooded(gate, 10.25)
-    assert kernel.asked[2:] == [Stranger.NONE]
+    assert kernel.asked[2:] == [ForeignKind.NONE]
 
 
-def test_stray_datagrams_close_nothing():
+def test_stray_datagrams_do_not_close_gate():
     """However many come in the end, all are read; so are replays, which the kernel cannot tell."""
     kernel = Kernel()
     gate = FloodGate(kernel, EVERY_S)
@@ -170,13 +170,13 @@ def test_stray_datagrams_close_nothing():
 @pytest.mark.parametrize(
     ("told", "strangers"),
     [
-        ({"namesake_at": 9.9}, Stranger.NAMESAKE),
-        ({"structure_at": 9.9}, Stranger.STRUCTURE),
+        ({"namesake_at": 9.9}, ForeignKind.DUPLICATE_NODE),
+        ({"structure_at": 9.9}, ForeignKind.OPENHA_PACKET),
         ({"namesake_at": 9.9, "structure_at": 9.9}, ALL),
-        ({"namesake_at": 9.7, "structure_at": 9.7}, Stranger.NONE),
+        ({"namesake_at": 9.7, "structure_at": 9.7}, ForeignKind.NONE),
     ],
 )
-def test_only_strangers_that_were_told_of_lately_are_refused(told, strangers):
+def test_only_recently_reported_foreign_datagrams_are_filtered(told, strangers):
     """So that junk cannot hide another key, or a node that runs OpenHA."""
     kernel = Kernel()
     flooded(FloodGate(kernel, EVERY_S), 10.0, **told)

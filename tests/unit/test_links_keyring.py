@@ -17,7 +17,7 @@ from opensvc_hb.links.codec_native import Opener, Rejected, RejectReason, Sealer
 GOOD = f"version 1\ncluster {'ab' * 16}\nkey 3 {'cd' * 32}\n"
 
 
-def test_links_a_generated_key_file_reads_back(tmp_path):
+def test_generated_key_file_reads_back(tmp_path):
     """What was written, mode 0600, in a directory made for it, reads back equal."""
     path = tmp_path / "etc/opensvc/hb/key"
     keyring = keys.generate()
@@ -28,7 +28,7 @@ def test_links_a_generated_key_file_reads_back(tmp_path):
     assert keys.generate() != keyring
 
 
-def test_links_a_key_file_is_not_overwritten_by_accident(tmp_path):
+def test_key_file_is_not_overwritten_by_accident(tmp_path):
     """A second keygen is refused, and the first file stays; replacing is asked for in words."""
     path = tmp_path / "key"
     first, second = keys.generate(), keys.generate()
@@ -41,22 +41,22 @@ def test_links_a_key_file_is_not_overwritten_by_accident(tmp_path):
     assert keys.read(path) == second
 
 
-def test_links_a_key_file_that_cannot_be_written_says_why(tmp_path):
+def test_key_file_that_cannot_be_written_says_why(tmp_path):
     """A path through a file is an error that names it."""
     (tmp_path / "file").write_text("")
     with pytest.raises(WriteError, match="file/key: cannot be written"):
         keys.write(tmp_path / "file/key", keys.generate())
 
 
-def test_links_secrets_are_not_shown():
+def test_secrets_are_not_shown():
     """A keyring in a log or a traceback shows no key."""
     keyring = keys.generate()
-    assert keyring.sealing.secret.hex() not in repr(keyring)
-    assert repr(keyring.sealing.secret) not in repr(keyring)
+    assert keyring.sealing_key.secret.hex() not in repr(keyring)
+    assert repr(keyring.sealing_key.secret) not in repr(keyring)
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644])
-def test_links_a_key_others_may_read_is_refused(tmp_path, mode):
+def test_key_others_may_read_is_refused(tmp_path, mode):
     """Any access for group or others is refused with the command that repairs it."""
     path = tmp_path / "key"
     path.write_text(GOOD)
@@ -67,7 +67,7 @@ def test_links_a_key_others_may_read_is_refused(tmp_path, mode):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
-def test_links_a_key_of_somebody_else_is_refused(tmp_path):
+def test_key_file_of_another_user_is_refused(tmp_path):
     """A key file of another user could be changed by him."""
     path = tmp_path / "key"
     path.write_text(GOOD)
@@ -77,7 +77,7 @@ def test_links_a_key_of_somebody_else_is_refused(tmp_path):
         keys.read(path)
 
 
-def test_links_a_missing_key_tells_what_to_run(tmp_path):
+def test_missing_key_error_names_keygen_command(tmp_path):
     """Without a key nothing starts; the error says how to get one."""
     with pytest.raises(ConfigurationError, match="does not exist: run `hbmgr keygen` on one node, then copy"):
         keys.read(tmp_path / "key")
@@ -85,7 +85,7 @@ def test_links_a_missing_key_tells_what_to_run(tmp_path):
         keys.read(tmp_path)
 
 
-def test_links_comments_and_case_do_not_matter_in_a_key_file():
+def test_comments_and_case_do_not_matter_in_a_key_file():
     """Comments, blank lines and upper-case digits are accepted."""
     assert keys.parse("# ours\n\n" + GOOD.replace("ab", "AB"), "key") == keys.parse(GOOD, "key")
 
@@ -105,14 +105,14 @@ def test_links_comments_and_case_do_not_matter_in_a_key_file():
         ("version 1\ncluster " + "ab" * 16, "key: key: 0 keys, 1 to 2 are allowed"),
     ],
 )
-def test_links_a_wrong_key_file_is_named_by_line(text, expected):
+def test_wrong_key_file_is_named_by_line(text, expected):
     """Each mistake has its line; no secret is repeated."""
     with pytest.raises(ConfigurationError) as caught:
         keys.parse(text, "key")
     assert str(caught.value) == expected
 
 
-def test_links_a_key_file_of_other_bytes_is_refused(tmp_path):
+def test_non_ascii_key_file_is_refused(tmp_path):
     """Bytes beyond ASCII are no key file."""
     path = tmp_path / "key"
     path.write_bytes(b"\xff\x00")
@@ -121,7 +121,7 @@ def test_links_a_key_file_of_other_bytes_is_refused(tmp_path):
         keys.read(path)
 
 
-def test_links_three_steps_replace_a_key_without_a_gap():
+def test_three_steps_replace_a_key_without_a_gap():
     """At each step of a rotation a node that has it and a node that has not open each other's beats."""
     steps = [keys.generate()]
     for _ in range(3):

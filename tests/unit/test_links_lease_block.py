@@ -6,7 +6,7 @@ import pytest
 from links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
 from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.lease_block import ClearLease, LeaseSeal, NoLease, read_clear_lease
+from opensvc_hb.links.lease_block import LeaseSeal, NoLease, UnverifiedLease, parse_unverified
 from opensvc_hb.links.slot import BLOCK_BYTES
 
 LINK = make_link()
@@ -16,20 +16,20 @@ NEXT_KEY = ClusterKey(2, b"n" * 32)
 
 
 @pytest.mark.parametrize("claims", ["", NODES[1], "n" * 127])
-def test_links_a_lease_block_says_what_it_said(claims):
+def test_lease_block_survives_round_trip(claims):
     """A block fills 512 bytes, and gives back the lease, with a claim or without."""
-    block = make_lease(5, writes=2**64 - 1, longest_timeout_s=0.3, claims=claims)
+    block = make_lease(5, write_count=2**64 - 1, longest_timeout_s=0.3, claimed_node=claims)
     data = SEAL.encode(block, DATAGRAM)
     assert len(data) == BLOCK_BYTES
     assert SEAL.decode(data, DATAGRAM) == block
-    assert read_clear_lease(data) == ClearLease(
+    assert parse_unverified(data) == UnverifiedLease(
         1, KEYRING.cluster_tag, int.from_bytes(data[20:24], "big"), block
     )
 
 
-def test_links_every_flipped_bit_of_a_lease_block_is_refused():
+def test_every_flipped_bit_of_a_lease_block_is_refused():
     """Whichever of the 4,096 bits is wrong, also in the unused part, the block says nothing."""
-    data = SEAL.encode(make_lease(5, claims=NODES[1]), DATAGRAM)
+    data = SEAL.encode(make_lease(5, claimed_node=NODES[1]), DATAGRAM)
     for bit in range(BLOCK_BYTES * 8):
         changed = bytearray(data)
         changed[bit // 8] ^= 1 << bit % 8
@@ -38,14 +38,14 @@ def test_links_every_flipped_bit_of_a_lease_block_is_refused():
         assert "\n" not in refused.reason
 
 
-def test_links_a_lease_block_beside_the_datagram_of_another_write_is_refused():
+def test_lease_block_beside_the_datagram_of_another_write_is_refused():
     """A block is whole only beside the datagram that it was written with."""
     data = SEAL.encode(make_lease(5), DATAGRAM)
     for other in (b"", DATAGRAM + b"\0", DATAGRAM[:-1], b"another"):
         assert SEAL.decode(data, other) == NoLease("its lease is of another write, or not authentic")
 
 
-def test_links_every_reason_for_refusing_a_lease_is_told_apart():
+def test_each_reason_for_refusing_lease_is_distinguished():
     """Another version, cluster, node, link or key, and an older version of ours, are different things."""
     block = make_lease(5)
     good = SEAL.encode(block, DATAGRAM)
@@ -73,7 +73,7 @@ def test_links_every_reason_for_refusing_a_lease_is_told_apart():
     assert SEAL.decode(elsewhere, DATAGRAM).reason.startswith("its lease is of another link (tag ")
 
 
-def test_links_a_lease_that_is_no_number_of_seconds_is_refused():
+def test_lease_with_invalid_timeout_is_refused():
     """A timeout that is infinite, negative or no number comes from a defect, and is not used."""
     for seconds in (float("inf"), float("nan"), -1.0):
         data = SEAL.encode(make_lease(5, longest_timeout_s=seconds), DATAGRAM)
@@ -82,7 +82,7 @@ def test_links_a_lease_that_is_no_number_of_seconds_is_refused():
         )
 
 
-def test_links_leases_outlive_the_rotation_of_the_key():
+def test_leases_outlive_the_rotation_of_the_key():
     """At each step of a rotation every node believes the leases of nodes one step behind or ahead."""
     [old] = KEYRING.keys
     steps = [KEYRING] + [Keyring(KEYRING.cluster_id, ids) for ids in ((old, NEXT_KEY), (NEXT_KEY, old))]
@@ -93,7 +93,7 @@ def test_links_leases_outlive_the_rotation_of_the_key():
             assert make_seal(LINK, reader).decode(data, DATAGRAM) == make_lease(5)
 
 
-def test_links_the_seal_is_of_one_link_and_one_cluster():
+def test_lease_seal_is_bound_to_link_and_cluster():
     """The same lease beside the same datagram has another seal on another link, and in another cluster."""
     block = make_lease(5)
     seals = {

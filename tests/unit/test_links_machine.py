@@ -13,8 +13,8 @@ from opensvc_hb.links.machine import (
     MachineFacts,
     check_machine,
     device_facts,
-    lasting_name,
     objection,
+    stable_name,
 )
 
 INTERFACES = {"lo": ("127.0.0.1", "::1"), "eth0": ("10.0.0.1", "fe80::1"), "eth9": ()}
@@ -39,21 +39,21 @@ def slot(device="/dev/hb", offset=0, **changes):
     return make_link(type=LinkType.DIO, device=device, address=str(offset), port=0, **changes)
 
 
-def test_links_an_unknown_interface_is_refused_with_those_that_exist():
+def test_unknown_interface_error_lists_existing_ones():
     """A mistyped interface is named with the ones to choose from."""
     assert check(make_link(device="eht1", line=7))[0] == [
         "etc/monitor:7: interface: 'eht1' does not exist on deb1.opensvc.com (have eth0, eth9, lo)"
     ]
 
 
-def test_links_an_interface_without_an_address_is_refused():
+def test_interface_without_an_address_is_refused():
     """Multicast from an interface without an address of its family would leave with a wrong one."""
     assert check(make_link(device="eth9"))[0] == [
         "etc/monitor:1: interface: eth9 has no IPv4 address on deb1.opensvc.com"
     ]
 
 
-def test_links_the_sender_of_a_unicast_link_needs_no_interface():
+def test_sender_of_a_unicast_link_needs_no_interface():
     """A unicast line's interface is the receiver's: only there it must exist."""
     link = make_link(type=LinkType.UNICAST, device="ens5", address="10.0.0.2")
     assert check(link) == ([], [])
@@ -63,7 +63,7 @@ def test_links_the_sender_of_a_unicast_link_needs_no_interface():
     ]
 
 
-def test_links_a_unicast_address_that_is_not_the_receivers_is_noted():
+def test_unicast_address_that_is_not_the_receivers_is_noted():
     """A listener whose address is not (yet) on its interface is worth a note, not a refusal."""
     link = make_link(type=LinkType.UNICAST, device="eth0", address="10.0.0.7")
     assert check(link, node=NODES[1]) == (
@@ -90,7 +90,7 @@ def test_links_a_unicast_address_that_is_not_the_receivers_is_noted():
         ),
     ],
 )
-def test_links_a_device_that_cannot_hold_the_slot_is_refused(facts, offset, expected):
+def test_device_that_cannot_hold_the_slot_is_refused(facts, offset, expected):
     """Missing, too small, or used by somebody else: refused with the reason."""
     assert check(slot(offset=offset), devices={"/dev/hb": facts})[0] == [f"etc/monitor:1: {expected}"]
 
@@ -123,7 +123,7 @@ def test_links_a_device_that_cannot_hold_the_slot_is_refused(facts, offset, expe
         ),
     ],
 )
-def test_links_slots_on_long_sectors_have_their_own(sector_bytes, offsets, advice):
+def test_slots_must_not_share_long_sector(sector_bytes, offsets, advice):
     """Two nodes that write one sector would undo each other's beats; all the advice together holds."""
     links = [slot(offset=offset, line=line) for line, offset in enumerate(offsets, start=1)]
     errors, notes = check(*links, devices={"/dev/hb": a_disk(sector_bytes=sector_bytes)})
@@ -135,7 +135,7 @@ def test_links_slots_on_long_sectors_have_their_own(sector_bytes, offsets, advic
     assert notes == []
 
 
-def test_links_an_image_file_is_accepted_and_said():
+def test_image_file_is_accepted_with_note():
     """An image file in place of a device is a note."""
     assert check(slot(), devices={"/dev/hb": a_disk(is_image=True)}) == (
         [],
@@ -143,7 +143,7 @@ def test_links_an_image_file_is_accepted_and_said():
     )
 
 
-def test_links_overlaps_are_found_whatever_the_device_is_called():
+def test_overlaps_are_found_whatever_the_device_is_called():
     """Two names of one device whose slots overlap are refused here, as the file alone cannot know."""
     devices = {"/dev/hb": a_disk(), "/dev/disk/by-id/hb": a_disk()}
     errors, _ = check(slot(), slot("/dev/disk/by-id/hb", 5, line=2), devices=devices)
@@ -154,7 +154,7 @@ def test_links_overlaps_are_found_whatever_the_device_is_called():
     assert check(slot(), slot("/dev/disk/by-id/hb", 10, line=2), devices=devices) == ([], [])
 
 
-def test_links_buffered_slots_in_one_page_are_noted():
+def test_buffered_slots_in_one_page_are_noted():
     """Buffered slots that share a page are worth a note; dio slots at the same places are not."""
     links = [slot(offset=0), slot(offset=10, line=2)]
     buffered = [make_link(**{**vars(link), "type": LinkType.DISK}) for link in links]
@@ -166,7 +166,7 @@ def test_links_buffered_slots_in_one_page_are_noted():
     assert check(*links, devices={"/dev/hb": a_disk()}) == ([], [])
 
 
-def test_links_facts_of_real_files_are_seen(tmp_path):
+def test_real_file_types_are_distinguished(tmp_path):
     """The real look tells image files, directories, character devices and missing paths apart."""
     image = tmp_path / "image"
     image.write_bytes(bytes(8192))
@@ -179,9 +179,9 @@ def test_links_facts_of_real_files_are_seen(tmp_path):
     assert device_facts("/dev/null") == "is neither a block device nor an image file"
 
 
-def test_links_a_name_that_changes_has_one_that_lasts(tmp_path):
+def test_unstable_device_name_has_persistent_alternative(tmp_path):
     """The kernel names disks as they appear; a WWN says the same on both nodes."""
-    devices = {"/dev/sdb": a_disk(lasting_name="/dev/disk/by-id/wwn-0x5"), "/dev/hb": a_disk()}
+    devices = {"/dev/sdb": a_disk(stable_name="/dev/disk/by-id/wwn-0x5"), "/dev/hb": a_disk()}
     assert check(slot("/dev/sdb", line=3), slot(offset=16), devices=devices) == (
         [],
         [
@@ -197,13 +197,13 @@ def test_links_a_name_that_changes_has_one_that_lasts(tmp_path):
     (folder / "gone").symlink_to("/dev/nosuch")
     folders = (tmp_path / "mapper", folder)
     for name in ("/dev/sdb", "/dev/sda1", "/dev/vdb", "/dev/nvme0n1", "/dev/nvme0n1p2", "/dev/dm-3"):
-        assert lasting_name(name, null, folders) == str(folder / "wwn-0x5")
-    assert lasting_name("/dev/sdb", zero, folders) == str(folder / "aaa")
+        assert stable_name(name, null, folders) == str(folder / "wwn-0x5")
+    assert stable_name("/dev/sdb", zero, folders) == str(folder / "aaa")
     for name in ("/dev/mapper/hb", "/dev/disk/by-id/sdb", "/dev/vg/lv", "/srv/sdb"):
-        assert lasting_name(name, null, folders) == ""
+        assert stable_name(name, null, folders) == ""
 
 
-def test_links_this_machine_has_its_loopback():
+def test_check_uses_real_machine_by_default():
     """The check looks at the real machine when it is given none."""
     links = [make_link(device="lo"), make_link(device="no-such-if", line=2)]
     errors, notes = check_machine(links, NODES[0])
@@ -212,7 +212,7 @@ def test_links_this_machine_has_its_loopback():
     assert notes == ()
 
 
-def test_links_what_may_be_late_is_a_note_and_what_no_time_mends_an_error():
+def test_late_device_is_note_and_permanent_problem_is_error():
     """A card without its address, a card or disk that is not there yet; a folder is no disk, ever."""
     lines = [
         make_link(device="eth9", line=1),
@@ -233,7 +233,7 @@ def test_links_what_may_be_late_is_a_note_and_what_no_time_mends_an_error():
     assert [error.line for error in errors] == [2, 3, 4]
 
 
-def test_links_a_disk_that_came_late_is_judged_before_it_is_written(tmp_path):
+def test_disk_that_came_late_is_judged_before_it_is_written(tmp_path):
     """Under its name there may be another disk by now, or the other line's: the first check saw none."""
     disk, again = tmp_path / "disk", tmp_path / "again"
     links = [slot(str(disk), 0, line=1), slot(str(again), 5, line=2)]
@@ -246,7 +246,7 @@ def test_links_a_disk_that_came_late_is_judged_before_it_is_written(tmp_path):
     assert "overlaps the slot of line 1" in said[1]
 
 
-def test_links_a_unicast_line_to_a_third_node_needs_no_interface_here():
+def test_unicast_line_to_a_third_node_needs_no_interface_here():
     """That node has other names for its interfaces. Each sender needs a line to this node."""
     ways = [(NODES[0], "eth0", "10.0.0.2"), ("n2", "ens3", "10.0.0.3"), ("n3", "eth0", "10.0.0.1")]
     lines = [make_link(node=node, type=LinkType.UNICAST, device=dev, address=to) for node, dev, to in ways]

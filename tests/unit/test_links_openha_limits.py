@@ -24,13 +24,13 @@ def slot(offset, line=1, device="/dev/hb", kind=LinkType.DIO, node=NODES[0]):
 
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
-def test_openha_a_file_within_the_limits_is_in_order(protocol):
+def test_monitor_file_within_openha_limits_is_accepted(protocol):
     """Two networks and slots far apart, as the C program's own documents have them."""
     lines = [make_link(), make_link(type=LinkType.UNICAST, address="10.101.0.2"), slot(0), slot(40)]
     assert check(*lines, protocol=protocol) == ([], [])
 
 
-def test_openha_nothing_is_asked_of_native_clusters():
+def test_openha_limits_do_not_apply_to_native_clusters():
     """Fractions of a second, IPv6 and close slots are theirs."""
     lines = [make_link(timeout_s=0.5, address="ff15::1"), slot(0), slot(10)]
     assert check(*lines, protocol=Protocol.NATIVE) == ([], [])
@@ -38,7 +38,7 @@ def test_openha_nothing_is_asked_of_native_clusters():
 
 
 @pytest.mark.parametrize("timeout_s", [0.5, 1.0, 2.5])
-def test_openha_timeouts_are_whole_seconds(timeout_s):
+def test_openha_timeouts_must_be_whole_seconds(timeout_s):
     """C reads a whole number, and its listeners refuse less than two."""
     assert check(make_link(timeout_s=timeout_s, line=3))[0] == [
         f"etc/monitor:3: timeout: {timeout_s:g} is not allowed with protocol = openha in hb.conf: "
@@ -47,7 +47,7 @@ def test_openha_timeouts_are_whole_seconds(timeout_s):
     assert check(make_link(timeout_s=2.0)) == ([], [])
 
 
-def test_openha_addresses_are_ipv4():
+def test_openha_addresses_must_be_ipv4():
     """The structure has 15 characters for an address, and C no other family."""
     assert check(make_link(address="ff15::1", line=2), protocol=Protocol.BOTH)[0] == [
         "etc/monitor:2: address: ff15::1 is not an IPv4 address: "
@@ -55,7 +55,7 @@ def test_openha_addresses_are_ipv4():
     ]
 
 
-def test_openha_etcd_is_left_out_where_no_node_speaks_natively():
+def test_etcd_is_left_out_where_no_node_speaks_natively():
     """With both formats it carries the native one."""
     line = make_link(type=LinkType.ETCD, device="http://vote:2379", address="/hb", port=0, line=2)
     assert check(line) == (
@@ -69,7 +69,7 @@ def test_openha_etcd_is_left_out_where_no_node_speaks_natively():
 
 
 @pytest.mark.parametrize(("first", "second"), [(0, 18), (23, 5), (0, 10)])
-def test_openha_slots_are_nineteen_blocks_apart(first, second):
+def test_openha_slots_must_be_nineteen_blocks_apart(first, second):
     """As C's monitor asks, which would exit without a word."""
     errors, _ = check(slot(first, line=3), slot(second, line=4))
     assert errors == [
@@ -80,13 +80,13 @@ def test_openha_slots_are_nineteen_blocks_apart(first, second):
 
 
 @pytest.mark.parametrize(("first", "second"), [(0, 19), (24, 5), (0, 20)])
-def test_openha_slots_nineteen_blocks_apart_are_in_order(first, second):
+def test_slots_exactly_nineteen_blocks_apart_are_accepted(first, second):
     """The nearest that C accepts; on another device they are never too near."""
     assert check(slot(first), slot(second)) == ([], [])
     assert check(slot(0), slot(5, device="/dev/other")) == ([], [])
 
 
-def test_openha_a_native_slot_needs_ten_blocks_more():
+def test_native_slot_needs_ten_blocks_more():
     """Where the next slot is nearer than 29 blocks the structure stands alone, which is said."""
     close, far = [slot(0), slot(28, line=2)], [slot(0), slot(29, line=2)]
     assert not has_native_slot(close[0], close)
@@ -101,7 +101,7 @@ def test_openha_a_native_slot_needs_ten_blocks_more():
     ]
 
 
-def test_openha_a_disk_line_of_cs_is_worth_a_note():
+def test_buffered_disk_line_of_c_program_gives_note():
     """C's `disk` reads through the page cache of its own machine."""
     assert check(slot(0, kind=LinkType.DISK))[1] == [
         "etc/monitor:1: type: the C program's disk links go through each node's own page cache: "
@@ -109,7 +109,7 @@ def test_openha_a_disk_line_of_cs_is_worth_a_note():
     ]
 
 
-def test_openha_sixteen_lines_of_other_nodes_are_enough():
+def test_more_than_sixteen_peer_lines_are_refused():
     """With one more the C program crashes."""
     lines = [make_link(port=5000 + n, line=n + 1) for n in range(17)]
     assert check(*lines[:16]) == ([], [])
@@ -121,7 +121,7 @@ def test_openha_sixteen_lines_of_other_nodes_are_enough():
 
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
-def test_openha_services_that_do_not_fit_are_refused(protocol):
+def test_services_that_do_not_fit_are_refused(protocol):
     """The 129th would be written over the states, a long name into the next one."""
     names = [f"svc{n:03d}" for n in range(128)]
     assert check_services([*names[1:], "s" * 63], protocol, "etc/hb.conf") == ()
@@ -147,7 +147,7 @@ def on_machine(links, protocol, size_bytes=1 << 20, identities=None):
     return [str(error) for error in errors]
 
 
-def test_openha_a_device_must_hold_the_longer_slots():
+def test_device_must_hold_the_longer_slots():
     """19 blocks for the structure, 29 for both formats."""
     assert on_machine([slot(1)], Protocol.OPENHA, 20 * 512) == []
     assert on_machine([slot(2)], Protocol.OPENHA, 20 * 512) == [
@@ -158,7 +158,7 @@ def test_openha_a_device_must_hold_the_longer_slots():
     ]
 
 
-def test_openha_two_names_of_one_device_do_not_hide_an_overlap():
+def test_two_names_of_one_device_do_not_hide_an_overlap():
     """What the monitor file cannot know the machine does: here a native slot would lie on a structure."""
     same = {"/dev/hb": "block 8:0", "/dev/other": "block 8:0"}
     lines = [slot(0), slot(19, line=2, device="/dev/other")]

@@ -26,9 +26,9 @@ from opensvc_hb.core.config import Config, LinkType, Protocol, Service
 from opensvc_hb.core.events import (
     BeatReceived,
     BeatRefused,
-    LegacyBeat,
     LinkDrained,
     LinkFailed,
+    OpenHaBeatReceived,
     SlotFound,
     SlotWritten,
 )
@@ -119,7 +119,7 @@ class Node:
 
     def drain(self, token):
         """Ask all listeners; return what came before the last answer."""
-        asked = set(self.links.ask(token))
+        asked = set(self.links.drain(token))
 
         def is_last(event):
             if isinstance(event, LinkDrained) and event.token == token:
@@ -196,7 +196,7 @@ def beat(sequence=1, web=State.STARTED, db=State.FROZEN_STOP, **changes):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_openha_c_hears_what_it_would_send(nodes, c_listener, kind):
+def test_our_packet_equals_that_of_c_program(nodes, c_listener, kind):
     """With `openha` a datagram is a structure and no byte more, equal to the C program's in every byte."""
     link = network_line(kind)
     heard = c_listener(link)
@@ -212,7 +212,7 @@ def test_openha_c_hears_what_it_would_send(nodes, c_listener, kind):
     assert node.counters.note == ""
 
 
-def test_openha_multicast_travels_as_far_as_cs(nodes, c_listener):
+def test_multicast_ttl_equals_that_of_c_program(nodes, c_listener):
     """A time to live of six."""
     link = network_line(LinkType.NET)
     heard = c_listener(link)
@@ -222,7 +222,7 @@ def test_openha_multicast_travels_as_far_as_cs(nodes, c_listener):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_openha_c_hears_the_beginning_of_both(nodes, c_listener, kind):
+def test_c_program_reads_packet_at_start_of_combined_datagram(nodes, c_listener, kind):
     """The C program cuts a datagram to its size, and what it keeps is a structure."""
     link = network_line(kind)
     heard = c_listener(link)
@@ -233,20 +233,20 @@ def test_openha_c_hears_the_beginning_of_both(nodes, c_listener, kind):
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_openha_cs_beat_is_heard(nodes, kind, protocol):
+def test_beat_of_c_program_is_heard(nodes, kind, protocol):
     """Node, states in their order, unknown services too, clock and process."""
     link = network_line(kind)
     node = nodes(NODES[1], protocol, link)
     node.drain(1)
     send(link, c_structure(NODES[0], [("web", 2), ("strange", 4), ("db", 6)], 1795348080))
     states = (("web", State.STARTED), ("strange", State.START_FAILED), ("db", State.FROZEN_STOP))
-    assert node.take(LegacyBeat) == LegacyBeat(link.id, NODES[0], states, 1795348080, 111)
+    assert node.take(OpenHaBeatReceived) == OpenHaBeatReceived(link.id, NODES[0], states, 1795348080, 111)
     counters = wait_for(lambda: (now := node.counters).received and now, "a structure that was received")
     assert (counters.received, counters.rejected, counters.key_id) == (1, {}, 0)
     assert counters.last_at == pytest.approx(boot_clock(), abs=5)
 
 
-def test_openha_cs_beat_is_a_sign_of_life_where_it_is_not_understood(nodes):
+def test_beat_of_c_program_is_sign_of_life_under_native_protocol(nodes):
     """Its node runs services: none of them may start here. Another cluster's nodes have other names."""
     link = network_line(LinkType.UNICAST)
     node = nodes(NODES[1], Protocol.NATIVE, link)
@@ -257,7 +257,7 @@ def test_openha_cs_beat_is_a_sign_of_life_where_it_is_not_understood(nodes):
 
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
-def test_openha_bad_structures_are_counted_by_reason(nodes, protocol):
+def test_bad_packets_are_counted_by_reason(nodes, protocol):
     """What the C program takes without a look: none of it is heard, all of it is counted."""
     link = network_line(LinkType.UNICAST)
     node = nodes(NODES[1], protocol, link)
@@ -279,7 +279,7 @@ def test_openha_bad_structures_are_counted_by_reason(nodes, protocol):
     for data in bad:
         send(link, data)
     send(link, good)
-    assert node.take(LegacyBeat).states == (("web", State.STARTED),)
+    assert node.take(OpenHaBeatReceived).states == (("web", State.STARTED),)
     counters = wait_for(lambda: (now := node.counters).received and now, "a structure that was received")
     assert counters.rejected == {
         RejectReason.TOO_SHORT: 3,
@@ -294,7 +294,7 @@ def test_openha_bad_structures_are_counted_by_reason(nodes, protocol):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 @pytest.mark.parametrize("listening", [Protocol.BOTH, Protocol.NATIVE])
-def test_openha_two_of_ours_understand_each_other_natively(nodes, kind, listening):
+def test_two_of_our_nodes_use_native_beats(nodes, kind, listening):
     """The native beat is heard, with a table in as many datagrams as it needs; the structure is not."""
     link = network_line(kind)
     listener = nodes(NODES[1], listening, link)
@@ -305,21 +305,21 @@ def test_openha_two_of_ours_understand_each_other_natively(nodes, kind, listenin
     taken = take_until(listener.inbox, lambda event: event.beat.table is not None)
     assert taken[-1] == BeatReceived(link.id, sent)
     assert all(isinstance(event, BeatReceived) for event in taken)
-    assert wait_for(lambda: listener.counters.key_id, "a beat's key") == KEYRING.sealing.id
+    assert wait_for(lambda: listener.counters.key_id, "a beat's key") == KEYRING.sealing_key.id
     assert listener.counters.rejected == {}
 
 
-def test_openha_with_structures_only_nobody_is_heard_natively(nodes):
+def test_openha_protocol_ignores_native_beats(nodes):
     """A node that is told to speak the C program's language takes the other for one that does."""
     link = network_line(LinkType.UNICAST)
     listener = nodes(NODES[1], Protocol.OPENHA, link)
     listener.drain(1)
     nodes(NODES[0], Protocol.BOTH, link).links.send(beat(), with_table=False)
-    heard = listener.take((LegacyBeat, BeatReceived))
+    heard = listener.take((OpenHaBeatReceived, BeatReceived))
     assert heard.states == (("web", State.STARTED), ("db", State.FROZEN_STOP))
 
 
-def test_openha_the_order_of_services_follows_the_configuration(nodes, c_listener):
+def test_order_of_services_follows_the_configuration(nodes, c_listener):
     """A reload that orders the services otherwise is seen in the next structure."""
     link = network_line(LinkType.UNICAST)
     heard = c_listener(link)
@@ -329,7 +329,7 @@ def test_openha_the_order_of_services_follows_the_configuration(nodes, c_listene
     assert c_reads(heard.recv(20000))[1] == [("db", 6), ("web", 2)]
 
 
-def test_openha_a_port_that_is_taken_is_a_note(nodes, c_listener):
+def test_port_that_is_taken_is_a_note(nodes, c_listener):
     """No receiver asks from which port a structure comes: the beat leaves from another one."""
     link = network_line(LinkType.NET)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
@@ -362,7 +362,7 @@ def get(image, offset, blocks=19):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_openha_a_slot_is_written_as_c_writes_it(nodes, image, kind):
+def test_slot_is_written_as_c_writes_it(nodes, image, kind):
     """19 blocks at the offset, with neither port nor address, zeros behind; no other block changes."""
     image.write_bytes(b"n" * (1 << 20))
     put(image, 40, c_structure(NODES[0], [("web", 0)], 1795348000).ljust(19 * BLOCK, b"n"))
@@ -378,23 +378,25 @@ def test_openha_a_slot_is_written_as_c_writes_it(nodes, image, kind):
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", DISKS)
-def test_openha_cs_slot_lives_while_its_clock_goes_on(nodes, image, kind, protocol):
+def test_slot_of_c_program_is_alive_while_its_clock_advances(nodes, image, kind, protocol):
     """What stands there first is no beat, nor is a clock that stands; each new time is one."""
     link = disk_line(kind, image, offset=19)
     put(image, 19, c_structure(NODES[0], [("web", 2)], 1000))
     node = nodes(NODES[1], protocol, link)
     assert [type(event) for event in [*node.drain(1), *node.drain(2)]] == [LinkDrained, LinkDrained]
     put(image, 19, c_structure(NODES[0], [("web", 0)], 1001))
-    assert node.take(LegacyBeat) == LegacyBeat(link.id, NODES[0], (("web", State.STOPPED),), 1001, 111)
+    assert node.take(OpenHaBeatReceived) == OpenHaBeatReceived(
+        link.id, NODES[0], (("web", State.STOPPED),), 1001, 111
+    )
     assert [type(event) for event in node.drain(3)] == [LinkDrained]
     put(image, 19, b"A" * 9384)
     wait_for(lambda: node.counters.rejected, "a structure that was rejected")
     assert node.counters.rejected == {RejectReason.UNTERMINATED: 1}
     put(image, 19, c_structure(NODES[0], [("web", 0)], 1002))
-    assert node.take(LegacyBeat).elapsed == 1002
+    assert node.take(OpenHaBeatReceived).elapsed == 1002
 
 
-def test_openha_etcd_carries_native_beats_alone(nodes):
+def test_etcd_carries_native_beats_alone(nodes):
     """The C program leaves such lines out, so no structure is of use there."""
     values = {"type": LinkType.ETCD, "device": etcd_bed.shared().url, "address": f"/{uuid.uuid4()}"}
     link = make_link(**values, port=0)
@@ -403,10 +405,10 @@ def test_openha_etcd_carries_native_beats_alone(nodes):
     sender = nodes(NODES[0], Protocol.BOTH, link)
     sender.links.send(beat(sequence=1), with_table=True)
     assert sender.take(SlotWritten).sequence == 1
-    assert listener.take((BeatReceived, LegacyBeat)) == BeatReceived(link.id, beat(sequence=1))
+    assert listener.take((BeatReceived, OpenHaBeatReceived)) == BeatReceived(link.id, beat(sequence=1))
 
 
-def test_openha_a_slot_never_written_is_nothing(nodes, image):
+def test_unwritten_slot_is_no_sign_of_life(nodes, image):
     """A node that never ran does not live, and the link says why it hears nothing."""
     node = nodes(NODES[1], Protocol.OPENHA, disk_line(LinkType.DIO, image))
     assert [type(event) for event in [*node.drain(1), *node.drain(2)]] == [LinkDrained, LinkDrained]
@@ -415,7 +417,7 @@ def test_openha_a_slot_never_written_is_nothing(nodes, image):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_openha_a_disk_carries_both_where_there_is_room(nodes, image, kind):
+def test_disk_carries_both_formats_if_there_is_room(nodes, image, kind):
     """The native slot lies behind the structure's 19 blocks: C reads the one, ours the other."""
     lines = [disk_line(kind, image, 0), disk_line(kind, image, 29, NODES[1])]
     listener = nodes(NODES[1], Protocol.BOTH, lines[0])
@@ -424,15 +426,15 @@ def test_openha_a_disk_carries_both_where_there_is_room(nodes, image, kind):
     sender.links.send(beat(sequence=1), with_table=True)
     assert sender.take(SlotWritten).sequence == 1
     assert c_reads(get(image, 0)) == (NODES[0], [("web", 2), ("db", 6)], 1795348080, PID)
-    heard = listener.take((BeatReceived, LegacyBeat))
+    heard = listener.take((BeatReceived, OpenHaBeatReceived))
     assert heard == BeatReceived(lines[0].id, beat(sequence=1))
     assert [type(event) for event in listener.drain(2)] == [LinkDrained]
     # The node goes back to the C program, which leaves the native slot as it was.
     put(image, 0, c_structure(NODES[0], [("web", 0)], 1795348090))
-    assert listener.take((BeatReceived, LegacyBeat)).states == (("web", State.STOPPED),)
+    assert listener.take((BeatReceived, OpenHaBeatReceived)).states == (("web", State.STOPPED),)
 
 
-def test_openha_a_slot_behind_a_structure_tells_of_earlier_lives(nodes, image):
+def test_native_slot_after_openha_packet_reveals_earlier_incarnations(nodes, image):
     """A node whose store is lost finds what it wrote natively behind its structure: nothing goes below."""
     lines = [disk_line(LinkType.DIO, image, 0), disk_line(LinkType.DIO, image, 29, NODES[1])]
     before = nodes(NODES[0], Protocol.BOTH, *lines)
@@ -445,7 +447,7 @@ def test_openha_a_slot_behind_a_structure_tells_of_earlier_lives(nodes, image):
     assert anew.take((SlotFound, SlotWritten)).incarnation == 10
 
 
-def test_openha_a_disk_carries_the_structure_alone_where_slots_are_close(nodes, image):
+def test_disk_carries_only_openha_packet_if_slots_are_close(nodes, image):
     """Nineteen blocks apart there is no room for a native slot, and none is written or looked for."""
     lines = [disk_line(LinkType.DIO, image, 0), disk_line(LinkType.DIO, image, 19, NODES[1])]
     put(image, 19, c_structure(NODES[1], [("web", 0)], 1795348000))
@@ -454,12 +456,12 @@ def test_openha_a_disk_carries_the_structure_alone_where_slots_are_close(nodes, 
     sender = nodes(NODES[0], Protocol.BOTH, *lines)
     listener.drain(1)
     sender.links.send(beat(), with_table=True)
-    heard = listener.take((BeatReceived, LegacyBeat))
+    heard = listener.take((BeatReceived, OpenHaBeatReceived))
     assert heard.states == (("web", State.STARTED), ("db", State.FROZEN_STOP))
     assert get(image, 19, 1) == before
 
 
-def test_openha_a_disk_that_ends_within_the_slot_is_a_failure(nodes, image):
+def test_disk_that_ends_within_the_slot_is_a_failure(nodes, image):
     """A slot is written whole or not at all."""
     image.write_bytes(bytes(10 * BLOCK))
     node = nodes(NODES[0], Protocol.OPENHA, disk_line(LinkType.DIO, image))

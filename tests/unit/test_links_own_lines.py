@@ -20,8 +20,8 @@ from links_builders import (
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.duplicate_check import call
-from opensvc_hb.core.events import NamesakeHeard, OwnLineHeard, SlotWritten
+from opensvc_hb.core.duplicate_check import name_query
+from opensvc_hb.core.events import DuplicateNodeDetected, OwnLinkListening, SlotWritten
 from opensvc_hb.links.base import Links
 from opensvc_hb.links.carrier import Arrival
 from opensvc_hb.links.codec_native import Opener, Rejected, RejectReason, Sealer
@@ -43,29 +43,29 @@ def disk_end():
     assert links.close(LIMIT_S) == ()
 
 
-def test_a_node_that_calls_looks_at_its_own_slot_and_writes_nothing(disk_end):
+def test_calling_node_reads_own_slot_and_writes_nothing(disk_end):
     """What is there tells of a promise; what comes there, of another machine."""
     disk, inbox, links = disk_end
-    links.call(call(make_config(NODES[0], [DISK])))
-    (works,) = take_until(inbox, lambda event: isinstance(event, OwnLineHeard))
-    assert works == OwnLineHeard(DISK.id, works=True, restarting_for_s=60.0)
+    links.send_name_query(name_query(make_config(NODES[0], [DISK])))
+    (works,) = take_until(inbox, lambda event: isinstance(event, OwnLinkListening))
+    assert works == OwnLinkListening(DISK.id, is_listening=True, restarting_for_s=60.0)
     disk.content = make_slot(DISK, 6)
-    assert take_until(inbox, lambda _: True) == [NamesakeHeard(DISK.id)]
+    assert take_until(inbox, lambda _: True) == [DuplicateNodeDetected(DISK.id)]
     assert disk.written == []
 
 
-def test_its_own_first_beat_is_no_other_machine(disk_end):
+def test_own_first_beat_is_not_taken_for_duplicate_node(disk_end):
     """From then on it does not look."""
     _, inbox, links = disk_end
-    links.call(call(make_config(NODES[0], [DISK])))
-    take_until(inbox, lambda event: isinstance(event, OwnLineHeard))
+    links.send_name_query(name_query(make_config(NODES[0], [DISK])))
+    take_until(inbox, lambda event: isinstance(event, OwnLinkListening))
     for sequence in (7, 8, 9):
         links.send(make_beat(sequence), with_table=False)
         taken = take_until(inbox, lambda event: isinstance(event, SlotWritten))
-        assert not [event for event in taken if isinstance(event, NamesakeHeard)]
+        assert not [event for event in taken if isinstance(event, DuplicateNodeDetected)]
 
 
-def test_a_slot_that_somebody_else_writes_is_told_before_it_is_written_again(disk_end):
+def test_foreign_write_to_own_slot_is_reported_before_overwriting(disk_end):
     """An older content is a write of our own that was under way for long, or a neighbour's page."""
     disk, inbox, links = disk_end
     links.send(make_beat(7), with_table=False)
@@ -74,7 +74,7 @@ def test_a_slot_that_somebody_else_writes_is_told_before_it_is_written_again(dis
         disk.content = there
         links.send(make_beat(100 + is_told), with_table=False)
         taken = take_until(inbox, lambda event: isinstance(event, SlotWritten))
-        assert (NamesakeHeard(DISK.id) in taken) is is_told
+        assert (DuplicateNodeDetected(DISK.id) in taken) is is_told
         wait_for(lambda there=there: disk.content != there, "another beat on the disk")
 
 
@@ -97,19 +97,19 @@ def network_listener(inbox, sessions):
     return link, OwnNetworkListener(Path(), reader, sessions, inbox.put, boot_clock)
 
 
-def test_whoever_seals_in_our_name_is_another_machine_but_not_our_own_echo():
+def test_beat_sealed_in_our_name_is_duplicate_unless_own_echo():
     """A switch may send a beat of ours back; another daemon's has another session."""
     ours, theirs = bytes(16), bytes([1] * 16)
     inbox = queue.SimpleQueue()
     link, listener = network_listener(inbox, frozenset({ours}))
-    said = call(make_config(NODES[0], [link]))
+    said = name_query(make_config(NODES[0], [link]))
     for session, beat, is_told in ((ours, said, False), (theirs, said, True), (theirs, make_beat(3), True)):
         (datagram,) = Sealer(KEYRING, NODES[0], link.id, session).seal(beat, with_table=False)
-        listener._overhear(Arrival(datagram))
+        listener._check_datagram(Arrival(datagram))
         assert inbox.empty() is not is_told
         while not inbox.empty():
-            assert inbox.get() == NamesakeHeard(link.id)
-    listener._overhear(Arrival(b"something else"))
+            assert inbox.get() == DuplicateNodeDetected(link.id)
+    listener._check_datagram(Arrival(b"something else"))
     assert inbox.empty()
     listener.stop()
     listener.start()
@@ -119,11 +119,11 @@ def test_whoever_seals_in_our_name_is_another_machine_but_not_our_own_echo():
 def test_a_call_is_no_beat():
     """It renews nothing, whatever was heard before."""
     link = make_link()
-    said = call(make_config(NODES[0], [link]))
+    said = name_query(make_config(NODES[0], [link]))
     (datagram,) = Sealer(KEYRING, NODES[0], link.id).seal(said, with_table=False)
     opened = Opener(KEYRING, link, {}, NODES[1]).open(datagram)
     assert isinstance(opened, Rejected)
-    assert opened.reason is RejectReason.CALL
+    assert opened.reason is RejectReason.NAME_QUERY
 
 
 # -- the filter in the kernel --------------------------------------------------------------------

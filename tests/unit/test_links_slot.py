@@ -23,7 +23,7 @@ LEASE = b"lease block".ljust(BLOCK_BYTES, b"\0")
 
 
 @pytest.mark.parametrize("length", [0, 1, 300, DATA_BYTES])
-def test_links_a_slot_gives_back_its_datagram(length):
+def test_slot_gives_back_its_datagram(length):
     """A slot is always 10 blocks of 512 bytes, and gives back what was put in."""
     slot = encode_slot(b"d" * length, TAG, LEASE)
     assert len(slot) == SLOT_BYTES == 5120
@@ -31,7 +31,7 @@ def test_links_a_slot_gives_back_its_datagram(length):
     assert decode_slot(slot, None) == SlotBeat(b"d" * length, TAG, LEASE)
 
 
-def test_links_a_slot_never_written_foreign_or_of_another_cluster_is_told_apart():
+def test_blank_foreign_and_other_cluster_slots_are_distinguished():
     """Zeros, other content, and another cluster's slot are three different things."""
     assert decode_slot(bytes(SLOT_BYTES), TAG) is SlotProblem.NEVER_WRITTEN
     assert decode_slot(b"\x7fELF".ljust(SLOT_BYTES, b"\0"), TAG) is SlotProblem.FOREIGN
@@ -41,7 +41,7 @@ def test_links_a_slot_never_written_foreign_or_of_another_cluster_is_told_apart(
 
 
 @pytest.mark.parametrize("blocks_new", range(1, 10))
-def test_links_a_write_cut_between_any_two_blocks_is_torn(blocks_new):
+def test_write_cut_between_any_two_blocks_is_torn(blocks_new):
     """A slot of which some blocks are of the write before is torn, never a beat."""
     old, new = encode_slot(b"old" * 1300, TAG, LEASE), encode_slot(b"new" * 1300, TAG, LEASE)
     cut = blocks_new * BLOCK_BYTES
@@ -53,7 +53,7 @@ def test_links_a_write_cut_between_any_two_blocks_is_torn(blocks_new):
 
 
 @pytest.mark.parametrize("lease", [bytes(BLOCK_BYTES), b"L" * BLOCK_BYTES])
-def test_links_a_slot_is_a_beat_whatever_its_lease_block_holds(lease):
+def test_slot_is_a_beat_whatever_its_lease_block_holds(lease):
     """Block 1 comes back as it was written, and no content of it makes a slot torn."""
     slot = encode_slot(b"beat", TAG, LEASE)
     start, end = LEASE_BLOCK * BLOCK_BYTES, DATA_BLOCK * BLOCK_BYTES
@@ -61,14 +61,14 @@ def test_links_a_slot_is_a_beat_whatever_its_lease_block_holds(lease):
     assert decode_slot(slot[:start] + lease + slot[end:], TAG) == SlotBeat(b"beat", TAG, lease)
 
 
-def test_links_a_slot_of_another_version_is_said():
+def test_slot_of_another_version_is_reported():
     """A newer format is neither torn nor foreign."""
     slot = bytearray(encode_slot(b"beat", TAG, LEASE))
     slot[8] = 2
     assert decode_slot(bytes(slot), TAG) is SlotProblem.VERSION
 
 
-def test_links_a_thousand_services_need_few_slots():
+def test_thousand_services_need_few_slots():
     """A table of a thousand services is spread over two or three writes."""
     link = make_link()
     datagrams = Sealer(KEYRING, link.node, link.id).seal(make_beat(services=1000), True, DATA_BYTES)

@@ -27,7 +27,7 @@ from opensvc_hb.links.base import CARRIERS, Links
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.dio import DioCarrier
 from opensvc_hb.links.disk import BUFFERED_NOTE, DiskCarrier
-from opensvc_hb.links.link_ends import shape_of
+from opensvc_hb.links.link_ends import carrier_format
 from opensvc_hb.links.slot import SLOT_BYTES, decode_slot
 from opensvc_hb.linux.disk_file import DiskFile
 
@@ -66,7 +66,7 @@ class LateBufferedDisk(DiskCarrier, NoDirectTransfer):
 
 
 @pytest.mark.parametrize("kind", [BufferedDisk, LateBufferedDisk])
-def test_links_a_disk_link_does_without_direct_io_and_says_so(image, kind):
+def test_disk_link_falls_back_from_direct_io_with_note(image, kind):
     """Where the kernel refuses direct I/O, a disk link works through the cache, which is a note."""
     link = make_link(type=LinkType.DISK, device=str(image), address="10", port=0)
     ends = [kind(link, KEYRING.cluster_tag) for _ in range(2)]
@@ -85,13 +85,13 @@ def test_links_a_disk_link_does_without_direct_io_and_says_so(image, kind):
 class LongSectors(DiskFile):
     """A device that takes whole sectors of 4,096 bytes only."""
 
-    def read(self, at, size):
+    def read(self, offset, size):
         """Read, or refuse."""
-        return super().read(self._judged(at, size), size)
+        return super().read(self._judged(offset, size), size)
 
-    def write(self, at, content):
+    def write(self, offset, content):
         """Write, or refuse."""
-        return super().write(self._judged(at, len(content)), content)
+        return super().write(self._judged(offset, len(content)), content)
 
     @staticmethod
     def _judged(at, size):
@@ -101,7 +101,7 @@ class LongSectors(DiskFile):
 
 
 @pytest.mark.parametrize("offset", [0, 3, 16])
-def test_links_a_slot_on_long_sectors_is_the_same_bytes(image, offset):
+def test_slot_on_long_sectors_is_the_same_bytes(image, offset):
     """A node that sees short sectors reads it, and nothing beside it changes."""
     link = make_link(type=LinkType.DIO, device=str(image), address=str(offset), port=0)
     ends = [DioCarrier(link, KEYRING.cluster_tag, make_file=kind) for kind in (LongSectors, DiskFile)]
@@ -117,10 +117,10 @@ def test_links_a_slot_on_long_sectors_is_the_same_bytes(image, offset):
         end.close()
 
 
-def test_links_a_slot_that_shares_a_long_sector_is_not_written(image):
+def test_slot_that_shares_a_long_sector_is_not_written(image):
     """A disk that comes later than the check of the monitor file, with longer sectors, is refused as well."""
     links = [make_link(type=LinkType.DIO, device=str(image), address=start, port=0) for start in ("0", "10")]
-    shape = shape_of(links[1], Protocol.NATIVE, links)
+    shape = carrier_format(links[1], Protocol.NATIVE, links)
     end = DioCarrier(links[1], KEYRING.cluster_tag, shape, LongSectors)
     with pytest.raises(OSError, match="at 10 shares a sector of 4096 bytes with the slot at 0"):
         end.open(LinkRole.SENDER)
@@ -128,7 +128,7 @@ def test_links_a_slot_that_shares_a_long_sector_is_not_written(image):
 
 
 @pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
-def test_links_a_write_to_a_file_is_read_back_past_the_cache(image, kind):
+def test_write_to_a_file_is_read_back_past_the_cache(image, kind):
     """On a real file the beat is where other nodes read it before it is told to be."""
     link = make_link(type=kind, device=str(image), address="0", port=0)
     inbox = queue.SimpleQueue()
@@ -149,7 +149,7 @@ def test_links_a_write_to_a_file_is_read_back_past_the_cache(image, kind):
 
 
 @pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
-def test_links_a_node_without_a_store_finds_its_lives_in_a_file(image, kind):
+def test_node_without_store_finds_its_incarnations_in_slot(image, kind):
     """A daemon's first beat of a new life meets what the life before it wrote, on a real file."""
     link = make_link(type=kind, device=str(image), address="0", port=0)
     for beat, event_type in ((make_beat(900), SlotWritten), (make_beat(1), SlotFound)):

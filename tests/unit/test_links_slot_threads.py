@@ -27,7 +27,7 @@ from opensvc_hb.core.config import LinkType, Protocol
 from opensvc_hb.core.events import BeatReceived, LinkDrained, LinkFailed, PromiseFound, SlotFound, SlotWritten
 from opensvc_hb.core.messages import Beat
 from opensvc_hb.links.base import Links
-from opensvc_hb.links.codec_native import Opener, PieceKept, RejectReason
+from opensvc_hb.links.codec_native import Opener, PartialTable, RejectReason
 from opensvc_hb.links.link_ends import LinkContext, make_listener
 from opensvc_hb.links.openha_host import Host
 from opensvc_hb.links.openha_packet import SLOT_BYTES as STRUCTURE_SLOT_BYTES
@@ -66,7 +66,7 @@ class End:
 
     def ask(self, token):
         """Ask; return all events up to the answer."""
-        self.links.ask(token)
+        self.links.drain(token)
         return take_until(self.inbox, lambda event: isinstance(event, LinkDrained) and event.token == token)
 
     def view(self, token):
@@ -97,7 +97,7 @@ def ends():
 # --- the sender -----------------------------------------------------------------------------
 
 
-def test_links_each_write_is_read_back_and_told(ends):
+def test_each_write_is_read_back_and_reported(ends):
     """The event names the beat, and a time from before the write."""
     end = ends(NODES[0])
     for sequence in (1, 2, 3):
@@ -109,7 +109,7 @@ def test_links_each_write_is_read_back_and_told(ends):
     assert end.disk.reads == 6, "one before each write, one behind it"
 
 
-def test_links_a_write_that_hung_counts_from_before_it(ends):
+def test_hung_write_counts_from_when_it_started(ends):
     """However long the disk holds a write, its time is from before it, and a later one has its own.
 
     That one is from before its beat was offered on any link, however long it waited for the disk.
@@ -125,7 +125,7 @@ def test_links_a_write_that_hung_counts_from_before_it(ends):
     assert end.written(1).began_at < while_hanging < end.written(2).began_at <= offered_at
 
 
-def test_links_a_disk_that_comes_back_empty_is_another_one(ends):
+def test_disk_that_returns_empty_is_treated_as_different_disk(ends):
     """Its name leads elsewhere: no write there proves to other nodes that this one lives."""
     end = ends(NODES[0], timeout_s=0.2)
     sequences = itertools.count(1)
@@ -146,7 +146,7 @@ def test_links_a_disk_that_comes_back_empty_is_another_one(ends):
 
 
 @pytest.mark.parametrize("is_lost", [True, False])
-def test_links_a_write_that_is_not_there_is_a_failure(ends, is_lost):
+def test_write_missing_at_read_back_is_failure(ends, is_lost):
     """A carrier that says it wrote, and did not, or that another node overwrote, renews nothing."""
     end = ends(NODES[0], timeout_s=0.2)
     end.send(make_beat(1))
@@ -161,7 +161,7 @@ def test_links_a_write_that_is_not_there_is_a_failure(ends, is_lost):
     assert end.inbox.empty(), "and no SlotWritten"
 
 
-def test_links_a_read_back_that_fails_is_a_failure(ends):
+def test_read_back_that_fails_is_a_failure(ends):
     """A slot that cannot be read renews nothing, although it was written; the next write may."""
     end = ends(NODES[0], timeout_s=0.2)
     end.send(make_beat(1))
@@ -183,27 +183,27 @@ def test_links_a_read_back_that_fails_is_a_failure(ends):
     assert isinstance(end.inbox.get_nowait(), SlotWritten)
 
 
-def test_links_the_lease_block_is_of_its_beat(ends):
+def test_lease_block_matches_its_beat(ends):
     """Node, life, sequence, T and claim are the beat's; the write number grows with each write."""
     end = ends(NODES[0])
     end.send(make_beat(1))
     end.written(1)
-    end.send(make_beat(2, longest_timeout_s=0.5, claims=NODES[1]))
+    end.send(make_beat(2, longest_timeout_s=0.5, claimed_node=NODES[1]))
     end.written(2)
     first, second = end.lease(0), end.lease(1)
-    assert first == make_lease(1, writes=first.writes, is_of_beat=True)
-    claimed = {"longest_timeout_s": 0.5, "claims": NODES[1]}
-    assert second == make_lease(2, writes=second.writes, is_of_beat=True, **claimed)
-    assert second.writes > first.writes
+    assert first == make_lease(1, write_count=first.write_count, counts_from_beat=True)
+    claimed = {"longest_timeout_s": 0.5, "claimed_node": NODES[1]}
+    assert second == make_lease(2, write_count=second.write_count, counts_from_beat=True, **claimed)
+    assert second.write_count > first.write_count
 
 
-def test_links_write_numbers_grow_over_a_reload(ends):
+def test_write_numbers_grow_over_a_reload(ends):
     """The next sender of the same life numbers its writes above those of the one before."""
     before, after = ends(NODES[0]), ends(NODES[0])
     for end in (before, after):
         end.send(make_beat(1))
         end.written(1)
-    assert after.lease().writes > before.lease().writes
+    assert after.lease().write_count > before.lease().write_count
 
 
 def own_link(**changes):
@@ -212,7 +212,7 @@ def own_link(**changes):
 
 
 @pytest.mark.parametrize("incarnation", [7, 9])
-def test_links_a_slot_above_our_beat_is_left_as_it_is_and_told(ends, incarnation):
+def test_slot_ahead_of_our_beat_is_left_intact_and_reported(ends, incarnation):
     """The lives of a node whose store is lost are told by its slot, as long as no beat is above them."""
     content = make_slot(own_link(), 5, incarnation=incarnation)
     end = ends(NODES[0], content=content)
@@ -233,14 +233,14 @@ def test_links_a_slot_above_our_beat_is_left_as_it_is_and_told(ends, incarnation
 
 
 @pytest.mark.parametrize("is_gone", [True, False])
-def test_links_a_slot_whose_line_is_gone_is_left_empty(ends, is_gone):
+def test_slot_of_removed_link_is_cleared(ends, is_gone):
     """A node that still looks there must not take us for dead; a restart leaves all as it is."""
     end = ends(NODES[0])
     end.send(make_beat(1))
     end.written(1)
     wait_for(lambda: end.links.counters()[0].sent == 1, "a beat that was sent")
     before = end.disk.content
-    end.links.give_up({end.link.id} if is_gone else {"another"})
+    end.links.erase_later({end.link.id} if is_gone else {"another"})
     assert end.links.close(LIMIT_S) == ()
     assert end.disk.content == (bytes(SLOT_BYTES) if is_gone else before)
 
@@ -261,7 +261,7 @@ def contents_of_no_life():
 
 
 @pytest.mark.parametrize("content", [pytest.param(c, id=name) for name, c in contents_of_no_life()])
-def test_links_a_slot_that_is_not_above_our_beat_is_written(ends, content):
+def test_slot_that_is_not_above_our_beat_is_written(ends, content):
     """Only what is authentically ours, and later, keeps a beat from being written."""
     end = ends(NODES[0], content=content)
     end.send(make_beat(1))
@@ -269,7 +269,7 @@ def test_links_a_slot_that_is_not_above_our_beat_is_written(ends, content):
     assert end.inbox.empty()
 
 
-def test_links_a_slot_is_read_before_its_first_write_again_after_a_failure(ends):
+def test_slot_is_read_before_its_first_write_again_after_a_failure(ends):
     """What came there meanwhile, by a write that hung, is told and not lost."""
     end = ends(NODES[0], timeout_s=0.2)
     end.send(make_beat(1))
@@ -287,7 +287,7 @@ def test_links_a_slot_is_read_before_its_first_write_again_after_a_failure(ends)
     assert end.inbox.get_nowait() == SlotFound(end.link.id, 8, 3)
 
 
-def test_links_a_slot_that_hangs_holds_nobody_up(ends):
+def test_hung_slot_blocks_no_other_thread(ends):
     """The read before the first write is the link's own thread's affair, as every other."""
     end = ends(NODES[0], content=make_slot(own_link(), 5, incarnation=9))
     end.disk.let_go.clear()
@@ -299,16 +299,16 @@ def test_links_a_slot_that_hangs_holds_nobody_up(ends):
     assert end.inbox.get(timeout=LIMIT_S) == SlotFound(end.link.id, 9, 5)
 
 
-def test_links_a_claim_does_not_wait_for_a_table(ends):
+def test_claim_does_not_wait_for_a_table(ends):
     """A beat offered while a long table is on its way is in the very next write, with its claim."""
     end = ends(NODES[0], clock=HandClock())
     beat = make_beat(1, services=1000)
     end.send(beat, with_table=True)
     end.written(1)
-    end.send(make_beat(2, table_digest=beat.table_digest, claims=NODES[1]))
+    end.send(make_beat(2, table_digest=beat.table_digest, claimed_node=NODES[1]))
     end.written(2)
     assert len(end.disk.written) == 2
-    assert (end.lease().sequence, end.lease().claims) == (2, NODES[1])
+    assert (end.lease().sequence, end.lease().claimed_node) == (2, NODES[1])
 
 
 def opened(end):
@@ -331,7 +331,7 @@ def write_to_the_end(end, clock):
         take_until(end.inbox, lambda event: isinstance(event, SlotWritten))
 
 
-def test_links_a_piece_stands_until_it_was_seen(ends):
+def test_table_piece_stays_in_slot_long_enough_to_be_read(ends):
     """A beat offered too early repeats the piece that stands; the table is still complete in the end."""
     clock = HandClock()
     end = ends(NODES[0], clock=clock)
@@ -344,10 +344,10 @@ def test_links_a_piece_stands_until_it_was_seen(ends):
     assert [one.table for one in opened(end)] == [None] * 5, "not even a table in five pieces is complete"
     write_to_the_end(end, clock)
     assert opened(end)[-1] == make_beat(5, services=1000)
-    assert all(isinstance(one, (Beat, PieceKept)) for one in opened(end)), "nothing was shown twice"
+    assert all(isinstance(one, (Beat, PartialTable)) for one in opened(end)), "nothing was shown twice"
 
 
-def test_links_a_table_asked_for_once_more_on_its_way_is_written_again(ends):
+def test_table_requested_again_during_transfer_is_rewritten(ends):
     """Who missed the first piece gets it after the last one, with the next beat."""
     clock = HandClock()
     end = ends(NODES[0], clock=clock)
@@ -366,7 +366,7 @@ def test_links_a_table_asked_for_once_more_on_its_way_is_written_again(ends):
     assert opened(end)[-1] == make_beat(3, services=1000)
 
 
-def test_links_a_table_in_one_piece_is_written_once(ends):
+def test_table_in_one_piece_is_written_once(ends):
     """Nothing is written without a beat when the table has no more pieces; no reader counts a replay."""
     clock = HandClock()
     one, many = ends(NODES[0], clock=clock), ends(NODES[0], clock=clock)
@@ -387,7 +387,7 @@ def test_links_a_table_in_one_piece_is_written_once(ends):
 # --- the listener ---------------------------------------------------------------------------
 
 
-def test_links_an_answer_is_of_a_read_begun_after_the_question(ends):
+def test_query_is_answered_by_read_that_started_after_it(ends):
     """Each question has a read of its own, however recently the slot was read."""
     content = make_slot(make_link(type=LinkType.DIO, device="/made/up", address="0", port=0))
     begun_at = boot_clock()
@@ -405,7 +405,7 @@ def test_links_an_answer_is_of_a_read_begun_after_the_question(ends):
     assert (reads[0].problem, reads[0].longest_timeout_s) == ("", 10.0)
 
 
-def test_links_reads_at_the_usual_pace_keep_the_view(ends):
+def test_reads_at_the_usual_pace_keep_the_view(ends):
     """A slot that stands still has one first sight over many reads, and none of them is a beat."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], timeout_s=0.2, content=make_slot(link))
@@ -420,7 +420,7 @@ def test_links_reads_at_the_usual_pace_keep_the_view(ends):
     assert taken[-1].slot.digest != first.digest
 
 
-def test_links_a_promise_that_stands_in_a_slot_at_first_is_told(ends):
+def test_promise_in_initial_slot_content_is_reported(ends):
     """It is no beat, but the node's services may run on; where it comes as a beat that says it."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 5, restarting_for_s=60.0))
@@ -431,7 +431,7 @@ def test_links_a_promise_that_stands_in_a_slot_at_first_is_told(ends):
 
 
 @pytest.mark.parametrize("protocol", [Protocol.NATIVE, Protocol.BOTH])
-def test_links_expected_news_spares_looks_until_the_next_beat(protocol):
+def test_slot_is_read_when_network_announces_beat_and_then_rests(protocol):
     """What a network announces is read at once, and the slot is then left alone for a beat's time."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     structure = bytes(STRUCTURE_SLOT_BYTES) if protocol is Protocol.BOTH else b""
@@ -443,9 +443,9 @@ def test_links_expected_news_spares_looks_until_the_next_beat(protocol):
         protocol=protocol,
         links=[link],
         keyring=KEYRING,
-        floors={},
+        min_incarnations={},
         host=Host(NODES[1], pid=1),
-        order=lambda: (),
+        service_order=lambda: (),
         put=inbox.put,
         clock=boot_clock,
         encoder=TableEncoder(),
@@ -466,7 +466,7 @@ def test_links_expected_news_spares_looks_until_the_next_beat(protocol):
         assert listener.join(LIMIT_S)
 
 
-def test_links_a_failing_read_resets_the_view(ends):
+def test_failing_read_resets_the_view(ends):
     """While the path fails the answer has no view; what stands there afterwards is a first sight."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], timeout_s=0.2, content=make_slot(link))
@@ -483,7 +483,7 @@ def test_links_a_failing_read_resets_the_view(ends):
     assert end.view(5).unchanged_since == after.unchanged_since
 
 
-def test_links_a_torn_slot_is_a_first_sight_of_every_read(ends):
+def test_torn_slot_restarts_unchanged_time_at_every_read(ends):
     """A write that was cut is no beat, and nobody can say since when the slot is unchanged."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     torn = make_slot(link, 2)[:1024] + make_slot(link, 1)[1024:]
@@ -494,17 +494,17 @@ def test_links_a_torn_slot_is_a_first_sight_of_every_read(ends):
     assert wait_for(lambda: end.links.counters()[0].note, "a note on the slot") == "torn"
 
 
-def test_links_a_read_that_hung_is_told_with_its_own_time(ends):
+def test_hung_read_is_reported_with_its_own_time(ends):
     """A question asked before a hang is answered after it, by a read begun before and seen after it."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link))
     end.view(1)
     end.disk.let_go.clear()
-    end.links.ask(2)
+    end.links.drain(2)
     assert end.disk.is_hanging.wait(LIMIT_S)
     hung_at = boot_clock()
     end.disk.content = make_slot(link, 2)
-    end.links.ask(3)
+    end.links.drain(3)
     timer = threading.Timer(0.05, end.disk.let_go.set)
     timer.start()
     answers = take_until(end.inbox, lambda event: isinstance(event, LinkDrained) and event.token == 3)
@@ -516,7 +516,7 @@ def test_links_a_read_that_hung_is_told_with_its_own_time(ends):
     assert second.slot.unchanged_since == first.slot.unchanged_since
 
 
-def test_links_a_lower_sequence_in_a_slot_is_told_and_refused(ends):
+def test_lower_sequence_in_slot_is_reported_and_refused(ends):
     """An older write that comes back is counted as a replay, and its view has the reason."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 5))
@@ -528,7 +528,7 @@ def test_links_a_lower_sequence_in_a_slot_is_told_and_refused(ends):
     assert end.links.counters()[0].rejected == {RejectReason.REPLAYED: 1}
 
 
-def test_links_a_node_that_begins_below_our_first_sight_of_its_slot_is_heard(ends):
+def test_node_restarting_below_first_read_of_its_slot_is_heard(ends):
     """Its store is lost, its slot was torn, and we never heard it: its second write is a beat."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 900))
@@ -543,7 +543,7 @@ def test_links_a_node_that_begins_below_our_first_sight_of_its_slot_is_heard(end
     assert end.links.counters()[0].rejected == {RejectReason.REPLAYED: 1}
 
 
-def test_links_the_slot_of_a_life_below_the_one_known_is_no_lease(ends):
+def test_slot_of_older_incarnation_is_no_lease(ends):
     """What was accepted from a node before this daemon began counts for its slot, too."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link), floors={NODES[0]: 8})

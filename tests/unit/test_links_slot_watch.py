@@ -20,7 +20,7 @@ def make_watch(floor=0):
 
 def see(watch, content, at):
     """One read that took half a second; return its view."""
-    watch.saw(content, at, at + 0.5)
+    watch.on_read(content, at, at + 0.5)
     return watch.view
 
 
@@ -29,7 +29,7 @@ def without_lease(slot):
     return slot[:BLOCK_BYTES] + bytes(BLOCK_BYTES) + slot[2 * BLOCK_BYTES :]
 
 
-def test_links_a_slot_that_does_not_change_is_unchanged_since_its_first_sight():
+def test_constant_slot_is_unchanged_since_first_read():
     """The count begins after the read that first showed the content, also when that is the first read."""
     watch = make_watch()
     for at in (10.0, 11.0, 12.0):
@@ -42,16 +42,16 @@ def test_links_a_slot_that_does_not_change_is_unchanged_since_its_first_sight():
     assert see(watch, SLOTS[2], 14.0).unchanged_since == 13.5
 
 
-def test_links_a_slot_gives_its_datagram_once_and_its_first_one_as_a_baseline():
+def test_slot_gives_its_datagram_once_and_its_first_one_as_a_baseline():
     """A baseline, then each change, and nothing for what was there before."""
     watch = make_watch()
     reads = [SLOTS[1], SLOTS[1], SLOTS[2], SLOTS[2]]
-    arrivals = [watch.saw(content, 1.0, 1.0) for content in reads]
+    arrivals = [watch.on_read(content, 1.0, 1.0) for content in reads]
     assert [arrival and arrival.is_baseline for arrival in arrivals] == [True, None, False, None]
     assert arrivals[2].datagram == decode_slot(SLOTS[2], None).datagram
 
 
-def test_links_the_view_is_of_the_whole_slot():
+def test_view_covers_every_block_of_slot():
     """A change of any block, of the unused ones too, is a change."""
     for block in range(SLOT_BYTES // BLOCK_BYTES):
         watch = make_watch()
@@ -90,7 +90,7 @@ def test_links_the_view_is_of_the_whole_slot():
         "another node",
     ],
 )
-def test_links_content_that_is_no_lease_is_seen_first_by_every_read(content, problem):
+def test_content_without_lease_restarts_unchanged_time_at_every_read(content, problem):
     """However long it stands there, nobody can say that its node was silent meanwhile."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
@@ -103,21 +103,21 @@ def test_links_content_that_is_no_lease_is_seen_first_by_every_read(content, pro
     assert see(watch, SLOTS[3], 6.0).unchanged_since == 5.5
 
 
-def test_links_a_slot_of_another_cluster_is_said():
+def test_slot_of_another_cluster_is_reported():
     """Its tag tells it apart before any key is tried."""
     other = SlotWatch(make_seal(LINK), b"another!", 0)
     assert see(other, SLOTS[1], 1.0).problem == "of another cluster"
 
 
-def test_links_a_slot_without_lease_still_beats():
+def test_slot_without_lease_still_beats():
     """An earlier version's slot is a beat like any other."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
-    arrival = watch.saw(without_lease(SLOTS[2]), 2.0, 2.5)
+    arrival = watch.on_read(without_lease(SLOTS[2]), 2.0, 2.5)
     assert arrival.datagram == decode_slot(SLOTS[2], None).datagram
 
 
-def test_links_content_older_than_what_was_accepted_is_seen_first_by_every_read():
+def test_outdated_content_restarts_unchanged_time_at_every_read():
     """A lower sequence, write or incarnation (a restored disk, a stale cache) counts for nothing."""
     watch = make_watch()
     see(watch, SLOTS[1], 0.0)
@@ -133,13 +133,13 @@ def test_links_content_older_than_what_was_accepted_is_seen_first_by_every_read(
     assert see(watch, make_slot(LINK, 1, incarnation=8), 8.0).problem == ""
 
 
-def test_links_content_below_a_first_sight_is_a_first_sight():
+def test_content_below_first_read_counts_as_first_read():
     """A node whose store is lost and whose slot was torn begins low: what it says next is a beat."""
     watch = make_watch()
     first, low, next_one, lower = SLOTS[5], make_slot(LINK, 2, incarnation=6), SLOTS[1], SLOTS[4]
     arrivals = []
     for at, content in enumerate((first, low, low, next_one, lower, make_slot(LINK, 3, incarnation=6))):
-        arrivals.append(watch.saw(content, float(at), at + 0.5))
+        arrivals.append(watch.on_read(content, float(at), at + 0.5))
         if at in (1, 2):
             assert (watch.view.problem, watch.view.unchanged_since) == ("", 1.5), "it counts from then on"
     kinds = [arrival and arrival.is_baseline for arrival in arrivals]
@@ -147,35 +147,35 @@ def test_links_content_below_a_first_sight_is_a_first_sight():
     assert watch.view.problem.startswith("older than what was read: incarnation 6"), "a beat is a floor"
 
 
-def test_links_a_first_sight_stays_above_the_floor():
+def test_first_read_below_incarnation_floor_is_refused():
     """What core accepted in an earlier life of this daemon is refused, whatever is seen first."""
     watch = make_watch(floor=7)
     see(watch, SLOTS[5], 1.0)
-    arrival = watch.saw(make_slot(LINK, 9, incarnation=6), 2.0, 2.5)
+    arrival = watch.on_read(make_slot(LINK, 9, incarnation=6), 2.0, 2.5)
     assert watch.view.problem == "of an older life: incarnation 6, while 7 was heard"
     assert not arrival.is_baseline
 
 
-def test_links_two_writes_of_one_position_are_not_believed():
+def test_two_writes_of_one_position_are_not_believed():
     """Other content with the same incarnation, sequence and write number comes from a second writer."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
     assert see(watch, make_slot(LINK, 1), 2.0).problem.startswith("older than what was read")
 
 
-def test_links_a_later_write_of_the_same_beat_is_a_change_and_no_problem():
+def test_later_write_of_the_same_beat_is_a_change_and_no_problem():
     """The next piece of a table comes with the same sequence: its write number is above."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
     datagram = decode_slot(SLOTS[1], None).datagram
-    later = make_slot(LINK, 1, lease=make_seal(LINK).encode(make_lease(1, writes=2), datagram))
+    later = make_slot(LINK, 1, lease=make_seal(LINK).encode(make_lease(1, write_count=2), datagram))
     assert see(watch, later, 2.0).problem == "its lease is of another write, or not authentic"
     same = SLOTS[1][:BLOCK_BYTES] + later[BLOCK_BYTES : 2 * BLOCK_BYTES] + SLOTS[1][2 * BLOCK_BYTES :]
     view = see(watch, same, 3.0)
     assert (view.problem, view.unchanged_since) == ("", 3.5)
 
 
-def test_links_a_life_below_the_one_heard_before_is_no_lease():
+def test_incarnation_below_known_one_is_no_lease():
     """The slot of a life that ended before this daemon began cannot be the node's present word."""
     watch = make_watch(floor=8)
     for at in (1.0, 2.0):
@@ -185,19 +185,19 @@ def test_links_a_life_below_the_one_heard_before_is_no_lease():
     assert see(make_watch(floor=7), SLOTS[1], 1.0).problem == ""
 
 
-def test_links_after_a_read_that_failed_everything_is_a_first_sight():
+def test_read_after_failed_read_counts_as_first_read():
     """There is no view while the slot cannot be read; the same content counts anew after that."""
     watch = make_watch()
     assert watch.view is None
     see(watch, SLOTS[1], 1.0)
-    watch.missed()
+    watch.on_read_failed()
     assert watch.view is None
-    assert watch.saw(SLOTS[1], 5.0, 5.5) is None, "it was there before: no beat"
+    assert watch.on_read(SLOTS[1], 5.0, 5.5) is None, "it was there before: no beat"
     assert watch.view.unchanged_since == 5.5
     assert see(watch, SLOTS[1], 6.0).unchanged_since == 5.5
 
 
-def test_links_a_slot_made_by_the_builder_is_whole():
+def test_slot_from_test_builder_is_valid():
     """The tests' own slots are what they say."""
     slot = decode_slot(SLOTS[1], KEYRING.cluster_tag)
     assert isinstance(slot, SlotBeat)

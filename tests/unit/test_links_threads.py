@@ -92,7 +92,7 @@ class Cluster:
 
     def drain(self, node, token=1):
         """Ask the listeners of a node; return everything that came before the last answer."""
-        asked = set(self.links[node].ask(token))
+        asked = set(self.links[node].drain(token))
 
         def is_last(event):
             if isinstance(event, LinkDrained) and event.token == token:
@@ -134,7 +134,7 @@ def is_beat(sequence):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_a_beat_arrives_as_it_was_sent(cluster, image, kind):
+def test_beat_arrives_as_it_was_sent(cluster, image, kind):
     """Steady beats and beats with a table arrive on every type of link, and are counted."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -160,18 +160,18 @@ def test_links_a_beat_arrives_as_it_was_sent(cluster, image, kind):
     [(0.015, 0.015), (0.5, 0.0), (-3600.0, 0.0)],
     ids=["just now", "no age of a beat that is read", "the clock was set"],
 )
-def test_links_the_kernel_tells_when_a_datagram_arrived(passed_s, age_s):
+def test_kernel_tells_when_a_datagram_arrived(passed_s, age_s):
     """It stamps by the wall clock, which people set: an age that cannot be is none."""
     stamp = struct.pack("@ll", 1_795_347_855, 250_000_000)
     told = [(socket.SOL_SOCKET, datagram.SO_TIMESTAMPNS, stamp)]
-    assert datagram.age_s(told, 1_795_347_855.25 + passed_s) == pytest.approx(age_s, abs=1e-6)
-    assert datagram.age_s([], 1_795_347_855.25) == 0.0
+    assert datagram.datagram_age_s(told, 1_795_347_855.25 + passed_s) == pytest.approx(age_s, abs=1e-6)
+    assert datagram.datagram_age_s([], 1_795_347_855.25) == 0.0
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_links_a_datagram_has_been_there_before_it_is_read(kind, monkeypatch):
+def test_kernel_arrival_time_precedes_read(kind, monkeypatch):
     """The kernel of this machine does say it."""
-    monkeypatch.setattr(datagram, "EARLIER_MAX_S", 3600.0)
+    monkeypatch.setattr(datagram, "BACKDATE_MAX_S", 3600.0)
     link = real_link(kind, None)
     listener, sender = (CARRIERS[kind](link, b"") for _ in range(2))
     with contextlib.closing(listener), contextlib.closing(sender):
@@ -184,7 +184,7 @@ def test_links_a_datagram_has_been_there_before_it_is_read(kind, monkeypatch):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_a_table_of_a_thousand_services_arrives(cluster, image, kind):
+def test_table_of_a_thousand_services_arrives(cluster, image, kind):
     """A long table comes in several datagrams, or several writes of a slot.
 
     A reader that is late misses a piece: the table goes with each beat until it is known, as core has it.
@@ -209,10 +209,10 @@ def test_links_a_table_of_a_thousand_services_arrives(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_a_link_rests_after_a_table_and_goes_on_with_the_newest(cluster, image, kind, monkeypatch):
+def test_link_rests_after_a_table_and_goes_on_with_the_newest(cluster, image, kind, monkeypatch):
     """What is offered during the rest goes out together: a peer has not twenty tables to read, but two."""
-    monkeypatch.setattr(sender, "TABLE_REST_S", 3600.0)
-    monkeypatch.setattr(sender, "TABLE_REST_MAX_S", 3600.0)  # until the end, which ends the rest, too
+    monkeypatch.setattr(sender, "TABLE_PAUSE_S", 3600.0)
+    monkeypatch.setattr(sender, "TABLE_PAUSE_MAX_S", 3600.0)  # until the end, which ends the rest, too
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -227,7 +227,7 @@ def test_links_a_link_rests_after_a_table_and_goes_on_with_the_newest(cluster, i
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_asked_listeners_hand_over_everything_before_they_answer(cluster, image, kind):
+def test_listeners_drain_all_input_before_replying(cluster, image, kind):
     """What had arrived before the question comes before the answer, on every type of link."""
     link = real_link(kind, image, timeout_s=3600.0)
     cluster.start(NODES[1], [link])
@@ -257,7 +257,7 @@ def drain_inbox(inbox):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_beats_of_another_cluster_are_counted_and_nothing_else(cluster, image, kind):
+def test_beats_of_another_cluster_are_counted_and_nothing_else(cluster, image, kind):
     """Another cluster on the same group, address or slot is no beat, and is told."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -281,8 +281,8 @@ def test_links_beats_of_another_cluster_are_counted_and_nothing_else(cluster, im
     assert [event.link_id for event in told if isinstance(event, BeatRefused)] == [link.id]
 
 
-@pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing.id, b"x" * 32)])
-def test_links_a_beat_that_our_key_does_not_open_is_told_now_and_then(cluster, image, key):
+@pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing_key.id, b"x" * 32)])
+def test_undecryptable_beat_is_reported_periodically(cluster, image, key):
     """The peer lives, as it seems: core is told that, and once only of what comes in one go."""
     link = real_link(LinkType.UNICAST, image)
     cluster.start(NODES[1], [link])
@@ -299,7 +299,7 @@ def test_links_a_beat_that_our_key_does_not_open_is_told_now_and_then(cluster, i
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_threads_end_and_are_named(cluster, image, kind):
+def test_threads_end_and_are_named(cluster, image, kind):
     """A thread's name tells its type, end and path; closing ends it at once."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -308,11 +308,11 @@ def test_links_threads_end_and_are_named(cluster, image, kind):
     assert name in [thread.name for thread in threading.enumerate()]
     assert cluster.links[NODES[1]].close(LIMIT_S) == ()
     assert name not in [thread.name for thread in threading.enumerate()]
-    cluster.links[NODES[1]].ask(9)  # a late question disturbs nobody
+    cluster.links[NODES[1]].drain(9)  # a late question disturbs nobody
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_links_what_was_said_last_is_still_sent(cluster, image, kind):
+def test_final_heartbeat_is_sent_before_link_closes(cluster, image, kind):
     """A beat offered right before the end leaves: it may say that this node goes."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -327,7 +327,7 @@ def test_links_what_was_said_last_is_still_sent(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_links_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
+def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
     """Junk, an OpenHA structure and a replay are counted by reason; the next beat counts as ever."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -354,7 +354,7 @@ def test_links_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_links_a_flood_does_not_keep_a_listener_from_answering(cluster, image, kind):
+def test_flood_does_not_keep_a_listener_from_answering(cluster, image, kind):
     """A question is answered while junk keeps coming without a pause."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -381,7 +381,7 @@ def test_links_a_flood_does_not_keep_a_listener_from_answering(cluster, image, k
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_links_a_flood_stays_with_the_kernel_and_hides_no_other_key(cluster, image, kind):
+def test_flood_is_filtered_by_kernel_and_hides_no_key_mismatch(cluster, image, kind):
     """That beats arrive which our key does not open is told again and again, since it holds a takeover."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -415,7 +415,7 @@ def test_links_a_flood_stays_with_the_kernel_and_hides_no_other_key(cluster, ima
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_links_a_listener_at_rest_need_not_wake_to_answer(kind, image, cluster):
+def test_listener_at_rest_need_not_wake_to_answer(kind, image, cluster):
     """Whoever asks sees that nothing has arrived; what it has read still comes first."""
     link = real_link(kind, image, timeout_s=10.0)
     taken, is_read, may_go_on = [], threading.Event(), threading.Event()
@@ -435,7 +435,7 @@ def test_links_a_listener_at_rest_need_not_wake_to_answer(kind, image, cluster):
         def answers_here():
             """Ask; tell whether the answer was there at once."""
             token = next(tokens)
-            links.ask(token)
+            links.drain(token)
             return (LinkDrained(link.id, token), threading.current_thread()) in taken
 
         wait_for(answers_here, "a listener at rest")
@@ -454,7 +454,7 @@ def test_links_a_listener_at_rest_need_not_wake_to_answer(kind, image, cluster):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_links_a_socket_that_is_being_closed_has_no_descriptor(kind, image):
+def test_socket_that_is_being_closed_has_no_descriptor(kind, image):
     """The monitor thread asks for it in any moment, also in that in which its network fails."""
     carrier = CARRIERS[kind](real_link(kind, image), b"\0" * 8)
     ends = threading.Event()
@@ -477,7 +477,7 @@ def test_links_a_socket_that_is_being_closed_has_no_descriptor(kind, image):
     assert all(number is None or number >= 0 for number in numbers)
 
 
-def test_links_an_interface_that_is_missing_is_reported_once():
+def test_interface_that_is_missing_is_reported_once():
     """A missing interface is one event per end of a link, however often it is tried."""
     link = make_link(device="no-such-if", timeout_s=0.2)
     inbox = queue.SimpleQueue()
@@ -487,14 +487,14 @@ def test_links_an_interface_that_is_missing_is_reported_once():
         wait_for(lambda: links.counters()[0].errors >= 3, "three errors")
         assert drain_inbox(inbox) == [LinkFailed(link.id, "interface no-such-if does not exist")]
         assert links.counters()[0].failing
-        links.ask(5)
+        links.drain(5)
         taken = take_until(inbox, lambda event: isinstance(event, LinkDrained))
         assert taken == [LinkDrained(link.id, 5)]
     finally:
         assert links.close(LIMIT_S) == ()
 
 
-def test_links_a_port_that_another_program_has_is_no_silence():
+def test_port_in_use_by_another_program_is_not_silence():
     """Beats may arrive there: core is told that nobody listens, and when somebody does."""
     link = real_link(LinkType.UNICAST, None, timeout_s=0.2)
     inbox = queue.SimpleQueue()
@@ -510,7 +510,7 @@ def test_links_a_port_that_another_program_has_is_no_silence():
         assert links.close(LIMIT_S) == ()
 
 
-def test_links_a_unicast_port_is_taken_by_nobody_else(cluster):
+def test_unicast_port_is_bound_exclusively(cluster):
     """The kernel gives what is sent to a shared port to the socket that came last, whoever's it is."""
     link = real_link(LinkType.UNICAST, None)
     cluster.start(NODES[1], [link])
@@ -525,7 +525,7 @@ def test_links_a_unicast_port_is_taken_by_nobody_else(cluster):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_links_the_first_content_of_a_slot_is_no_beat(cluster, image, kind):
+def test_first_content_of_a_slot_is_no_beat(cluster, image, kind):
     """What a dead node left in its slot is never taken for a beat, nor what is below it, nor a replay."""
     link = real_link(kind, image, timeout_s=0.2)
     slots = [make_slot(link, sequence) for sequence in (1, 2, 3)]
@@ -554,7 +554,7 @@ def write_slot(image, content, position=0):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_links_the_note_tells_what_a_slot_holds(cluster, image, kind):
+def test_link_note_describes_slot_content(cluster, image, kind):
     """Never written, foreign, torn: each is a note on the link, none of them a beat."""
     link = real_link(kind, image, timeout_s=0.2)
     cluster.start(NODES[1], [link])
@@ -570,7 +570,7 @@ def test_links_the_note_tells_what_a_slot_holds(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_links_a_sender_writes_nothing_to_a_disk_that_is_not_the_heartbeats(cluster, image, kind):
+def test_sender_writes_nothing_to_foreign_disk(cluster, image, kind):
     """The name of a disk may lead to another one since the last boot."""
     data = b"LABELONE".ljust(image.stat().st_size, b"\0")
     write_slot(image, data)
@@ -583,7 +583,7 @@ def test_links_a_sender_writes_nothing_to_a_disk_that_is_not_the_heartbeats(clus
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_links_a_disk_that_comes_back_is_used_again(cluster, image, kind):
+def test_disk_that_comes_back_is_used_again(cluster, image, kind):
     """A missing device is reported once on each side; when it is there, beats flow without a restart."""
     away = image.with_suffix(".away")
     image.rename(away)
@@ -611,7 +611,7 @@ def test_links_a_disk_that_comes_back_is_used_again(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_links_a_device_that_is_too_small_is_said(cluster, image, kind):
+def test_too_small_device_is_reported(cluster, image, kind):
     """A slot behind the end of the device fails with its numbers, on both ends."""
     os.truncate(image, 4096)
     link = real_link(kind, image)
@@ -624,7 +624,7 @@ def test_links_a_device_that_is_too_small_is_said(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_links_neighbouring_slots_leave_each_other_alone(cluster, image, kind):
+def test_neighbouring_slots_leave_each_other_alone(cluster, image, kind):
     """The tutorial's offsets, 0 and 10: both nodes write in turn, and hear every beat of the other."""
     lines = [real_link(kind, image, node, 0.2, offset) for node, offset in zip(NODES, (0, 10))]
     for node in NODES:
@@ -659,7 +659,7 @@ def close_soon(links):
     return hung
 
 
-def test_links_a_hung_disk_delays_no_other_link(cluster, image, hanging):
+def test_hung_disk_delays_no_other_link(cluster, image, hanging):
     """While a disk hangs, sending does not block, the network's beats flow, and closing gives up on it."""
     carriers, disk = hanging
     net, dio = real_link(LinkType.NET, image), real_link(LinkType.DIO, image)
@@ -675,7 +675,7 @@ def test_links_a_hung_disk_delays_no_other_link(cluster, image, hanging):
     assert not disk.let_go.is_set()
 
 
-def test_links_a_disk_that_wakes_writes_what_is_true_then(cluster, image, hanging):
+def test_disk_resuming_from_hang_gets_newest_beat(cluster, image, hanging):
     """After a hang the newest beat is written, not those of the past; a wanted table is not forgotten."""
     carriers, disk = hanging
     dio = real_link(LinkType.DIO, image)
@@ -692,13 +692,13 @@ def test_links_a_disk_that_wakes_writes_what_is_true_then(cluster, image, hangin
     assert opened[-1] == make_beat(sequence=39, services=3)
 
 
-def test_links_a_hung_listener_does_not_answer_and_delays_no_other(cluster, image, hanging):
+def test_hung_listener_does_not_answer_and_delays_no_other(cluster, image, hanging):
     """A listener that hangs gives no answer; the others answer at once."""
     carriers, disk = hanging
     net, dio = real_link(LinkType.NET, image), real_link(LinkType.DIO, image)
     cluster.start(NODES[1], [net, dio], carriers=carriers)
     assert disk.is_hanging.wait(LIMIT_S)
-    assert cluster.links[NODES[1]].ask(3) == (net.id, dio.id)
+    assert cluster.links[NODES[1]].drain(3) == (net.id, dio.id)
     taken = take_until(cluster.inbox[NODES[1]], lambda event: isinstance(event, LinkDrained))
     assert taken == [LinkDrained(net.id, 3)]
     assert close_soon(cluster.links[NODES[1]]) == (dio.id,)
@@ -712,7 +712,7 @@ def failing_links(cluster, node, image):
     return disk
 
 
-def test_links_a_failure_is_told_once_per_reason(cluster, image):
+def test_failure_is_reported_once_per_reason(cluster, image):
     """The same reason is one event, another reason another, and after a recovery the first one again."""
     disk = failing_links(cluster, NODES[1], image)
     inbox = cluster.inbox[NODES[1]]
@@ -730,7 +730,7 @@ def test_links_a_failure_is_told_once_per_reason(cluster, image):
     assert [event.reason for event in drain_inbox(inbox)] == ["first", "second", "second"]
 
 
-def test_links_a_defect_in_a_thread_is_told_and_survived(cluster, image, caplog):
+def test_exception_in_link_thread_is_reported_and_survived(cluster, image, caplog):
     """An exception that nobody foresaw is logged with its traceback, told, and the thread goes on."""
     disk = failing_links(cluster, NODES[1], image)
     disk.failure = ZeroDivisionError("a defect")
@@ -742,7 +742,7 @@ def test_links_a_defect_in_a_thread_is_told_and_survived(cluster, image, caplog)
     cluster.drain(NODES[1])
 
 
-def test_links_a_baseline_is_remembered_and_not_counted(cluster):
+def test_baseline_is_remembered_and_not_counted(cluster):
     """What a slot held at first is neither an event nor a received beat, and its repetition is a replay."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=0.2)
     disk = MemoryDisk(make_slot(link, sequence=2))
@@ -764,7 +764,7 @@ class LazySlot(MemorySlot):
         self.reads_every_s = 3600.0
 
 
-def test_links_a_beat_on_a_network_has_the_slot_of_its_sender_looked_at(cluster):
+def test_network_beat_triggers_read_of_sender_slot(cluster):
     """What a node writes beside its beats is seen then, not at the listener's own next look."""
     network = real_link(LinkType.UNICAST, None)
     slot = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=1.0)
@@ -792,7 +792,7 @@ class LateSlot(LazySlot):
         return content
 
 
-def test_links_a_slot_that_is_written_late_is_looked_at_again_and_again(cluster):
+def test_late_slot_write_is_polled_repeatedly(cluster):
     """A slow disk's write is found by the third look, not by the listener's own next one.
 
     A clock that hardly moves keeps the few milliseconds for which it is looked for from running out.
@@ -817,7 +817,7 @@ def test_links_a_slot_that_is_written_late_is_looked_at_again_and_again(cluster)
     assert disk.reads == reads + 3
 
 
-def test_links_a_slot_is_looked_at_when_its_thread_stood_still_meanwhile(cluster):
+def test_slot_is_read_after_its_thread_stalled(cluster):
     """The time that a write is given can be over before the wait for it begins: then nothing is waited for.
 
     A clock that moves on by 3 ms at every look stands for a machine on which every step takes long.
@@ -840,7 +840,7 @@ def test_links_a_slot_is_looked_at_when_its_thread_stood_still_meanwhile(cluster
         assert heard[-1].beat.sequence == sequence
 
 
-def test_links_a_group_is_joined_again_and_heard_as_before():
+def test_group_is_joined_again_and_heard_as_before():
     """Once in a minute of looks: switches forget members. What the kernel refuses is an error in words."""
 
     class Counting(CARRIERS[LinkType.NET]):
@@ -866,11 +866,11 @@ def test_links_a_group_is_joined_again_and_heard_as_before():
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_a_disk_to_which_there_is_an_objection_is_not_written(kind, image):
+def test_disk_that_fails_content_check_is_not_written(kind, image):
     """It came late, and is another's: the link is DOWN with the reason, until that is over."""
     link, said, events = real_link(kind, image), ["it is mounted on /srv"], queue.SimpleQueue()
     links = Links(
-        make_config(NODES[0], [link]), KEYRING, {}, events.put, boot_clock, objection=lambda _link: said[0]
+        make_config(NODES[0], [link]), KEYRING, {}, events.put, boot_clock, veto=lambda _link: said[0]
     )
     links.start()
     try:

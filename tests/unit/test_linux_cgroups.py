@@ -7,7 +7,7 @@ import os
 import pytest
 
 from opensvc_hb.linux import cgroups
-from opensvc_hb.linux.cgroups import ScopeForEach, ServiceGroups, groups_of_services
+from opensvc_hb.linux.cgroups import ScopePerAction, ServiceGroups, setup_service_groups
 
 PID = os.getpid()
 SCOPE = f"opensvc.slice/opensvc_runner-{PID}.scope"
@@ -33,7 +33,7 @@ def test_a_worker_goes_into_the_group_of_a_service_and_back(tree):
     """The runner asks systemd once, for a scope that is left to it; a worker asks nobody."""
     asked = []
     own = answers("0::/system.slice/opensvc-hb.service\n", f"1:pids:/\n0::/{SCOPE}\n")
-    found = groups_of_services(lambda *words, **options: asked.append((words, options)) or "", tree, own)
+    found = setup_service_groups(lambda *words, **options: asked.append((words, options)) or "", tree, own)
     assert isinstance(found, ServiceGroups)
     ((name, _description, pid), options) = asked[0]
     assert (name, pid, options) == (f"opensvc_runner-{PID}.scope", PID, {"is_ours": True})
@@ -48,7 +48,7 @@ def test_a_worker_goes_into_the_group_of_a_service_and_back(tree):
     assert len(asked) == 1
 
 
-def test_what_the_kernel_refuses_is_one_line_and_the_action_goes_on(tree):
+def test_cgroup_error_is_one_line_and_action_continues(tree):
     """A group that cannot be had, and one that cannot be left."""
     home = tree / SCOPE
     found = ServiceGroups(home, PID)
@@ -72,7 +72,7 @@ def test_a_group_that_another_worker_removes_meanwhile_is_made_again(tree):
     assert (made[0] / "cgroup.procs").read_text() == "0"
 
 
-def test_a_worker_without_the_group_of_a_service_is_in_no_other_ones(tree):
+def test_worker_without_service_cgroup_stays_in_no_other_service_cgroup(tree):
     """What it starts would end with the service that it acted for before."""
     found = ServiceGroups(tree / SCOPE, PID)
     assert found.enter("a@b.c") == ""
@@ -85,20 +85,20 @@ def test_a_worker_without_the_group_of_a_service_is_in_no_other_ones(tree):
     ["1:name=systemd:/system.slice/opensvc-hb.service\n0::/\n", "0::/not/there\n", ""],
     ids=["version 1", "not mounted there", "none"],
 )
-def test_without_a_single_tree_each_action_asks_for_a_scope(tree, own):
+def test_without_unified_hierarchy_each_action_requests_scope(tree, own):
     """As with a kernel or a system of older days; the runner stays where it is."""
-    found = groups_of_services(lambda *_words, **_options: pytest.fail("not asked"), tree, lambda: own)
-    assert isinstance(found, ScopeForEach)
-    assert not found.lets_go
+    found = setup_service_groups(lambda *_words, **_options: pytest.fail("not asked"), tree, lambda: own)
+    assert isinstance(found, ScopePerAction)
+    assert not found.can_leave
 
 
-def test_a_scope_that_is_refused_leaves_each_action_to_ask(tree):
+def test_each_action_requests_own_scope_if_runner_scope_is_refused(tree):
     """The bus does not answer while the runner begins: it may later."""
     own = answers("0::/system.slice/opensvc-hb.service\n")
-    assert isinstance(groups_of_services(lambda *_words, **_options: "no bus", tree, own), ScopeForEach)
+    assert isinstance(setup_service_groups(lambda *_words, **_options: "no bus", tree, own), ScopePerAction)
 
 
 def test_without_systemd_there_is_nothing_to_leave(tree, monkeypatch):
     """Nor is anything looked at."""
     monkeypatch.setattr(cgroups, "under_systemd", lambda: False)
-    assert groups_of_services(own=lambda: pytest.fail("not read"), tree=tree) is None
+    assert setup_service_groups(own=lambda: pytest.fail("not read"), tree=tree) is None

@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
-from opensvc_hb.linux.detached import begin_errand, package_folder
-from opensvc_hb.ownership import marks_of
+from opensvc_hb.linux.detached import package_folder, spawn_detached
+from opensvc_hb.ownership import action_tags
 
 TELLS = """
 import os, sys
@@ -16,13 +16,13 @@ open(sys.argv[2], "w").write(text)
 """
 
 
-def test_an_errand_is_no_part_of_the_service_that_began_it(tmp_path, monkeypatch):
+def test_detached_helper_is_not_part_of_service_that_spawned_it(tmp_path, monkeypatch):
     """Its marks are a stop action's of nobody, on the node of the action; it holds none of our files."""
-    for name, value in marks_of(Path("/srv/n1"), "web", "start").items():
+    for name, value in action_tags(Path("/srv/n1"), "web", "start").items():
         monkeypatch.setenv(name, value)
     told = tmp_path / "told"
-    assert os.waitpid(begin_errand(TELLS, [package_folder(), str(told)]), 0)[1] == 0
+    assert os.waitpid(spawn_detached(TELLS, [package_folder(), str(told)]), 0)[1] == 0
     lines = told.read_text().splitlines()
     assert lines[:4] == ["/dev/null"] * 3 + ["True"]
-    marks = marks_of(Path("/srv/n1"), "(errand)", "stop")
+    marks = action_tags(Path("/srv/n1"), "(errand)", "stop")
     assert set(lines[4:]) >= {f"{name}={value}" for name, value in marks.items()}

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.linux.child import start_program
-from opensvc_hb.linux.disk_process import FarDisks
+from opensvc_hb.linux.disk_process import DiskProcess
 
 
 @pytest.fixture
@@ -25,13 +25,13 @@ def disks(started):
         started.append(start_program(arguments, ends, environment))
         return started[-1]
 
-    made = FarDisks(dict(os.environ), start)
+    made = DiskProcess(dict(os.environ), start)
     yield made
     made.close()
     assert all(process.returncode is not None for process in started)
 
 
-def test_a_file_that_is_used_from_afar_is_the_same_file(disks, started, tmp_path):
+def test_file_accessed_through_disk_process_behaves_like_local_file(disks, started, tmp_path):
     """Bytes, the end of the file and errors are as they are here; one process serves all files."""
     path = tmp_path / "disk"
     path.write_bytes(bytes(4096))
@@ -40,7 +40,7 @@ def test_a_file_that_is_used_from_afar_is_the_same_file(disks, started, tmp_path
         file.open(str(path), os.O_RDWR)
     assert files[0].write(512, b"x" * 1024) == 1024
     files[0].sync()
-    files[0].forget(0, 4096)
+    files[0].drop_cache(0, 4096)
     assert files[1].read(0, 8192) == path.read_bytes() == bytes(512) + b"x" * 1024 + bytes(2560)
     path.write_bytes(b"long" * 100_000)
     assert files[1].read(0, 1 << 20) == path.read_bytes()
@@ -52,7 +52,7 @@ def test_a_file_that_is_used_from_afar_is_the_same_file(disks, started, tmp_path
     assert len(started) == 1
 
 
-def test_a_process_that_has_ended_is_an_error_once(disks, started, tmp_path):
+def test_dead_disk_process_gives_one_error_and_is_replaced(disks, started, tmp_path):
     """The next file that is opened has another one."""
     file = disks.file()
     file.open(str(tmp_path), os.O_RDONLY)
@@ -66,7 +66,7 @@ def test_a_process_that_has_ended_is_an_error_once(disks, started, tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root's memory is locked")
-def test_the_process_is_never_paged_out(disks, started, tmp_path):
+def test_disk_process_is_never_paged_out(disks, started, tmp_path):
     """Its slot proves that the node lives, also on a machine that swaps."""
     file = disks.file()
     file.open(str(tmp_path), os.O_RDONLY)

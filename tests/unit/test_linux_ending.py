@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from opensvc_hb.linux.ending import end_those
+from opensvc_hb.linux.ending import end_after
 from opensvc_hb.linux.processes import list_processes
 
 pytestmark = pytest.mark.patient
@@ -24,12 +24,12 @@ def test_a_child_that_is_forked_during_the_stop_is_ended(at_sigterm):
     bystander = subprocess.Popen(["sleep", "600"])
 
     def find():
-        return [each for each in list_processes().values() if each.session == program.pid and each.lives]
+        return [each for each in list_processes().values() if each.session == program.pid and each.alive]
 
     with program, bystander:
         try:
             program.stdout.readline()
-            end_those(find, 0.0, 1.0, lambda _text: None)
+            end_after(find, 0.0, 1.0, lambda _text: None)
             assert (find(), bystander.poll()) == ([], None)
         finally:
             bystander.kill()

@@ -10,9 +10,9 @@ from waiting import wait_for
 
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.linux import lasting_mark
-from opensvc_hb.linux.lasting_mark import Marks, started_by
+from opensvc_hb.linux.lasting_mark import TagReader, started_by
 from opensvc_hb.linux.launching import launch
-from opensvc_hb.ownership import RESOURCE_MARK, START_MARK, marks_of
+from opensvc_hb.ownership import RESOURCE_TAG, TOKEN_TAG, action_tags
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 
@@ -25,10 +25,10 @@ def start(tmp_path):
     def start_it(svcname, verb="start", rid="app#1"):
         told = tmp_path / "pid"
         script = f"echo $$ > {told}.new; mv {told}.new {told}; exec sleep 1000"
-        lasting_mark.put(str(tmp_path), svcname, verb, rid)
+        lasting_mark.set_tag(str(tmp_path), svcname, verb, rid)
         argv = ["/usr/bin/env", "-i", "/usr/bin/setsid", "-f", "/bin/sh", "-c", script]
         os.waitpid(launch(argv, None, {}), 0)
-        lasting_mark.take_off()
+        lasting_mark.stop_tagging()
         wait_for(told.exists, "the program has begun")
         begun.append(int(told.read_text()))
         told.unlink()
@@ -43,11 +43,11 @@ def start(tmp_path):
 def test_a_program_with_a_new_environment_is_still_known(start, tmp_path):
     """Also which resource began it, and whether a stop did, which is no part of what runs."""
     pid, ending = start("web", rid="app#2"), start("web", "stop")
-    marks = Marks(str(tmp_path))
-    assert marks.learn()
-    assert marks.of(pid) == ("web", "app#2", False)
-    assert marks.of(ending) == ("web", "app#1", True)
-    assert marks.of(os.getpid()) is None
+    marks = TagReader(str(tmp_path))
+    assert marks.reload()
+    assert marks.from_timer_slack(pid) == ("web", "app#2", False)
+    assert marks.from_timer_slack(ending) == ("web", "app#1", True)
+    assert marks.from_timer_slack(os.getpid()) is None
     assert [process.pid for process in started_by(str(tmp_path), "web")] == [pid]
     assert started_by(str(tmp_path), "db") == ()
 
@@ -58,20 +58,20 @@ def test_two_resources_never_have_one_number(start, tmp_path, monkeypatch):
     drawn = [bytes(4), bytes(16), bytes(4), bytes([1] * 4), bytes(16)]
     monkeypatch.setattr(lasting_mark.os, "urandom", lambda _count: drawn.pop(0))
     web, db = start("web"), start("db")
-    marks = Marks(str(tmp_path))
-    marks.learn()
-    assert (marks.of(web).svcname, marks.of(db).svcname) == ("web", "db")
+    marks = TagReader(str(tmp_path))
+    marks.reload()
+    assert (marks.from_timer_slack(web).svcname, marks.from_timer_slack(db).svcname) == ("web", "db")
 
 
 @as_root
-def test_nobody_else_can_give_a_process_the_marks_of_a_service(tmp_path):
+def test_other_users_cannot_forge_service_tags(tmp_path):
     """Its stop would fail for ever, or end what is another user's."""
     runtime = tmp_path / "run/opensvc"
-    word = lasting_mark.put(str(runtime), "web", "start", "app#1")
-    lasting_mark.take_off()
+    word = lasting_mark.set_tag(str(runtime), "web", "start", "app#1")
+    lasting_mark.stop_tagging()
     (number,) = (int(name) for name in os.listdir(runtime / lasting_mark.FOLDER) if name.isdigit())
     assert (runtime / lasting_mark.FOLDER).stat().st_mode & 0o777 == 0o700
-    known = {**marks_of(tmp_path, "web", "start"), RESOURCE_MARK: "app#1"}
+    known = {**action_tags(tmp_path, "web", "start"), RESOURCE_TAG: "app#1"}
 
     def looks_so(user, session, **more):
         """Whether a process of this user and login is taken for the service's: by environment, by number."""
@@ -81,40 +81,40 @@ def test_nobody_else_can_give_a_process_the_marks_of_a_service(tmp_path):
         try:
             comm = Path(f"/proc/{pid}/comm")
             wait_for(lambda: comm.read_text() == "sleep\n", "the program has begun")
-            lasting_mark._write(str(pid), number)
-            marks = Marks(str(runtime))
-            marks.learn()
-            told = marks.told(pid, Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"))
-            return told == ("web", "app#1", False), marks.of(pid) == ("web", "app#1", False)
+            lasting_mark._write_slack(str(pid), number)
+            marks = TagReader(str(runtime))
+            marks.reload()
+            told = marks.from_environment(pid, Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"))
+            return told == ("web", "app#1", False), marks.from_timer_slack(pid) == ("web", "app#1", False)
         finally:
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
 
     assert looks_so(0, "") == (True, True)
     assert looks_so(65534, "") == (False, True)
-    assert looks_so(65534, "", **{START_MARK: word}) == (True, True)
-    assert looks_so(65534, "", **{START_MARK: "0" * 32}) == (False, True)
+    assert looks_so(65534, "", **{TOKEN_TAG: word}) == (True, True)
+    assert looks_so(65534, "", **{TOKEN_TAG: "0" * 32}) == (False, True)
     if Path("/proc/self/loginuid").exists():
         assert looks_so(65534, "65534") == (False, False)
     lasting_mark.forget(str(runtime), "web", ["app#1"])
-    assert lasting_mark.put(str(runtime), "web", "start", "app#1") != word
-    lasting_mark.take_off()
+    assert lasting_mark.set_tag(str(runtime), "web", "start", "app#1") != word
+    lasting_mark.stop_tagging()
 
 
 @as_root
 @pytest.mark.parametrize("name", ["aardvark-dns", "tmux: server"])
-def test_a_helper_of_the_node_is_never_the_services(tmp_path, name):
+def test_node_helper_never_belongs_to_service(tmp_path, name):
     """Other services and the administrator use it too. Its children inherit the tag as well."""
     helper, runtime = tmp_path / name, str(tmp_path)
     helper.symlink_to("/bin/sh")
-    lasting_mark.put(runtime, "web", "start", "app#1")
+    lasting_mark.set_tag(runtime, "web", "start", "app#1")
     begun = [
         subprocess.Popen(
             [program, "-c", "sleep 1000 & echo $!; wait"], stdout=subprocess.PIPE, start_new_session=True
         )
         for program in (helper, "/bin/sh")
     ]
-    lasting_mark.take_off()
+    lasting_mark.stop_tagging()
     try:
         children = [int(each.stdout.readline()) for each in begun]
         own = {begun[1].pid, children[1]}

@@ -57,7 +57,7 @@ def launched(path, *arguments, environment=None):
 
 
 @pytest.mark.usefixtures("place")
-def test_a_program_has_what_it_is_given_and_nothing_else(tmp_path):
+def test_program_gets_only_given_environment_and_descriptors(tmp_path):
     """In /, its own environment, three descriptors, no input, our session."""
     path = tmp_path / "ask"
     path.write_text(ASK.format(python=sys.executable))
@@ -69,7 +69,7 @@ def test_a_program_has_what_it_is_given_and_nothing_else(tmp_path):
     assert lines[1:] == ["[0, 1, 2]", "/dev/null True"]
 
 
-def test_a_program_inherits_what_any_driver_has_put_into_our_environment(monkeypatch):
+def test_program_inherits_environment_set_by_drivers(monkeypatch):
     """Also what is no text; what is added comes before that."""
     monkeypatch.setenv("WORD", "ours")
     monkeypatch.setenv("OTHER", "kept")
@@ -93,7 +93,7 @@ def test_signals_are_as_any_program_expects_them(tmp_path):
 
 
 @pytest.mark.usefixtures("place")
-def test_what_cannot_be_executed_is_told_by_its_number(tmp_path):
+def test_exec_failure_is_reported_by_errno(tmp_path):
     """No such file, no right to execute it, no #! line."""
     path = tmp_path / "program"
     for prepare, number in (
@@ -107,7 +107,7 @@ def test_what_cannot_be_executed_is_told_by_its_number(tmp_path):
 
 
 @pytest.mark.usefixtures("place")
-def test_output_that_nobody_wants_is_thrown_away():
+def test_unwanted_output_is_discarded():
     """The program can write, and succeeds."""
     assert exit_code(launch(["/bin/sh", "-c", "echo a; echo b >&2"], None, {})) == 0
 
@@ -126,7 +126,7 @@ def test_a_starter_without_streams_loses_no_output(tmp_path):
     assert path.read_text() == "a\nb\n"
 
 
-def test_an_ordinary_user_may_stand_where_he_cannot_return(tmp_path):
+def test_launch_works_from_inaccessible_working_directory(tmp_path):
     """As in a shell that he was given by root, in root's home."""
     code = (
         "import os, subprocess\nfrom opensvc_hb.linux.launching import *\nos.chmod('.', 0)\n"

@@ -16,7 +16,7 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.links.etcd_access import NO_ACCESS
 from opensvc_hb.links.etcd_client import EtcdClient
 from opensvc_hb.linux.docker_api import Conversation
-from opensvc_hb.linux.limited import TooLongError, finished
+from opensvc_hb.linux.limited import TooLongError, run_bounded
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n%s\r\n\r\n"
 SIZED, CHUNKED = b"Content-Length: 4000000", b"Transfer-Encoding: chunked"
@@ -64,14 +64,14 @@ CHUNK = b"100000\r\n" + b" " * (1 << 20) + b"\r\n"
     ],
     ids=["drop by drop", "without an end", "as long as it says"],
 )
-def test_an_etcd_has_a_limit_for_the_whole_of_its_answer(kind, part, said):
+def test_etcd_reply_is_limited_as_a_whole(kind, part, said):
     """The cause is named, and no memory is taken for what it announces."""
     listener = socket.create_server(("127.0.0.1", 0))
     with answering(listener, kind, part):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         client = EtcdClient([url], NO_ACCESS, 5.0, clock=hurried())
         with pytest.raises(OSError, match=said):
-            client.ask("kv/range", {"key": "YQ=="})
+            client.request("kv/range", {"key": "YQ=="})
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_an_etcd_has_a_limit_for_the_whole_of_its_answer(kind, part, said):
     ],
     ids=["drop by drop", "without an end"],
 )
-def test_so_has_a_docker_daemon(part, said, clock):
+def test_docker_reply_is_limited_as_a_whole(part, said, clock):
     """One that is late may be running all its containers, and one that answers nonsense, too."""
     with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
         path = str(folder / "docker.sock")
@@ -92,11 +92,11 @@ def test_so_has_a_docker_daemon(part, said, clock):
             Conversation(path, 60.0, clock)
 
 
-def test_a_program_whose_answer_is_needed_whole_is_ended_when_it_says_too_much():
+def test_program_with_oversized_output_is_killed():
     """What it is told may be long, and it need not read it."""
-    assert finished(["cat"], 300, "x" * 300_000).stdout == "x" * 300_000
-    assert finished(["true"], 300, "x" * 300_000).returncode == 0
+    assert run_bounded(["cat"], 300, "x" * 300_000).stdout == "x" * 300_000
+    assert run_bounded(["true"], 300, "x" * 300_000).returncode == 0
     with pytest.raises(TooLongError, match="answers with more than 1 MiB"):
-        finished(["yes"], 300, most_bytes=1 << 20)
+        run_bounded(["yes"], 300, most_bytes=1 << 20)
     with pytest.raises(subprocess.TimeoutExpired):
-        finished(["sleep", "600"], 0.1)
+        run_bounded(["sleep", "600"], 0.1)

@@ -13,7 +13,13 @@ from waiting import LIMIT_S
 
 from opensvc_hb import client
 from opensvc_hb.agent.lock import LockHeldError, last_use, service_lock, take_unused
-from opensvc_hb.linux.locks import is_held_by_ours, lock_now, open_lock, open_lock_in_new_folder, take_alone
+from opensvc_hb.linux.locks import (
+    is_held_by_ours,
+    lock_singleton,
+    open_lock,
+    open_lock_in_new_folder,
+    try_lock,
+)
 from opensvc_hb.paths import Root
 from opensvc_hb.runner.action import wait_for_action
 
@@ -47,14 +53,14 @@ def fixture_holding():
 
 
 def earlier_lock(root, svcname):
-    root.earlier_locks.mkdir(parents=True)
-    path = root.earlier_locks / svcname
+    root.legacy_locks.mkdir(parents=True)
+    path = root.legacy_locks / svcname
     path.write_text("4711 start\n")
     path.chmod(0o644)
     return path
 
 
-def test_nobody_else_may_open_a_lock(tmp_path):
+def test_only_owner_may_open_lock_file(tmp_path):
     """New or old: a file of 0644 could be locked by every user."""
     old = tmp_path / "old.lock"
     old.touch(0o644)
@@ -95,16 +101,16 @@ def test_a_verification_waits_for_an_action_of_an_earlier_release(tmp_path, hold
         "import sys; from pathlib import Path; from opensvc_hb.runner.action import wait_for_action; "
         "wait_for_action([Path(p) for p in sys.argv[1:]], 'web')"
     )
-    argv = [sys.executable, "-c", code, str(root.locks), str(root.earlier_locks)]
+    argv = [sys.executable, "-c", code, str(root.locks), str(root.legacy_locks)]
     with subprocess.Popen(argv) as waiting:
         with pytest.raises(subprocess.TimeoutExpired):
             waiting.wait(2)
         holder.communicate()
         assert waiting.wait(LIMIT_S) == 0
-    wait_for_action((root.locks, root.earlier_locks), "web")
+    wait_for_action((root.locks, root.legacy_locks), "web")
 
 
-def test_a_user_who_may_not_open_the_daemons_lock_still_learns_that_it_is_held(tmp_path, holding):
+def test_user_without_access_to_daemon_lock_still_sees_it_held(tmp_path, holding):
     """A member of control_group waits for a daemon that starts: the kernel lists the lock."""
     path = tmp_path / "hb.lock"
     path.touch()
@@ -113,28 +119,28 @@ def test_a_user_who_may_not_open_the_daemons_lock_still_learns_that_it_is_held(t
     assert client._is_listed(str(path))
 
 
-def test_who_only_looks_at_a_lock_is_not_its_holder(tmp_path):
+def test_process_that_only_tests_lock_is_not_its_holder(tmp_path):
     """Two that ask at the same moment do not wait for each other."""
     descriptor, other = open_lock(tmp_path / "lock"), open_lock(tmp_path / "lock")
     assert not is_held_by_ours(descriptor)
-    assert lock_now(other)
+    assert try_lock(other)
     assert is_held_by_ours(descriptor)
     os.close(other)
     os.close(descriptor)
 
 
-def test_one_process_has_a_lock_for_life_and_a_stranger_cannot_keep_it(tmp_path):
+def test_lifetime_lock_is_exclusive_and_foreign_user_cannot_block_it(tmp_path):
     """What a user has held since the file was open to him is left to him, and a new file is in its place."""
     path = tmp_path / "hb.lock"
-    taken = take_alone(path)
+    taken = lock_singleton(path)
     assert taken is not None
-    assert take_alone(path) is None
+    assert lock_singleton(path) is None
     for descriptor in taken:
         os.close(descriptor)
 
     with path.open() as earlier:  # of this user: a daemon of the release before
         fcntl.flock(earlier, fcntl.LOCK_EX)
-        assert take_alone(path) is None
+        assert lock_singleton(path) is None
 
     refused = []
 
@@ -143,7 +149,7 @@ def test_one_process_has_a_lock_for_life_and_a_stranger_cannot_keep_it(tmp_path)
         refused.append(os.fstat(descriptor).st_ino)
         return len(refused) > 1
 
-    taken = take_alone(path, is_held_by_a_stranger)
+    taken = lock_singleton(path, is_held_by_a_stranger)
     assert taken is not None
     assert os.path.samestat(os.fstat(taken[0]), path.stat())
     assert mode_of(path) == 0o600
@@ -151,7 +157,7 @@ def test_one_process_has_a_lock_for_life_and_a_stranger_cannot_keep_it(tmp_path)
         os.close(descriptor)
 
 
-def test_a_lock_is_taken_at_once_only_where_nobody_had_it_since(tmp_path):
+def test_lock_is_retaken_at_once_only_if_nobody_held_it_since(tmp_path):
     """Else whoever wants it has to find out anew what is true, and to wait where somebody has it."""
     root = Root(tmp_path)
     assert last_use(root, "web") is None
@@ -172,6 +178,6 @@ def test_a_lock_is_taken_at_once_only_where_nobody_had_it_since(tmp_path):
 def test_a_lock_of_release_0_1_0_is_waited_for(tmp_path):
     """A process of that release may have it."""
     root = Root(tmp_path)
-    root.earlier_locks.mkdir(parents=True)
-    (root.earlier_locks / "web").touch()
+    root.legacy_locks.mkdir(parents=True)
+    (root.legacy_locks / "web").touch()
     assert take_unused(root, "web", "start", None) is None

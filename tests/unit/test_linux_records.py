@@ -5,7 +5,7 @@ import json
 import pytest
 
 from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring, Service
-from opensvc_hb.linux.records import plain, read_record
+from opensvc_hb.linux.records import read_record, to_json_value
 from opensvc_hb.ownership import Holding, HoldingKind
 
 MONITORING = Monitoring((Monitored("fs#1"), Monitored("app#1", 2)), MonitorAction.SWITCH, 60.0, prepares=True)
@@ -13,12 +13,12 @@ SERVICE = Service("hb1", "svc1", ("n1", "n2"), monitoring=MONITORING, fences=(("
 
 
 @pytest.mark.parametrize("record", [SERVICE, Holding(HoldingKind.ADDRESS, "192.0.2.1")])
-def test_a_record_crosses_as_it_is(record):
+def test_record_survives_json_round_trip(record):
     """Records within records, named tuples, enums."""
-    assert read_record(type(record), json.loads(json.dumps(record, default=plain))) == record
+    assert read_record(type(record), json.loads(json.dumps(record, default=to_json_value))) == record
 
 
-def test_another_release_has_other_fields():
+def test_unknown_fields_are_ignored_and_missing_ones_default():
     """What is new there is nothing here, and what it lacks has its default."""
     said = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], "colour": "red"}
     assert read_record(Service, said) == Service("hb1", "svc1", ("n1",))
@@ -38,7 +38,7 @@ def test_another_release_has_other_fields():
         ({"monitoring": {"action": "JUMP"}}, "monitoring: action: 'JUMP' is none of "),
     ],
 )
-def test_what_is_not_as_its_type_says_is_refused(changes, why):
+def test_value_of_wrong_type_is_refused(changes, why):
     """With its place, in one line."""
     said = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], **changes}
     with pytest.raises(ValueError, match=r"\S") as refused:

@@ -10,17 +10,17 @@ import threading
 import pytest
 from waiting import LIMIT_S
 
-from opensvc_hb.linux.wakeup import Bell, TimedQueue
+from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 
 ROUNDS = 10_000
 
 
-def test_a_bell_is_heard_once_however_often_it_rang():
+def test_repeated_rings_wake_waiter_once():
     """Who looks for what it rang for finds all of it."""
-    bell = Bell()
+    bell = Wakeup()
     assert not bell.wait(0.0)
-    bell.ring()
-    bell.ring()
+    bell.notify()
+    bell.notify()
     assert bell.wait()
     assert not bell.wait(0.0)
 
@@ -37,7 +37,7 @@ def test_items_come_in_their_order_and_then_nothing():
         items.get_nowait()
 
 
-def test_who_waits_wakes_for_an_item():
+def test_waiter_wakes_for_item():
     """Also where it waits for ever."""
     items, taken = TimedQueue(), []
     thread = threading.Thread(target=lambda: taken.extend([items.get(), items.get(timeout=LIMIT_S)]))
@@ -59,7 +59,7 @@ def test_a_signal_handler_may_put_while_its_thread_waits():
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_no_wait_is_longer_than_it_was_to_be():
+def test_wait_never_exceeds_its_timeout():
     """The time may be over before the thread begins to wait: `queue.SimpleQueue` sleeps on then."""
     items = TimedQueue()
 

@@ -14,8 +14,8 @@ import pytest
 from waiting import wait_for
 
 from opensvc_hb.core.journal_entry import JournalRecord
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, Notices
-from opensvc_hb.daemon.alarms.notifications import untold
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.notifications import undelivered
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.control.report import alarm_document
 from opensvc_hb.daemon.notifications.happenings import (
@@ -24,11 +24,11 @@ from opensvc_hb.daemon.notifications.happenings import (
     STATE,
     TAKEOVER,
     AlarmChanges,
-    Happenings,
+    EventFilter,
 )
 from opensvc_hb.daemon.notifications.observer import Observer
-from opensvc_hb.daemon.notifications.obstacles import obstacles_to_telling
-from opensvc_hb.daemon.released_entries import facts_told
+from opensvc_hb.daemon.notifications.obstacles import notification_problems
+from opensvc_hb.daemon.released_entries import facts_from_text
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "conf.d/examples"
 SILENT = (
@@ -42,16 +42,16 @@ HEARD = (("n1", "alive"), ("n1 state", "STOPPED"), ("last beat net", "0.2 s"))
 
 def record(text, at_s=100.0, kind="state", inputs=HEARD, service="web"):
     told = JournalRecord(at_s, "2014-06-12T08:01:02.123Z", "n2", service, kind, "U12", text, "why", inputs)
-    return replace(told, facts=facts_told(told))
+    return replace(told, facts=facts_from_text(told))
 
 
 def told(*records):
-    happenings = Happenings()
-    found = [happenings.of_record(one, "web.example.com") for one in records]
+    happenings = EventFilter()
+    found = [happenings.event_for(one, "web.example.com") for one in records]
     return [(e["event"], e["text"], e["peer"], e["away_s"]) for e in found if e is not None]
 
 
-def test_a_takeover_is_told_as_it_begins_and_with_its_outage_as_it_ends():
+def test_takeover_is_notified_at_start_and_with_outage_at_end():
     """The outage counts from the other node's newest beat."""
     records = [record("STOPPED -> STARTING", 100.0, inputs=SILENT), record("STARTING -> STARTED", 101.5)]
     assert told(*records) == [
@@ -60,7 +60,7 @@ def test_a_takeover_is_told_as_it_begins_and_with_its_outage_as_it_ends():
     ]
 
 
-def test_a_takeover_that_fails_is_told_as_one():
+def test_failed_takeover_is_notified_as_such():
     """Nobody has the service then."""
     records = [record("STOPPED -> STARTING", inputs=SILENT), record("STARTING -> START_FAILED", kind="alarm")]
     assert told(*records)[1] == (
@@ -71,7 +71,7 @@ def test_a_takeover_that_fails_is_told_as_one():
     )
 
 
-def test_other_changes_of_a_state_are_told_as_they_are():
+def test_other_state_changes_are_notified_plainly():
     """A start with the other node's leave is no takeover, nor one of what the silent node did not have."""
     idle = (("n1", "unknown"), ("n1 state", "STOPPED"), ("last beat net", "10.0 s"))
     assert told(
@@ -85,7 +85,7 @@ def test_other_changes_of_a_state_are_told_as_they_are():
     ]
 
 
-def test_what_changes_no_state_here_is_not_told():
+def test_event_without_local_state_change_is_not_notified():
     """States of the other node are told there; actions, links and resources have their lines in the log."""
     assert (
         told(
@@ -100,7 +100,7 @@ def test_what_changes_no_state_here_is_not_told():
 
 def test_a_sentence_is_one_line_whatever_a_script_printed():
     """It may become the subject of a mail, which no launcher adds headers to."""
-    event = Happenings().of_record(record("STARTING -> STARTED"), "web\nBcc: all@example.com")
+    event = EventFilter().event_for(record("STARTING -> STARTED"), "web\nBcc: all@example.com")
     assert event["text"] == "web Bcc: all@example.com on n2: STARTING -> STARTED"
 
 
@@ -108,29 +108,29 @@ def alarm(text, service="", kind="peer-silent", subject="n1"):
     return alarm_document(Alarm(kind, text, service=service, subject=subject))
 
 
-def test_an_alarm_is_told_when_it_stands_and_once():
+def test_lasting_alarm_is_notified_once():
     """Seconds that pass within its text make no new one of it; its end is told as well."""
     changes = AlarmChanges("n2")
 
     def look(*alarms):
-        return [(e["event"], e["text"]) for e in changes.look(alarms, 1.0, "now")]
+        return [(e["event"], e["text"]) for e in changes.update(alarms, 1.0, "now")]
 
     assert look(alarm("n1 was never heard; waiting for another 9 s")) == []
-    assert changes.is_in_doubt
+    assert changes.has_unconfirmed
     begun = look(alarm("n1 was never heard; waiting for another 7 s"), alarm("failed", "web"))
     assert begun == [(ALARM, "n1 was never heard; waiting for another 7 s")]
     assert look(alarm("failed", "web")) == [
         (ALARM, "web: failed"),
         (ALARM_OVER, "over: n1 was never heard; waiting for another 7 s"),
     ]
-    assert not changes.is_in_doubt
+    assert not changes.has_unconfirmed
     assert look() == [(ALARM_OVER, "over: web: failed")]
 
 
 def announced(*rounds):
     """Return the events of several checks; each check is made twice, so that its alarms count."""
     changes = AlarmChanges("n2")
-    return [event for alarms in rounds for _ in range(2) for event in changes.look(alarms, 1.0, "")]
+    return [event for alarms in rounds for _ in range(2) for event in changes.update(alarms, 1.0, "")]
 
 
 def test_an_alarm_whose_text_changes_is_announced_once():
@@ -166,10 +166,10 @@ def test_the_metrics_alarm_ends_when_no_file_is_wanted_any_more(tmp_path):
     observer.close()
 
 
-def test_an_alarm_of_a_moment_is_not_told():
+def test_transient_alarm_is_not_notified():
     """A start or a takeover brings some along."""
     changes = AlarmChanges("n2")
-    assert [*changes.look([alarm("busy")], 1.0, ""), *changes.look([], 2.0, "")] == []
+    assert [*changes.update([alarm("busy")], 1.0, ""), *changes.update([], 2.0, "")] == []
 
 
 class Ear:
@@ -180,7 +180,7 @@ class Ear:
     def __init__(self):
         self.heard = []
 
-    def tell(self, event):
+    def put(self, event):
         self.heard.append(event["text"])
 
 
@@ -198,7 +198,7 @@ def status(*alarms):
     }
 
 
-def test_the_observer_tells_alarms_and_writes_metrics(tmp_path):
+def test_observer_notifies_alarms_and_writes_metrics(tmp_path):
     """A directory that is not there is a problem until it is; that the command fails is not told to it."""
     document = status(alarm("n1 is silent"), alarm("exit status 1", kind="notify-fails"))
     ear, folder = Ear(), tmp_path / "textfile"
@@ -220,7 +220,7 @@ def test_the_observer_tells_alarms_and_writes_metrics(tmp_path):
     observer.close()
 
 
-def test_what_reaches_nobody_is_an_alarm_with_its_remedy():
+def test_failed_delivery_raises_alarm_with_remedy():
     """The command's last words, and how to try it by hand; metrics that cannot be written."""
     told = {
         "command": "/usr/local/bin/tell",
@@ -229,36 +229,36 @@ def test_what_reaches_nobody_is_an_alarm_with_its_remedy():
         "dropped": 4,
         "problem": "exit status 7",
     }
-    notices = Notices(notify=told, metrics="/nowhere: No such file or directory")
-    assert [alarm.line for alarm in untold(AlarmInput(None, 0.0, notices))] == [
+    notices = DaemonProblems(notify=told, metrics="/nowhere: No such file or directory")
+    assert [alarm.line for alarm in undelivered(AlarmInput(None, 0.0, notices))] == [
         "the command of notify fails, 5 events reached nobody: exit status 7: try it by hand: "
         "OPENSVC_TEXT=test /usr/local/bin/tell",
         "metrics are out of date: /nowhere: No such file or directory: fix metrics_directory in "
         "hb.conf, then: hbmgr reload",
     ]
-    assert not list(untold(AlarmInput(None, 0.0, Notices(notify={**told, "problem": ""}))))
+    assert not list(undelivered(AlarmInput(None, 0.0, DaemonProblems(notify={**told, "problem": ""}))))
 
 
-def test_the_check_says_what_would_keep_us_from_telling(tmp_path):
+def test_check_reports_obstacles_to_notification(tmp_path):
     """A command that is missing, or no program, and a directory that is missing; nothing when all is well."""
     command, folder = tmp_path / "tell", tmp_path / "textfile"
     settings = Settings(notify=command, metrics_directory=folder)
-    missing, nowhere = obstacles_to_telling(settings)
+    missing, nowhere = notification_problems(settings)
     assert missing.startswith(f"hb.conf: hb.notify: {command}: there is no such file")
     assert nowhere.startswith(f"hb.conf: hb.metrics_directory: {folder}: there is no such directory")
     command.write_text("#!/bin/sh\n")
     folder.mkdir()
-    assert obstacles_to_telling(settings) == [
+    assert notification_problems(settings) == [
         f"hb.conf: hb.notify: {command} cannot be run: chmod +x {command}"
     ]
     command.chmod(0o755)
-    assert obstacles_to_telling(settings) == obstacles_to_telling(Settings()) == []
+    assert notification_problems(settings) == notification_problems(Settings()) == []
 
 
 EVENT = {"event": "takeover", "node": "n2", "text": 'n2 takes "web" over from n1'}
 
 
-def test_the_example_for_mails_sends_one(tmp_path):
+def test_mail_example_sends_mail(tmp_path):
     """To whom it is told, with the event's sentence as subject; nothing for a mere change of state."""
     sendmail = tmp_path / "sendmail"
     sendmail.write_text(f"#!/bin/sh\necho $* >{tmp_path}/arguments\ncat >{tmp_path}/mail\n")
@@ -311,9 +311,9 @@ def test_the_example_for_a_chat_posts_the_sentence(chat, tmp_path):
     ]
 
 
-def test_nobody_is_told_of_each_try_of_a_start_that_fails_again_and_again():
+def test_repeated_start_retries_are_not_each_notified():
     """Its alarm says how often; what ends that is told."""
-    happenings = Happenings()
+    happenings = EventFilter()
     changes = [
         ("STARTING", "START_FAILED", ""),
         *[
@@ -328,5 +328,5 @@ def test_nobody_is_told_of_each_try_of_a_start_that_fails_again_and_again():
         ("STARTED", "STOPPING", ""),
     ]
     records = [replace(record(f"{before} -> {after}"), rule=rule) for before, after, rule in changes]
-    found = [happenings.of_record(each, "svc") for each in records]
+    found = [happenings.event_for(each, "svc") for each in records]
     assert [each["to"] for each in found if each] == ["START_FAILED", "STARTED", "STOPPING"]

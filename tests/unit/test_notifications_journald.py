@@ -76,7 +76,7 @@ def test_a_decision_is_found_by_its_service_under_both_names(journal, log):
     assert (told["PRIORITY"], told["OPENSVC_KIND"], "OPENSVC_SVC" in told) == ("4", "alarm", False)
 
 
-def test_what_an_action_prints_is_found_by_its_service(journal, log):
+def test_action_output_is_found_by_its_service(journal, log):
     """The runner logs it under the service's name."""
     record = logging.LogRecord("service.web", logging.INFO, "", 0, "mounted", None, None)
     log[0].handle(record)
@@ -94,7 +94,7 @@ def test_a_traceback_is_one_entry(journal, log):
     assert message.endswith("OSError: gone")
 
 
-def test_what_journald_does_not_take_goes_to_stderr(journal, log):
+def test_lines_that_journald_rejects_go_to_stderr(journal, log):
     """It may be restarted at this moment, or be busy: no line is lost, and nobody waits."""
     os.unlink(journal[1])
     log[0].warning("one")

@@ -15,9 +15,9 @@ from waiting import wait_for
 from opensvc_hb.core.events import ActionResult
 from opensvc_hb.core.journal_entry import Facts, JournalRecord
 from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.daemon.notifications.happenings import STATE, TAKEOVER, event_of
-from opensvc_hb.daemon.notifications.queue import AHEAD_MAX, Teller
-from opensvc_hb.runner.notices import FAREWELL_S, PATIENCE_S, Notices
+from opensvc_hb.daemon.notifications.happenings import STATE, TAKEOVER, make_event
+from opensvc_hb.daemon.notifications.queue import IN_FLIGHT_MAX, NotificationQueue
+from opensvc_hb.runner.notices import DRAIN_S, EXCLUSIVE_S, NotifyQueue
 from opensvc_hb.runner.wire import Finished
 
 pytestmark = pytest.mark.patient
@@ -33,7 +33,7 @@ def happening(number=1, kind=STATE):
     record = JournalRecord(
         float(number), "2014-06-12T08:01:02.123Z", "n1", "web", "state", "", "", "", (), STARTING
     )
-    return event_of(kind, record, "web", f"change {number}")
+    return make_event(kind, record, "web", f"change {number}")
 
 
 def script(tmp_path, text):
@@ -55,7 +55,7 @@ def make(world):
     """A teller of a command, whose runner is a real process."""
 
     def build(command, pauses_s=(0.1,), limit_s=30.0):
-        return Teller(command, world.runner().notify, pauses_s=pauses_s, limit_s=limit_s)
+        return NotificationQueue(command, world.runner().notify, delays_s=pauses_s, limit_s=limit_s)
 
     return build
 
@@ -68,8 +68,8 @@ def test_the_command_gets_each_event_on_its_input_and_in_variables(make, tmp_pat
     """In order, one call for each."""
     teller = make(script(tmp_path, NOTE))
     for number, kind in enumerate((STATE, STATE, TAKEOVER), 1):
-        teller.tell(happening(number, kind))
-    wait_for(lambda: teller.figures().told == 3, "three events told")
+        teller.put(happening(number, kind))
+    wait_for(lambda: teller.statistics().told == 3, "three events told")
     events = [json.loads(line) for line in lines(tmp_path / "events")]
     assert [event["text"] for event in events] == ["change 1", "change 2", "change 3"]
     assert [event["event"] for event in events] == ["state", "state", "takeover"]
@@ -84,11 +84,13 @@ def test_a_command_that_hangs_is_ended_with_all_that_it_started(make, tmp_path):
         "#!/bin/sh\ncase $OPENSVC_TEXT in\n*1) echo $$ >>{folder}/hangs\n"
         "sleep 1000 & echo $! >>{folder}/hangs\nwait ;;\n*) cat >>{folder}/events ;;\nesac\n"
     )
-    teller = make(script(tmp_path, text), limit_s=PATIENCE_S + 5.0, pauses_s=[])
-    teller.tell(happening(1))
-    teller.tell(happening(2))
+    teller = make(script(tmp_path, text), limit_s=EXCLUSIVE_S + 5.0, pauses_s=[])
+    teller.put(happening(1))
+    teller.put(happening(2))
     wait_for(lambda: lines(tmp_path / "events"), "the second event is told")
-    figures = wait_for(lambda: teller.figures() if teller.figures().failed else None, "the first is given up")
+    figures = wait_for(
+        lambda: teller.statistics() if teller.statistics().failed else None, "the first is given up"
+    )
     assert (figures.told, figures.failed) == (1, 1)
     assert "its time limit of 8 s passed" in figures.problem
     pids = [int(line) for line in lines(tmp_path / "hangs")]
@@ -98,14 +100,14 @@ def test_a_command_that_hangs_is_ended_with_all_that_it_started(make, tmp_path):
 
 def test_a_reload_sends_the_last_lost_event_again_which_ends_the_problem(make, tmp_path):
     """In a quiet cluster no further event would show that the command works again."""
-    teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
+    teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), delays_s=[])
     teller.tell(happening())
-    wait_for(lambda: teller.figures().failed, "the event is given up")
+    wait_for(lambda: teller.statistics().failed, "the event is given up")
     teller.use(script(tmp_path, NOTE))
-    wait_for(lambda: not teller.figures().problem, "the event is delivered")
+    wait_for(lambda: not teller.statistics().problem, "the event is delivered")
     teller.use(teller.command)
     teller.tell(happening(2))
-    wait_for(lambda: teller.figures().told >= 2, "the next event is delivered")
+    wait_for(lambda: teller.statistics().told >= 2, "the next event is delivered")
     assert [json.loads(line)["text"] for line in lines(tmp_path / "events")] == ["change 1", "change 2"]
 
 
@@ -113,62 +115,64 @@ def test_a_command_that_fails_is_tried_again(make, tmp_path):
     """Its last line is kept for people, until a try ends well."""
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"
     teller = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
-    teller.tell(happening())
-    assert wait_for(lambda: teller.figures().problem, "a try has failed") == "exit status 7: no route"
+    teller.put(happening())
+    assert wait_for(lambda: teller.statistics().problem, "a try has failed") == "exit status 7: no route"
     (tmp_path / "route").touch()
-    wait_for(lambda: teller.figures().told == 1, "a later try ends well")
-    assert teller.figures().problem == ""
+    wait_for(lambda: teller.statistics().told == 1, "a later try ends well")
+    assert teller.statistics().problem == ""
     assert json.loads(lines(tmp_path / "events")[0])["attempt"] > 1
 
 
 def test_a_command_that_cannot_be_run_is_a_problem_with_its_reason(make, tmp_path):
     """It may be installed later: the daemon starts without it."""
     teller = make(tmp_path / "absent", pauses_s=[])
-    teller.tell(happening())
-    wait_for(lambda: teller.figures().failed == 1, "given up")
-    assert teller.figures().problem == "cannot be run: No such file or directory"
+    teller.put(happening())
+    wait_for(lambda: teller.statistics().failed == 1, "given up")
+    assert teller.statistics().problem == "cannot be run: No such file or directory"
 
 
-def test_events_without_room_are_counted_and_the_next_one_says_so():
+def test_dropped_events_are_counted_in_next_event():
     """The oldest go first: what is newest counts most."""
     asked = []
-    teller = Teller("/command", lambda notice, answer: asked.append((notice.event, answer)), queue_max=2)
-    for number in range(AHEAD_MAX + 5):
-        teller.tell(happening(number))
-    assert teller.figures().dropped == 3
+    teller = NotificationQueue(
+        "/command", lambda notice, answer: asked.append((notice.event, answer)), queue_max=2
+    )
+    for number in range(IN_FLIGHT_MAX + 5):
+        teller.put(happening(number))
+    assert teller.statistics().dropped == 3
     for _event, answer in asked[:2]:
         answer(Finished(0, ActionResult.DONE))
-    assert [(event["text"], event["dropped"]) for event, _ in asked[AHEAD_MAX:]] == [
-        (f"change {AHEAD_MAX + 3} (3 events before it are lost)", 3),
-        (f"change {AHEAD_MAX + 4}", 0),
+    assert [(event["text"], event["dropped"]) for event, _ in asked[IN_FLIGHT_MAX:]] == [
+        (f"change {IN_FLIGHT_MAX + 3} (3 events before it are lost)", 3),
+        (f"change {IN_FLIGHT_MAX + 4}", 0),
     ]
 
 
 @pytest.mark.parametrize("victim", ["the worker", "the runner"])
-def test_what_a_killed_runner_had_begun_is_told_again(make, tmp_path, victim):
+def test_notification_is_repeated_after_runner_is_killed(make, tmp_path, victim):
     """Nothing that was handed to it is lost, and all keeps its order."""
     text = (
         "#!/bin/sh\n[ -e {folder}/go ] || {{ echo $PPID >{folder}/worker; exec sleep 1000; }}\n"
         "cat >>{folder}/events\n"
     )
     teller = make(script(tmp_path, text))
-    teller.tell(happening(1))
+    teller.put(happening(1))
     worker = int(wait_for(lambda: lines(tmp_path / "worker"), "it has begun")[0])
     (tmp_path / "go").touch()
     os.kill(worker if victim == "the worker" else parent_of(worker), signal.SIGKILL)
-    wait_for(lambda: teller.figures().told == 1, "it is told")
+    wait_for(lambda: teller.statistics().told == 1, "it is told")
     [event] = [json.loads(line) for line in lines(tmp_path / "events")]
     assert (event["text"], event["attempt"]) == ("change 1", 2)
 
 
-def test_what_was_said_is_told_although_the_daemon_has_gone(make, world, tmp_path):
+def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
     """The last events of a node that is halted are worth knowing."""
     teller = make(script(tmp_path, NOTE))
-    count = AHEAD_MAX + 10
-    teller.tell(happening(0))
-    wait_for(lambda: teller.figures().told, "the runner is ready")
+    count = IN_FLIGHT_MAX + 10
+    teller.put(happening(0))
+    wait_for(lambda: teller.statistics().told, "the runner is ready")
     for number in range(1, count):
-        teller.tell(happening(number))
+        teller.put(happening(number))
     teller.close()
     world.runners[0].close()
     wait_for(lambda: len(lines(tmp_path / "variables")) == count, "all are told")
@@ -180,7 +184,7 @@ def test_a_halted_node_does_not_wait_for_its_last_events(make, world, tmp_path):
     """Its processes are told to end, and the runner begins no other command."""
     teller = make(script(tmp_path, "#!/bin/sh\necho $PPID >>{folder}/worker\nexec sleep 1000\n"))
     for number in range(5):
-        teller.tell(happening(number))
+        teller.put(happening(number))
     worker = int(wait_for(lambda: lines(tmp_path / "worker"), "it has begun")[0])
     runner = parent_of(worker)
     teller.close()
@@ -194,32 +198,32 @@ def test_a_halted_node_does_not_wait_for_its_last_events(make, world, tmp_path):
 def test_a_command_that_takes_long_lets_the_next_one_begin():
     """Until then they run one after the other."""
     now = [100.0]
-    notices = Notices(lambda: now[0])
+    notices = NotifyQueue(lambda: now[0])
     for number in range(3):
         notices.add(request_of(number, ActionVerb.NOTIFY, ""))
     assert notices.take().request_id == 0
     assert notices.take() is None
-    assert notices.next_at == 100.0 + PATIENCE_S
+    assert notices.next_at == 100.0 + EXCLUSIVE_S
     now[0] = notices.next_at
     assert notices.take().request_id == 1
-    notices.has_ended(0)
+    notices.on_finished(0)
     assert notices.take() is None
-    notices.has_ended(1)
+    notices.on_finished(1)
     assert notices.take().request_id == 2
 
 
-def test_without_the_daemon_events_are_not_told_for_ever():
+def test_delivery_without_daemon_is_time_limited():
     """What is due too late is given up at once, and the others after a while."""
     now = [100.0]
-    notices = Notices(lambda: now[0])
-    for number, due_at in enumerate((0.0, 110.0, 100.0 + 2 * FAREWELL_S)):
+    notices = NotifyQueue(lambda: now[0])
+    for number, due_at in enumerate((0.0, 110.0, 100.0 + 2 * DRAIN_S)):
         notices.add(request_of(number, ActionVerb.NOTIFY, "", due_at=due_at))
-    notices.end()
+    notices.drain()
     assert len(notices) == 2
     assert notices.take().request_id == 0
-    notices.has_ended(0)
+    notices.on_finished(0)
     assert notices.next_at == 110.0
-    now[0] += FAREWELL_S
+    now[0] += DRAIN_S
     assert notices.take() is None
     assert not notices
 
@@ -234,15 +238,15 @@ def test_the_command_is_an_ordinary_process(make, tmp_path):
         "open('{folder}/seen', 'w').write(repr(mine))\n"
     )
     teller = make(script(tmp_path, text))
-    teller.tell(happening())
-    wait_for(lambda: teller.figures().told == 1, "told")
+    teller.put(happening())
+    wait_for(lambda: teller.statistics().told == 1, "told")
     assert (tmp_path / "seen").read_text() == repr([0, os.SCHED_OTHER, "0", 0, "/", 4])
 
 
 def test_without_a_command_nothing_is_kept():
     """Most sites have none, and pay nothing."""
-    teller = Teller(None, partial(pytest.fail, "nothing is run"))
-    teller.tell(happening())
+    teller = NotificationQueue(None, partial(pytest.fail, "nothing is run"))
+    teller.put(happening())
     assert teller.command is None
     assert not teller._queue
 
@@ -251,10 +255,10 @@ def test_without_a_command_nothing_is_kept():
 @pytest.mark.parametrize(
     ("user", "why"), [("nobody", "exit status 7: nobody nobody"), ("no-such", "there is no user no-such")]
 )
-def test_the_command_runs_as_the_user_who_is_named(make, open_folder, user, why):
+def test_notify_command_runs_as_configured_user(make, open_folder, user, why):
     """With his groups and his name; the daemon's rights are not for a program that speaks to a chat."""
     command = script(open_folder, '#!/bin/sh\necho "$(id -un) $USER"; exit 7\n')
     teller = make(command)
     teller.use(command, user)
-    teller.tell(happening())
-    assert why in wait_for(lambda: teller.figures().problem, "it was tried")
+    teller.put(happening())
+    assert why in wait_for(lambda: teller.statistics().problem, "it was tried")

@@ -8,7 +8,7 @@ import itertools
 import pytest
 from openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 
-from opensvc_hb.cli.openha.actions import Action, Target, objection, script_words
+from opensvc_hb.cli.openha.actions import Action, ActionTarget, refusal_text, script_result
 from opensvc_hb.cli.openha.console import Console
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.view import ServiceView
@@ -50,13 +50,13 @@ def test_an_action_may_begin_in_the_states_of_openhas_table_and_no_other(action)
     """All hundred pairs of states for each of the seven actions."""
     for own, peer in itertools.product(ALL, ALL):
         service = ServiceView("svc", "svc", "n1", "n2", (own, peer), is_ours=True)
-        wrong = objection(action, Target(service, own, peer))
+        wrong = refusal_text(action, ActionTarget(service, own, peer))
         assert (wrong == "") == MAY_BEGIN[action](int(own), int(peer)), (action, own, peer, wrong)
         if wrong:
             assert own.name in wrong
 
 
-def test_what_is_frozen_started_is_shown_as_openha_shows_it_and_can_be_unfrozen(tmp_path):
+def test_frozen_start_is_shown_as_in_openha_and_can_be_unfrozen(tmp_path):
     """FROZEN_START is OpenHA's START_READY: unfreeze leaves it, start and stop are refused."""
     daemon = daemon_with(svc=("FROZEN_START", "STOPPED"))
     service, stream = command(tmp_path, daemon)
@@ -76,7 +76,7 @@ def test_an_offer_to_start_cannot_be_unfrozen(tmp_path):
     assert stream.getvalue() == "Cannot UNFREEZE svc: not in FREEZE state (we are START_READY)\n"
 
 
-def test_a_start_while_it_is_about_to_start_says_why_not(tmp_path):
+def test_start_of_already_starting_service_gives_reason(tmp_path):
     """OpenHA fails in silence there."""
     service, stream = command(tmp_path, daemon_with(svc=("START_READY", "STOPPED")))
     assert service.run(["-A", "svc", "start"]) == 255
@@ -111,7 +111,7 @@ def test_without_a_terminal_an_action_prints_nothing_and_its_exit_code_tells(tmp
         ),
     ],
 )
-def test_freeze_start_speaks_without_a_terminal(tmp_path, own, peer, said):
+def test_freeze_start_prints_without_terminal(tmp_path, own, peer, said):
     """As OpenHA does, on standard output, and of this action alone."""
     service, stream = command(tmp_path, daemon_with(svc=(own, peer)), has_terminal=False)
     assert service.run(["-A", "svc", "freeze-start"]) == (0 if own == "STARTED" else 255)
@@ -146,13 +146,13 @@ def test_errors_go_to_standard_error_and_notices_to_standard_output(tmp_path):
         ("", ""),
     ],
 )
-def test_how_a_script_ended_is_said_in_openhas_words(detail, words):
+def test_script_exit_is_reported_in_openha_wording(detail, words):
     """What the agent says of its resources stays as it is."""
-    assert script_words(detail) == words
+    assert script_result(detail) == words
 
 
 @pytest.mark.parametrize("failing", ["/c.sh", "/s.sh"])
-def test_a_failed_check_is_told_from_a_failed_start(tmp_path, failing):
+def test_failed_check_is_distinguished_from_failed_start(tmp_path, failing):
     """By the script that failed; the check of a service that starts anyway was OK."""
     daemon = daemon_with(svc=("STOPPED", "STOPPED"))
     daemon.start_fails, daemon.detail = True, f"exit status 7: SVC {failing} exited with 7"
@@ -208,7 +208,7 @@ def test_a_line_whose_script_is_a_link_to_svcmgr_is_no_foreign_service(tmp_path)
     assert daemon.asked[-1]["force"] is False
 
 
-def test_what_the_daemon_refuses_is_said_whatever_standard_input_is(tmp_path):
+def test_daemon_refusal_is_printed_even_without_terminal(tmp_path):
     """A refusal of ours is an error that OpenHA does not know: always printed, with what to do."""
     daemon = daemon_with(svc=("STARTED", "STOPPED"))
     why = "svc: resources are up here: stop them first, or use --force"
@@ -218,7 +218,7 @@ def test_what_the_daemon_refuses_is_said_whatever_standard_input_is(tmp_path):
     assert stream.getvalue() == f"{why} (hbmgr force-stop svc --force)\n"
 
 
-def test_a_start_that_rolls_back_is_no_failure_but_a_freeze_start_is_one(tmp_path):
+def test_rollback_is_failure_for_freeze_start_but_not_for_start(tmp_path):
     """OpenHA calls the service frozen started although it is stopped."""
     for word, code in (("start", 0), ("freeze-start", 255)):
         daemon = daemon_with(svc=("STOPPED", "STOPPED"))
@@ -229,7 +229,7 @@ def test_a_start_that_rolls_back_is_no_failure_but_a_freeze_start_is_one(tmp_pat
         assert ("is not frozen" in stream.getvalue()) == (word == "freeze-start")
 
 
-def test_a_start_that_the_rules_hold_back_says_so(tmp_path):
+def test_start_held_by_rules_is_reported(tmp_path):
     """Nothing moved on either node: that is no rollback."""
     daemon = daemon_with(svc=("STOPPED", "STOPPED"))
     daemon.answers["start"] = {"ok": False, "code": 5, "error": "svc: not started: the peer may be alive"}

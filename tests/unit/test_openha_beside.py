@@ -5,11 +5,17 @@ from __future__ import annotations
 import pytest
 from core_builders import make_config
 
-from opensvc_hb.cli.hbmgr.importing.switch import switch_off, switch_on
+from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha
 from opensvc_hb.core.node_state import new_node
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, Notices
-from opensvc_hb.daemon.openha.beside import PLACES, Lookout, openha_beside, program_places, running_programs
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.openha.beside import (
+    PROGRAM_DIRECTORIES,
+    OpenHaDetector,
+    openha_warnings,
+    program_directories,
+    running_programs,
+)
 from opensvc_hb.paths import Root
 
 UNIT_LINK = "etc/systemd/system/multi-user.target.wants/opensvc-openha.service"
@@ -20,7 +26,7 @@ def place(tmp_path):
     return Root(tmp_path)
 
 
-def install(place, where=PLACES[0], link=UNIT_LINK):
+def install(place, where=PROGRAM_DIRECTORIES[0], link=UNIT_LINK):
     """Lay out OpenHA's programs and what starts them at boot."""
     directory = place.top / where
     directory.mkdir(parents=True)
@@ -50,7 +56,7 @@ def test_openhas_daemons_are_seen_by_name(tmp_path):
     assert running_programs(tmp_path) == ((5, "heartd"), (7, "nmond"), (12, "heartc_unicast"))
 
 
-def test_those_of_a_container_are_not_this_nodes(tmp_path):
+def test_openha_daemons_in_container_are_ignored(tmp_path):
     """It has processes of its own numbering, and a heartbeat of its own."""
     for name, namespace in (("self", "here"), ("7", "here"), ("8", "there")):
         (tmp_path / name / "ns").mkdir(parents=True)
@@ -61,16 +67,16 @@ def test_those_of_a_container_are_not_this_nodes(tmp_path):
 
 def test_openha_that_runs_is_found(place):
     """It would start services a second time, and nobody would notice."""
-    assert openha_beside(place, ()) == []
-    [found] = [alarm.line for alarm in openha_beside(place, [(17, "nmond"), (19, "heartd")])]
+    assert openha_warnings(place, ()) == []
+    [found] = [alarm.line for alarm in openha_warnings(place, [(17, "nmond"), (19, "heartd")])]
     assert "OpenHA runs here (nmond, process 17)" in found
     assert found.endswith("kill 17 19")
 
 
-def test_a_node_that_openha_still_runs_is_not_to_lose_it(place):
+def test_unmigrated_node_is_not_advised_to_stop_openha(place):
     """Who checks before the move must not be told to end what cares for the services."""
     install(place)
-    [found] = [alarm.line for alarm in openha_beside(place, [(17, "nmond")], we_run=False)]
+    [found] = [alarm.line for alarm in openha_warnings(place, [(17, "nmond")], daemon_runs=False)]
     assert "hbmgr migrate" in found
     assert "kill" not in found
 
@@ -81,58 +87,58 @@ def test_openha_that_starts_at_boot_is_found(place, link):
     path = place.top / link
     path.parent.mkdir(parents=True)
     path.symlink_to("/nowhere")
-    [found] = [alarm.line for alarm in openha_beside(place, ())]
+    [found] = [alarm.line for alarm in openha_warnings(place, ())]
     assert f"OpenHA starts at boot ({path})" in found
     assert "remove that link" in found
 
 
-@pytest.mark.parametrize("where", PLACES)
-def test_what_is_switched_off_does_not_start(place, where):
+@pytest.mark.parametrize("where", PROGRAM_DIRECTORIES)
+def test_disabled_openha_does_not_start(place, where):
     """Its own programs alone lose the right to be run, and get it back as it was."""
     directory = install(place, where)
-    [found] = [alarm.line for alarm in openha_beside(place, ())]
+    [found] = [alarm.line for alarm in openha_warnings(place, ())]
     assert f"cd {directory} && chmod a-x hb service nmond heart*" in found
     before = modes(directory)
 
-    switch_off(place, program_places(place))
-    assert openha_beside(place, ()) == []
+    disable_openha(place, program_directories(place))
+    assert openha_warnings(place, ()) == []
     assert modes(directory) == {**dict.fromkeys(before, 0o644), "registry.sh": 0o755}
     path = place.top / "etc/systemd/system/opensvc-openha.service.d/opensvc-hb.conf"
     drop_in = path.read_text()
     assert "KillMode=process" in drop_in
     assert f"ConditionFileIsExecutable={directory}/nmond" in drop_in
 
-    switch_on(place, [directory])
+    enable_openha(place, [directory])
     assert modes(directory) == before
     assert not path.parent.exists()
-    assert len(openha_beside(place, ())) == 1
+    assert len(openha_warnings(place, ())) == 1
 
 
 def test_a_node_without_openha_is_left_alone(place):
     """Nothing is made there."""
-    switch_off(place, program_places(place))
-    switch_on(place, program_places(place))
+    disable_openha(place, program_directories(place))
+    enable_openha(place, program_directories(place))
     assert list(place.top.iterdir()) == []
 
 
-def test_who_asks_again_is_told_the_same_for_a_while(place, caplog):
+def test_openha_detection_is_cached(place, caplog):
     """A look at all processes has its price; the log has it once."""
     now = [100.0]
     running = []
-    lookout = Lookout(place, lambda: running, lambda: now[0])
-    assert lookout.look() == []
+    lookout = OpenHaDetector(place, lambda: running, lambda: now[0])
+    assert lookout.check() == []
     running.append((17, "nmond"))
     now[0] += 1
-    assert lookout.look() == []
+    assert lookout.check() == []
     for _ in range(3):
         now[0] += 10
-        assert len(lookout.look()) == 1
-    assert [record.getMessage() for record in caplog.records] == [alarm.line for alarm in lookout.look()]
+        assert len(lookout.check()) == 1
+    assert [record.getMessage() for record in caplog.records] == [alarm.line for alarm in lookout.check()]
 
 
-def test_it_is_an_alarm_of_the_daemon():
+def test_running_openha_raises_daemon_alarm():
     """Whoever looks at the status sees it, with what to do."""
     alarm = Alarm("openha-runs", "OpenHA runs here (nmond, process 17)")
     state = new_node(make_config())
-    assert alarm in alarms(AlarmInput(state, 0.0, Notices(openha=[alarm])))
+    assert alarm in alarms(AlarmInput(state, 0.0, DaemonProblems(openha=[alarm])))
     assert alarm not in alarms(AlarmInput(state, 0.0))

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from openha_fakes import FakeDaemon, FakeService, write_cluster
 
-from opensvc_hb.cli.openha.compat import CompatError, install, read_record, remove, switch_off
+from opensvc_hb.cli.openha.compat import CompatError, disable_tree, install, read_record, remove
 from opensvc_hb.core.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.control.server import ControlServer
@@ -101,12 +101,12 @@ def test_the_tree_has_openhas_layout_and_leads_to_our_files(place, prefix):
             assert "@" not in path.read_text().replace('"$@"', ""), f"a word that was not filled in: {path}"
 
 
-def test_the_daemon_is_told_of_the_tree(place, prefix):
+def test_compat_tree_is_registered_with_daemon(place, prefix):
     """By a file of its own beside hb.conf."""
     assert read_settings(place.hb).openha_tree is None
     install(place)
     assert read_settings(place.hb).openha_tree == prefix
-    switch_off(place)
+    disable_tree(place)
     assert read_settings(place.hb).openha_tree is None
 
 
@@ -115,14 +115,14 @@ def test_removing_leaves_everything_as_it_was(place, prefix):
     before = everything(place.top)
     install(place)
     write_state(state_file(prefix, "svc1", "n1"), State.STARTED)
-    kept = remove(place, switch_off(place))
+    kept = remove(place, disable_tree(place))
     assert kept == []
     after = {name: what for name, what in everything(place.top).items() if what}  # directories aside
     assert after == {name: what for name, what in before.items() if what}
     assert not prefix.exists()
 
 
-def test_installing_again_changes_nothing_and_mends_what_is_missing(place, prefix):
+def test_reinstall_only_restores_missing_files(place, prefix):
     """Also after an installation that was cut off."""
     install(place)
     before = everything(place.top)
@@ -130,7 +130,7 @@ def test_installing_again_changes_nothing_and_mends_what_is_missing(place, prefi
     (prefix / "log").unlink()
     install(place)
     assert everything(place.top) == before
-    assert remove(place, switch_off(place)) == []
+    assert remove(place, disable_tree(place)) == []
 
 
 def test_openha_itself_is_not_overwritten(place, prefix):
@@ -146,7 +146,7 @@ def test_openha_itself_is_not_overwritten(place, prefix):
 @pytest.mark.parametrize(
     "name", ["env.sh", "bin/hb", "conf/monitor", "log", "services/registry/STATE.n1", "doc/x"]
 )
-def test_what_others_made_is_not_overwritten(place, prefix, name):
+def test_foreign_file_is_not_overwritten(place, prefix, name):
     """One file in the way is enough; nothing is changed."""
     path = prefix / name
     path.parent.mkdir(parents=True)
@@ -163,43 +163,43 @@ def test_files_of_others_beside_the_tree_stay(place, prefix):
     prefix.mkdir(parents=True)
     (prefix / "notes").write_text("somebody's")
     install(place)
-    kept = remove(place, switch_off(place))
+    kept = remove(place, disable_tree(place))
     assert kept == []
     assert [path.name for path in prefix.iterdir()] == ["notes"]
 
 
-def test_what_was_changed_since_stays_and_is_named(place, prefix):
+def test_modified_file_is_kept_and_named(place, prefix):
     """Also by the next installation, which must not undo somebody's work."""
     install(place)
     env = prefix / "env.sh"
     env.write_text(env.read_text() + "export MORE=1\n")
     with pytest.raises(CompatError, match="not as hbmgr compat install makes it"):
         install(place)
-    kept = remove(place, switch_off(place))
+    kept = remove(place, disable_tree(place))
     assert [line.partition(":")[0] for line in kept] == [str(env), str(prefix)]
     assert env.exists()
 
 
-def test_one_tree_at_a_time(place, prefix):
+def test_only_one_compat_tree_may_exist(place, prefix):
     """The daemon keeps one in step."""
     install(place)
     with pytest.raises(CompatError, match=str(prefix)):
         install(place, place.top / "other")
     with pytest.raises(CompatError, match=str(prefix)):
-        switch_off(place, place.top / "other")
+        disable_tree(place, place.top / "other")
 
 
-def test_nothing_to_remove_is_said(place):
+def test_remove_without_tree_is_reported(place):
     """And so is a record that nobody can read."""
     with pytest.raises(CompatError, match="no tree"):
-        switch_off(place)
+        disable_tree(place)
     place.var.mkdir(parents=True)
     (place.var / "openha_tree.json").write_text("[]")
     with pytest.raises(CompatError, match="cannot be read"):
-        switch_off(place)
+        disable_tree(place)
 
 
-def test_hbmgr_compat_lays_out_and_takes_away(place, prefix):
+def test_hbmgr_compat_installs_and_removes_tree(place, prefix):
     """With a word where it is, and as JSON."""
     done = hbmgr(place, "compat", "install")
     assert (done.returncode, done.stderr) == (0, "")
@@ -228,7 +228,7 @@ def test_openhas_shell_environment_works_without_expanding_aliases(place, prefix
     ]
 
 
-def test_the_launchers_pass_words_and_exit_codes_on(place, prefix):
+def test_launchers_pass_on_arguments_and_exit_codes(place, prefix):
     """Usage texts are those of the legacy layout, with the path by which the command was called."""
     install(place)
     script = f"{prefix}/bin/service; echo $?; {prefix}/ezha; echo $?; {prefix}/bin/openha nothing; echo $?"

@@ -6,7 +6,7 @@ import pytest
 from openha_fakes import FakeDaemon, fake_console, write_cluster
 
 from opensvc_hb.cli.openha.hb import HbCommand
-from opensvc_hb.cli.openha.monitor_file import THIS_MACHINE, KnownMachine
+from opensvc_hb.cli.openha.monitor_file import THIS_MACHINE, Machine
 from opensvc_hb.paths import Root
 
 MONITOR = """\
@@ -16,9 +16,7 @@ n2 net eth1 239.131.50.12 5012 10   # and of n2
 
 n1 dio /dev/vdb 0 10
 """
-MACHINE = KnownMachine(
-    lambda name: "" if name == "eth1" else "No such file or directory", lambda device: True
-)
+MACHINE = Machine(lambda name: "" if name == "eth1" else "No such file or directory", lambda device: True)
 
 
 @pytest.fixture
@@ -48,7 +46,7 @@ class Site:
 NEW = "-a -n n2 -t dio -i /dev/vdb -d 40 -T 10"
 
 
-def test_a_new_line_is_added_behind_the_others_and_the_daemon_is_told(hb):
+def test_new_line_is_appended_and_daemon_reloads(hb):
     """Comments and blanks stay."""
     assert hb(NEW) == (0, "heartbeat added.\n")
     assert hb.monitor == MONITOR + "n2\tdio\t/dev/vdb\t40\t10\n"
@@ -103,7 +101,7 @@ def test_the_same_line_in_other_blanks_is_the_same_link(hb):
         ("-T", ""),
     ],
 )
-def test_what_cannot_be_used_is_refused_with_a_line_and_the_usage(hb, words, said):
+def test_unusable_link_is_refused_with_error_and_usage(hb, words, said):
     """Where OpenHA crashes or writes a line that its daemons cannot read."""
     code, shown = hb(words)
     assert code == 255
@@ -112,7 +110,7 @@ def test_what_cannot_be_used_is_refused_with_a_line_and_the_usage(hb, words, sai
     assert hb.monitor == MONITOR
 
 
-def test_the_node_and_the_type_are_written_as_they_are_used(hb):
+def test_node_and_type_are_written_normalised(hb):
     """OpenHA writes them as given, and then cannot use the line."""
     assert hb("-a -n N1 -t NET -i eth1 -d 239.131.50.20 -p 5020 -T 10")[0] == 0
     assert hb.monitor.splitlines()[-1].split() == ["n1", "net", "eth1", "239.131.50.20", "5020", "10"]
@@ -154,7 +152,7 @@ def test_a_monitor_file_that_is_a_link_stays_one(hb):
     assert real.read_text().endswith("n2\tdio\t/dev/vdb\t40\t10\n")
 
 
-def test_the_status_exits_0_always_and_says_what_is_missing(hb):
+def test_status_always_exits_0_and_reports_missing_parts(hb):
     """As OpenHA's does."""
     assert hb("-s") == (0, "")
     hb.path.unlink()
@@ -170,5 +168,5 @@ def test_this_machine_knows_its_interfaces_and_devices(tmp_path):
     machine = THIS_MACHINE
     assert machine.interface_problem("lo") == ""
     assert machine.interface_problem("nosuch0") == "No such file or directory"
-    assert machine.opens("/dev/null")
-    assert not machine.opens(str(tmp_path / "none"))
+    assert machine.can_open("/dev/null")
+    assert not machine.can_open(str(tmp_path / "none"))

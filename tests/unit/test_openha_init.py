@@ -5,7 +5,15 @@ from __future__ import annotations
 import pytest
 from openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
 
-from opensvc_hb.cli.openha.init import DELAY, EZHA, FREEZE, OPENHA, InitCommand, NotStarted, read_tunables
+from opensvc_hb.cli.openha.init import (
+    DELAY_KEY,
+    EZHA,
+    FREEZE_TUNABLE,
+    OPENHA,
+    InitCommand,
+    NotStarted,
+    read_tunables,
+)
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand, end_daemon
 from opensvc_hb.paths import Root
 
@@ -26,14 +34,14 @@ class Site:
         console, stream = fake_console()
         command = InitCommand(
             path="/etc/init.d/ezha",
-            place=Root(self.top),
+            root=Root(self.top),
             console=console,
-            ask=self.daemon.ask,
+            query=self.daemon.ask,
             starter=self.starter,
             texts=self.texts,
             tunables=self.tunables,
             console_device=self.screen,
-            end=self._end,
+            stop_daemon=self._end,
         )
         return command.run(words), stream.getvalue()
 
@@ -47,9 +55,9 @@ def site(tmp_path):
     return Site(tmp_path)
 
 
-def test_start_begins_when_the_daemon_answers(site):
+def test_start_returns_when_daemon_answers(site):
     """The delay is said as OpenHA says it; the console of the machine gets its line."""
-    site.tunables[DELAY] = "7"
+    site.tunables[DELAY_KEY] = "7"
     assert site.run("start") == (0, "waiting 7 seconds for heartbeat to converge\n")
     assert site.starter.started == 1
     assert site.screen.read_text() == "Starting EZ-HA heartbeat process\n"
@@ -73,12 +81,12 @@ def test_a_missing_file_is_named(site, name):
 
 
 @pytest.mark.parametrize("words", [(), ("status",), ("start", "now")])
-def test_other_words_show_the_usage(site, words):
+def test_unknown_arguments_show_usage(site, words):
     """With the path by which it was called."""
     assert site.run(*words) == (1, "Usage: /etc/init.d/ezha {start|stop|kill|restart}\n")
 
 
-def test_stop_has_the_node_leave(site):
+def test_stop_makes_node_leave(site):
     """The services end first, and the other node is told."""
     site.daemon.is_up = True
     assert site.run("stop") == (0, "")
@@ -107,7 +115,7 @@ def test_a_stop_without_a_daemon_is_done(site):
         (OPENHA, "Killing OpenHA daemons", "Stopping OpenHA daemons"),
     ],
 )
-def test_kill_and_restart_end_the_daemon_alone(tmp_path, texts, kill, stops):
+def test_kill_and_restart_stop_only_daemon(tmp_path, texts, kill, stops):
     """Both layouts' words; the services run on."""
     site = Site(tmp_path, texts)
     assert site.run("kill") == (0, f"{kill}\n")
@@ -121,9 +129,9 @@ def test_kill_and_restart_end_the_daemon_alone(tmp_path, texts, kill, stops):
     assert (site.ended, site.starter.started) == (2, 1)
 
 
-def test_the_tunable_freezes_what_has_its_primary_elsewhere(tmp_path):
+def test_tunable_freezes_services_whose_primary_is_elsewhere(tmp_path):
     """What runs here, or failed, is an operator's matter."""
-    site = Site(tmp_path, tunables={FREEZE: "yes"})
+    site = Site(tmp_path, tunables={FREEZE_TUNABLE: "yes"})
     site.daemon.services = {
         "mine": FakeService(["n1", "n2"], {"n1": "STOPPED", "n2": "STOPPED"}),
         "theirs": FakeService(["n2", "n1"], {"n1": "STOPPED", "n2": "STARTED"}),
@@ -141,10 +149,10 @@ def test_tunables_are_assignments_and_nothing_is_run(tmp_path):
     for name in ("default", "sysconfig"):
         (tmp_path / "etc" / name).mkdir(parents=True)
     (tmp_path / "etc/default/openha").write_text(
-        f"# a comment\n{DELAY}=4  # s\nexport {FREEZE}='yes'\ntouch {tmp_path}/run\nA=1 B=2\nX='\n"
+        f"# a comment\n{DELAY_KEY}=4  # s\nexport {FREEZE_TUNABLE}='yes'\ntouch {tmp_path}/run\nA=1 B=2\nX='\n"
     )
-    (tmp_path / "etc/sysconfig/openha").write_text(f"{DELAY}=5\n")
-    assert read_tunables(tmp_path) == {DELAY: "5", FREEZE: "yes"}
+    (tmp_path / "etc/sysconfig/openha").write_text(f"{DELAY_KEY}=5\n")
+    assert read_tunables(tmp_path) == {DELAY_KEY: "5", FREEZE_TUNABLE: "yes"}
     assert not (tmp_path / "run").exists()
 
 
@@ -164,7 +172,7 @@ def test_kill_exits_0_when_there_was_a_daemon(tmp_path, found, code):
     assert ("is not running" in stream.getvalue()) != found
 
 
-def test_kill_by_another_user_says_so(tmp_path):
+def test_kill_by_unprivileged_user_is_refused(tmp_path):
     """The daemon is root's."""
 
     def end(_place):

@@ -48,7 +48,7 @@ THREADS = (
 )
 
 
-def test_each_link_has_a_line_and_the_monitor_the_last():
+def test_each_link_has_line_and_event_loop_comes_last():
     """Threads that are no links are left out; two of one name are told apart by their order."""
     found = [(one.thread_id, words) for one, words in named_threads(THREADS, 100, LINKS)]
     assert found == [
@@ -60,7 +60,7 @@ def test_each_link_has_a_line_and_the_monitor_the_last():
     ]
 
 
-def test_without_the_daemons_answer_a_line_goes_by_its_threads_name():
+def test_thread_name_is_used_when_daemon_does_not_answer():
     """A daemon that hangs is still seen."""
     assert [words for _, words in named_threads(THREADS, 100, ())][:2] == ["net>eth1", "net>eth1"]
 

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
-from opensvc_hb.core.events import LegacyBeat
+from opensvc_hb.core.events import OpenHaBeatReceived
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import State
 from opensvc_hb.core.step import step
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import shown_state, status_document
 
 
@@ -22,16 +22,16 @@ def node(liveness=Liveness.ALIVE):
 
 
 def links_of(state):
-    document = status_document(state, {}, Notices(pid=77), NOW)
+    document = status_document(state, {}, DaemonProblems(pid=77), NOW)
     return {link["node"]: link["pid"] for link in document["links"]}
 
 
-def test_the_pid_of_a_link_of_ours_is_the_daemons_and_a_native_peers_is_not_told():
+def test_own_link_shows_daemon_pid_and_native_peer_shows_none():
     """A native beat does not say which process sends it."""
     assert links_of(node()) == {"deb1": 77, "deb2": None}
 
 
-def test_the_pid_of_a_node_of_the_c_program_is_the_one_in_its_structure():
+def test_openha_peer_shows_pid_from_its_packet():
     """OpenHA shows it for a listener."""
     state = node(Liveness.UNKNOWN)
     [link] = state.config.links_from("deb2")
@@ -47,9 +47,9 @@ def test_the_pid_of_a_node_of_the_c_program_is_the_one_in_its_structure():
             )
         },
     )
-    beat = LegacyBeat(link.id, "deb2", (("svc1", State.STARTED),), 1_795_347_855, 4242)
+    beat = OpenHaBeatReceived(link.id, "deb2", (("svc1", State.STARTED),), 1_795_347_855, 4242)
     heard, _ = step(silent, beat, NOW)
-    assert heard.peers["deb2"].is_legacy
+    assert heard.peers["deb2"].is_openha
     assert links_of(heard) == {"deb1": 77, "deb2": 4242}
 
 
@@ -57,17 +57,17 @@ def test_the_pid_of_a_node_of_the_c_program_is_the_one_in_its_structure():
     ("liveness", "expected"),
     [(Liveness.ALIVE, State.STOPPED), (Liveness.LEFT, State.STOPPED), (Liveness.UNKNOWN, State.UNKNOWN)],
 )
-def test_a_state_file_says_what_the_status_says(liveness, expected):
+def test_state_file_matches_status(liveness, expected):
     """One function for both, so that they cannot differ."""
     state = node(liveness)
     instance = state.instances["svc1"]
     assert shown_state(state, instance, "deb1") is State.STARTED
     assert shown_state(state, instance, "deb2") is expected
-    document = status_document(state, {}, Notices(), NOW)["services"]["svc1"]["instances"]
+    document = status_document(state, {}, DaemonProblems(), NOW)["services"]["svc1"]["instances"]
     assert document["deb2"]["state"] == expected.name
 
 
 def test_state_files_that_cannot_be_written_are_an_alarm():
     """One line, with the reason."""
-    document = status_document(node(), {}, Notices(state_files="/tree: No space left on device"), NOW)
+    document = status_document(node(), {}, DaemonProblems(state_files="/tree: No space left on device"), NOW)
     assert any("/tree: No space left on device" in alarm["text"] for alarm in document["alarms"])

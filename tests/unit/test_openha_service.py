@@ -47,7 +47,7 @@ class Site:
         return [message["request"] for message in self.daemon.asked if message["request"] != "status"]
 
 
-def test_services_are_shown_in_the_order_of_their_file_the_agents_behind(site):
+def test_services_are_listed_in_file_order_with_agent_services_last(site):
     """OpenHA's order is its file's; a service that registers itself stands behind."""
     _, shown = site.run("-s", "-c")
     assert [line.split()[0] for line in shown.splitlines()] == ["service", "two", "one", "agents"]
@@ -70,7 +70,7 @@ def test_a_service_of_one_node_shows_a_dash_for_the_other(site):
 
 
 @pytest.mark.parametrize("has_terminal", [True, False])
-def test_without_a_daemon_the_table_is_not_shown_and_it_is_said_why(site, has_terminal):
+def test_without_daemon_status_prints_reason_instead_of_table(site, has_terminal):
     """OpenHA is silent without a terminal; its exit code is kept."""
     site.daemon.is_up = False
     code, shown = site.run("-s", "-c", has_terminal=has_terminal)
@@ -86,7 +86,7 @@ def test_without_a_daemon_no_action_is_taken(site):
         site.run("-A", "one", "start")
 
 
-def test_wrong_words_show_the_usage(site):
+def test_invalid_arguments_show_usage(site):
     """No argument, an unknown option, words too many or too few."""
     for words in ([], ["-h"], ["-s", "-x"], ["-c", "-s"], ["-A"], ["-A", "a", "b", "c"], ["-a", "x"], ["-i"]):
         assert site.run(*words) == (255, "Usage: it\n")
@@ -108,7 +108,7 @@ def test_without_a_tree_adding_makes_no_state_files(site):
     assert site.add("new") == (0, "Creating service new :\nDone.\n")
 
 
-def test_what_the_daemon_objects_to_is_said_and_the_line_stays(site):
+def test_daemon_objection_is_printed_and_line_is_kept(site):
     """The line is good; something else in the configuration is not."""
     site.daemon.answers["reload"] = {"ok": False, "code": 6, "error": "hb.conf:3: no"}
     code, shown = site.add("new", has_terminal=False)
@@ -116,7 +116,7 @@ def test_what_the_daemon_objects_to_is_said_and_the_line_stays(site):
     assert "goes on with what it read before:\nhb.conf:3: no" in shown
 
 
-def test_a_name_too_long_stands_alone(site):
+def test_too_long_name_gives_only_its_error(site):
     """That check comes before `Creating service`."""
     assert site.add("x" * 64) == (255, "Error : service name is too long. 64 out of 63\n")
 

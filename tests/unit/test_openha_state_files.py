@@ -99,7 +99,7 @@ def test_a_link_in_the_place_of_a_file_is_not_followed(tmp_path):
     assert victim.read_text() == "precious"
 
 
-def test_new_files_say_frozen_and_old_ones_stay(tmp_path):
+def test_new_state_files_are_frozen_and_old_ones_stay(tmp_path):
     """`service -a` of a service that the daemon knows already must not say something else."""
     write_state(state_file(tmp_path, "svc1", "n1"), State.STARTED)
     is_new, made = make_new_state_files(tmp_path, "svc1", ("n1", "n2"))
@@ -108,7 +108,7 @@ def test_new_files_say_frozen_and_old_ones_stay(tmp_path):
     assert make_new_state_files(tmp_path, "other", ("n1",))[0] is True
 
 
-def test_removing_leaves_what_others_put_there(tmp_path):
+def test_removal_keeps_foreign_files(tmp_path):
     """Only state files are ours."""
     write_state(state_file(tmp_path, "svc1", "n1"), State.STARTED)
     other = tmp_path / "services/svc1/notes"
@@ -128,7 +128,7 @@ def test_each_change_is_written(files, tree):
     assert files.problem == ""
 
 
-def test_what_was_offered_last_is_written_before_the_end(files, tree):
+def test_last_state_is_written_before_exit(files, tree):
     """The daemon's last state is the one that scripts see while it is away."""
     files.offer(node())
     files.offer(node(own=State.STOPPED))
@@ -136,7 +136,7 @@ def test_what_was_offered_last_is_written_before_the_end(files, tree):
     assert content(tree) == b"0\0"
 
 
-def test_what_others_write_or_remove_is_mended_after_a_while(files, tree, clock):
+def test_tampered_state_files_are_repaired_after_delay(files, tree, clock):
     """Not at once: nothing looks at the files between."""
     state = node()
     files.offer(state)

@@ -8,7 +8,7 @@ import pytest
 
 from opensvc_hb import outputs
 from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.outputs import NotOursError, close_old_outputs, open_output, own_folder
+from opensvc_hb.outputs import NotOursError, open_output, own_folder, restrict_old_outputs
 from opensvc_hb.paths import Root
 
 APPEND = os.O_WRONLY | os.O_APPEND
@@ -19,7 +19,7 @@ def mode(path):
     return path.stat().st_mode & 0o777
 
 
-def test_a_log_is_closed_to_others_and_so_are_the_older_ones_that_an_earlier_release_left_open(tmp_path):
+def test_current_and_older_logs_are_unreadable_to_others(tmp_path):
     """The first line that is written does it."""
     log, older = tmp_path / "web.log", tmp_path / "web.log.1"
     ServiceLog("web", tmp_path, lambda _: None).info("TOKEN=secret")
@@ -31,7 +31,7 @@ def test_a_log_is_closed_to_others_and_so_are_the_older_ones_that_an_earlier_rel
     assert (mode(log), mode(older)) == (0o640, 0o640)
 
 
-def test_what_a_site_has_closed_further_stays_so(tmp_path):
+def test_stricter_permissions_are_kept(tmp_path):
     """0600 is not opened again."""
     path = tmp_path / "web.log"
     path.touch(0o600)
@@ -39,7 +39,7 @@ def test_what_a_site_has_closed_further_stays_so(tmp_path):
     assert mode(path) == 0o600
 
 
-def test_as_the_daemon_begins_all_old_outputs_are_closed(tmp_path):
+def test_daemon_start_restricts_all_old_outputs(tmp_path):
     """Those of services that nobody starts today, too; no other file is touched, nor what a link leads to."""
     root = Root(tmp_path)
     root.log.mkdir(parents=True)
@@ -54,7 +54,7 @@ def test_as_the_daemon_begins_all_old_outputs_are_closed(tmp_path):
         path.touch()
         path.chmod(0o644)
     (root.log / "linked.log").symlink_to(tmp_path / "elsewhere")
-    close_old_outputs(root)
+    restrict_old_outputs(root)
     assert {mode(path) for path in ours} == {0o640}
     assert {mode(path) for path in others} == {0o644}
 
@@ -73,7 +73,7 @@ def test_a_folder_is_made_once_and_then_kept(tmp_path):
 
 @as_root
 @pytest.mark.parametrize("made", ["folder", "open folder", "file", "link"])
-def test_what_somebody_else_made_is_moved_out_of_the_way(tmp_path, made):
+def test_folder_created_by_other_user_is_moved_aside(tmp_path, made):
     """With all that is in it, to where he cannot reach it; it is said where."""
     path, target = tmp_path / "opensvc", tmp_path / "target"
     target.mkdir()
@@ -97,7 +97,7 @@ def test_what_somebody_else_made_is_moved_out_of_the_way(tmp_path, made):
 
 
 @as_root
-def test_what_somebody_else_left_in_our_folder_is_replaced(tmp_path):
+def test_foreign_file_in_our_folder_is_replaced(tmp_path):
     """The system makes the folder root's at boot, with all that was in it."""
     path = tmp_path / "svc_web_launcher.log"
     for make in (os.mkfifo, lambda place: os.symlink(tmp_path / "target", place)):
@@ -110,7 +110,7 @@ def test_what_somebody_else_left_in_our_folder_is_replaced(tmp_path):
 
 
 @as_root
-def test_somebody_who_makes_it_again_and_again_gets_nothing(tmp_path, monkeypatch):
+def test_repeatedly_recreated_foreign_folder_gets_no_output(tmp_path, monkeypatch):
     """It ends, with an error that is no more than a lost output."""
     path = tmp_path / "opensvc"
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.printable import one_for_each_file, printable, readable, visible
+from opensvc_hb.printable import escape_document, limit_per_file, printable, sanitize
 
 
-def test_nothing_that_is_shown_moves_a_terminal():
+def test_control_characters_are_escaped():
     """Colours, bells, other directions, bytes of no text: all of them become their numbers."""
-    assert visible("a\x1b[31mred\x07\u202eb\udcff\r") == "a\\x1b[31mred\\x07\\u202eb\\udcff\\r"
-    assert visible("Größe\t1\n写真") == "Größe\t1\n写真"
+    assert sanitize("a\x1b[31mred\x07\u202eb\udcff\r") == "a\\x1b[31mred\\x07\\u202eb\\udcff\\r"
+    assert sanitize("Größe\t1\n写真") == "Größe\t1\n写真"
 
 
 def test_a_reason_is_one_short_line():
@@ -18,25 +18,25 @@ def test_a_reason_is_one_short_line():
     assert len(printable("x" * 10_000)) == 300
 
 
-def test_a_document_is_read_to_its_ends():
+def test_nested_document_is_escaped_including_keys():
     """Keys, too; numbers stay numbers."""
-    assert readable({"a\x1b": ["\x07", (1, None)]}) == {"a\\x1b": ["\\x07", [1, None]]}
+    assert escape_document({"a\x1b": ["\x07", (1, None)]}) == {"a\\x1b": ["\\x07", [1, None]]}
 
 
-def test_a_page_of_the_web_saved_as_a_service_is_one_complaint():
+def test_web_page_saved_as_service_file_gives_one_error():
     """Others keep their lines and their order."""
     lines = [f"/etc/opensvc/shop.env:{number}: is neither" for number in range(1, 406)]
-    assert one_for_each_file(["a: b", *lines, "/etc/opensvc/web.env:3: x"]) == [
+    assert limit_per_file(["a: b", *lines, "/etc/opensvc/web.env:3: x"]) == [
         "a: b",
         "/etc/opensvc/shop.env:1: is neither (and 404 more in this file)",
         "/etc/opensvc/web.env:3: x",
     ]
 
 
-def test_who_mends_a_file_sees_its_first_errors_at_once():
+def test_first_errors_of_each_file_are_shown():
     """`hbmgr check` shows some of each file."""
     lines = [f"/etc/opensvc/shop.env:{number}: x" for number in range(1, 6)]
-    assert one_for_each_file([*lines, "/etc/opensvc/web.env:3: x"], 3) == [
+    assert limit_per_file([*lines, "/etc/opensvc/web.env:3: x"], 3) == [
         *lines[:2],
         f"{lines[2]} (and 2 more in this file)",
         "/etc/opensvc/web.env:3: x",

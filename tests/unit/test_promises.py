@@ -44,7 +44,7 @@ def test_no_promise_of_a_release_is_broken():
 
 @pytest.mark.nightly
 @pytest.mark.usefixtures("released_source")  # git's history has them all, or none
-def test_the_promises_are_what_the_releases_tell(tmp_path, golden):
+def test_promise_list_matches_output_of_releases(tmp_path, golden):
     """The list was not written by anybody: `pytest --rewrite` has the releases print it again."""
     told = set()
     for commit in released.RELEASES:

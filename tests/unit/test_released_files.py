@@ -37,7 +37,7 @@ def answer(tmp_path, monkeypatch, capsys):
     return ask
 
 
-def test_a_slot_of_the_release_says_what_it_said(answer):
+def test_slot_written_by_last_release_is_read_unchanged(answer):
     """The beat in it is opened with the release's key, table of services included, and so is the lease."""
     told = answer("decode", str(FILES / "slot.bin"))
     promised = json.loads((FILES / "slot.json").read_text())

@@ -324,7 +324,7 @@ def test_one_version_stands_everywhere():
         assert f'"opensvc-hb {__version__}"' in page.read_text(encoding="utf-8").partition("\n")[0], page.name
 
 
-def test_make_help_lists_what_people_run():
+def test_make_help_lists_documented_targets():
     """`make help`, and a bare `make`, show each target that the documents name."""
     shown = subprocess.run(
         ["make", "-C", str(TOP), "--no-print-directory"], capture_output=True, text=True, check=True
@@ -376,7 +376,7 @@ HOMELY = re.compile(
 """Words that people had to read twice. The field has others: fix, again, stalled, unknown, cleanly."""
 
 
-def test_people_are_told_in_the_words_of_the_field():
+def test_user_facing_text_uses_standard_terms():
     """In documents, and in what the program says; names in docstrings are the code's own business."""
     pages = [*TOP.glob("*.md"), *TOP.glob("docs/*.md"), *TOP.glob("docs/man/*")]
     wrong = [

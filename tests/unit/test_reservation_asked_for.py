@@ -18,7 +18,7 @@ ARRAY /dev/md/web  level=raid1 metadata=1.2 num-devices=2 UUID={UUID.upper()} na
 """
 
 
-def test_an_arrays_own_disks_are_reserved_before_it_is_there(tmp_path):
+def test_array_member_disks_are_reserved_before_assembly(tmp_path):
     """Assembling it writes to them; and what is on it cannot be seen before."""
 
     def answer(argv, _timeout_s):
@@ -35,7 +35,7 @@ def test_an_arrays_own_disks_are_reserved_before_it_is_there(tmp_path):
     assert [one.reservable_disks() for one in made] == [("/dev/sdc", "/dev/sdb1")] * 3
 
 
-def test_a_disk_that_came_behind_the_reservation_is_reserved_before_it_is_used(tmp_path):
+def test_disk_appearing_after_reservation_is_reserved_before_use(tmp_path):
     """As one to which a trigger logs in. An action that left out the reservation does not use the disk."""
     disk = SharedDisk(tmp_path)
     reservation, group = Node(disk, "n1").resources(cluster=True)
@@ -63,7 +63,7 @@ def test_a_disk_that_came_behind_the_reservation_is_reserved_before_it_is_used(t
         ("[app#1]\nscript = /bin/true\nscsireserv = false", ""),
     ],
 )
-def test_a_reservation_that_nobody_makes_is_no_mere_unknown_keyword(tmp_path, section, said):
+def test_unsupported_reservation_is_error_not_unknown_keyword(tmp_path, section, said):
     """With one of those a service runs."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)

@@ -17,7 +17,7 @@ from waiting import LIMIT_S, growing_limits
 from opensvc_hb.agent.adapter import NodeAdapter
 from opensvc_hb.agent.foreign_script import run_script
 from opensvc_hb.agent.lock import LockHeldError, service_lock
-from opensvc_hb.agent.script_services import ForeignService, declare_states, foreign_line
+from opensvc_hb.agent.script_services import ScriptService, declare_states, script_line
 from opensvc_hb.cli import svcmgr
 from opensvc_hb.core.config import Config, Service
 from opensvc_hb.core.effects import RunAction
@@ -29,7 +29,7 @@ from opensvc_hb.daemon.configuration.keeping import FORGET_S
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.linux import started_mark
 from opensvc_hb.runner.client import Declared, Runner
-from opensvc_hb.services_table import read_right_services, services_path
+from opensvc_hb.services_table import read_checked, services_path
 
 pytestmark = pytest.mark.patient
 
@@ -78,7 +78,7 @@ def registry(site, body="exit 0", check="/bin/true"):
     services(site, f"registry {make_script(site, 'registry.sh', body)} n1 n2 {check}")
 
 
-def test_a_start_is_check_script_and_script_a_stop_is_the_script(site, adapter):
+def test_start_runs_check_script_and_script_and_stop_runs_script(site, adapter):
     """Each is called with one word; what the last of them made of it is what the service is."""
     registry(site, check=make_script(site, "check.sh", "exit 0"))
     assert adapter.verify("registry").avail.value == "down"
@@ -103,7 +103,7 @@ def test_a_check_that_fails_keeps_the_script_from_being_started(site, adapter):
 
 
 @pytest.mark.parametrize(("leave", "called"), [([False], []), ([True, False], ["check.sh start"])])
-def test_without_leave_nothing_begins_also_behind_the_lock_and_the_check(site, adapter, leave, called):
+def test_start_permit_is_checked_after_lock_and_check_script(site, adapter, leave, called):
     """It is asked under the service's lock: another action may have had that for a minute."""
     registry(site, check=make_script(site, "check.sh", "exit 0"))
     answers = iter(leave)
@@ -118,7 +118,7 @@ def test_without_leave_nothing_begins_also_behind_the_lock_and_the_check(site, a
     assert adapter.verify("registry").avail.value == "down"
 
 
-def test_what_a_script_said_last_stands_in_its_error(site, adapter):
+def test_script_error_includes_its_last_output(site, adapter):
     """An alarm shows the error: it is why a check refuses, or a script fails."""
     refuses = "echo asking; echo; echo ' the  quorum server says no' >&2; exit 1"
     registry(site, check=make_script(site, "check.sh", refuses))
@@ -126,7 +126,7 @@ def test_what_a_script_said_last_stands_in_its_error(site, adapter):
     assert site.log[-1].endswith("check.sh exited with 1, and said last: the quorum server says no")
 
 
-def test_a_start_that_fails_is_not_up_and_a_stop_that_fails_still_is(site, adapter):
+def test_failed_start_is_down_and_failed_stop_stays_up(site, adapter):
     """Nobody looks: the last whole start or stop tells."""
     registry(site, "test -e $(dirname $0)/sick && exit 7 || exit 0")
     sick = site.top / "sick"
@@ -146,21 +146,21 @@ def test_a_start_that_fails_is_not_up_and_a_stop_that_fails_still_is(site, adapt
         ("kill -TERM $$", 143, ["{script} was terminated by signal 15 (SIGTERM)"]),
     ],
 )
-def test_ends_of_scripts_have_openhas_words(site, body, status, words):
+def test_script_exits_are_reported_in_openha_wording(site, body, status, words):
     """Exit 0 is success, all else is not."""
     script = make_script(site, "s.sh", body)
     end = run_script(script, "start", site.top / "out", lambda line: None)
-    assert (end.status, list(end.words)) == (status, [word.format(script=script) for word in words])
+    assert (end.status, list(end.errors)) == (status, [word.format(script=script) for word in words])
 
 
-def test_what_cannot_be_executed_is_status_255(site):
+def test_unexecutable_script_gives_status_255(site):
     """Not there; no interpreter's line: no shell is asked to guess."""
     plain = site.top / "plain"
     plain.write_text("exit 0\n")
     plain.chmod(0o755)
     for script, why in (("/nonexistent", "No such file or directory"), (str(plain), "Exec format error")):
         end = run_script(script, "start", site.top / "out", lambda line: None)
-        assert (end.status, end.words) == (
+        assert (end.status, end.errors) == (
             255,
             (f"Error: exec failed: {why}", f"{script} exited with 255"),
         )
@@ -190,7 +190,7 @@ def test_lines_are_logged_while_the_script_runs(site):
             opened.append(os.open(gate, os.O_RDWR))  # lets the script go on
 
     script = make_script(site, "s.sh", f"echo before; : < {gate}; echo after")
-    assert run_script(script, "start", site.top / "out", say, look_s=0.02).status == 0
+    assert run_script(script, "start", site.top / "out", say, poll_s=0.02).status == 0
     assert opened
     os.close(opened[0])
 
@@ -205,7 +205,7 @@ def ordinary_signals():
 
 
 @pytest.mark.usefixtures("ordinary_signals")
-def test_signals_and_marks_of_a_script(site, adapter):
+def test_script_has_default_signals_and_service_tags(site, adapter):
     """Nothing is ignored in it, unlike in OpenHA; the guardian's marks are there."""
     out = site.top / "seen"
     registry(
@@ -262,13 +262,13 @@ def test_a_cluster_link_goes_through_the_agent_without_a_heartbeat_section(site,
     (declared,) = adapter.declare().services
     assert (declared.name, declared.svcname, declared.nodes) == ("web", "svc", ("n2", "n1"))
     assert declared.start_limit_s == 44.0
-    assert foreign_line(site.root, "svc") is None
+    assert script_line(site.root, "svc") is None
     assert adapter.start("svc") == 0
     assert site.journal == ["start fs#1"]
     assert adapter.verify("svc").avail.value == "up"
 
 
-def test_a_link_without_its_file_is_said(site, adapter):
+def test_cluster_link_without_service_file_is_reported(site, adapter):
     """It is no foreign service: its script would only be the agent."""
     link = site.top / "svc.cluster"
     link.symlink_to("/usr/bin/svcmgr")
@@ -277,7 +277,7 @@ def test_a_link_without_its_file_is_said(site, adapter):
     assert (declared.services, declared.errors) == ((), ("svc: service does not exist",))
 
 
-def test_file_and_line_that_disagree_are_said_and_the_file_counts(site, adapter):
+def test_service_file_wins_over_conflicting_line_and_conflict_is_reported(site, adapter):
     """The nodes in another order, and the agent's name in place of the heartbeat's."""
     site.service("svc", BASE + HEARTBEAT + "name = web\n")
     services(site, "web /x.sh n2 n1 /bin/true", "svc /y.sh n1 n2 /bin/true")
@@ -299,14 +299,14 @@ def test_a_wrong_services_file_leaves_the_agents_services(site, adapter):
     assert "services:1: columns: 3 columns" in declared.errors[0]
 
 
-def test_a_wrong_line_takes_its_own_service_alone(site, adapter):
+def test_invalid_line_affects_only_its_own_service(site, adapter):
     """Here it stays as it was, and waits; the others go on, and new ones come."""
     services(site, "registry /r.sh n1", "busybox /b.sh n1 n2 /bin/true")
     declared = adapter.declare()
     assert [d.name for d in declared.services] == ["busybox"]
     here = tuple(Service(d.name, d.svcname, d.nodes) for d in declared.services)
     files = cluster_files(site)
-    before = in_force(files, "registry", "gone", gone={"registry": 0.0, "gone": 0.0})
+    before = in_force(files, "registry", "gone", gone_since={"registry": 0.0, "gone": 0.0})
     answer = Declared(here, declared.errors)
     loaded = combine(site.root, "n1", files, answer, before, FORGET_S, lambda _name: FORGET_S)
     assert {name: bool(one.obstacle) for name, one in loaded.config.services.items()} == {
@@ -317,7 +317,7 @@ def test_a_wrong_line_takes_its_own_service_alone(site, adapter):
 
 
 def cluster_files(site):
-    return ClusterFiles(("n1", "n2"), (), None, Settings(), (), read_right_services(services_path(site.root)))
+    return ClusterFiles(("n1", "n2"), (), None, Settings(), (), read_checked(services_path(site.root)))
 
 
 def in_force(files, *names, **more):
@@ -330,7 +330,7 @@ def test_a_service_that_the_agent_lost_for_a_moment_stays(site):
     """The daemon saw it in the file, the agent, a moment later, did not."""
     services(site, "registry /r.sh n1 n2 /bin/true", "moved /m.sh n3 n2 /bin/true")
     files = cluster_files(site)
-    before = in_force(files, "registry", "moved", "gone", gone={"moved": 0.0, "gone": 0.0})
+    before = in_force(files, "registry", "moved", "gone", gone_since={"moved": 0.0, "gone": 0.0})
     loaded = combine(site.root, "n1", files, Declared((), ()), before, FORGET_S, lambda _name: True)
     assert list(loaded.config.services) == ["registry"]
     loaded = combine(site.root, "n1", files, Declared((), ()), before, FORGET_S)
@@ -348,10 +348,10 @@ def test_a_service_whose_file_is_bad_or_not_ours_any_more_stays_and_is_not_start
         "db": "db: its file does not give it to the heartbeat any more: fix its nodes, or [hb#N]",
         "db2": f"db2: fix its file ({error})",
     }
-    assert not loaded.is_whole
+    assert not loaded.complete
 
 
-def test_unknown_nodes_of_a_line_are_said_with_the_file(site, adapter):
+def test_unknown_nodes_in_line_are_reported_with_file(site, adapter):
     """The line is at fault, no file of the agent's."""
     services(site, "registry /r.sh n1 n3 /bin/true")
     files = cluster_files(site)
@@ -363,13 +363,13 @@ def test_unknown_nodes_of_a_line_are_said_with_the_file(site, adapter):
     )
 
 
-def test_force_start_and_force_stop_are_kept(site, adapter):
+def test_force_start_and_force_stop_are_recorded(site, adapter):
     """They run nothing; the mark follows the daemon's word, and only for foreign services."""
     registry(site)
     site.service("web", BASE + HEARTBEAT)
     declare_states(site.root, {"registry": "STARTED", "web": "STARTED"})
     assert adapter.verify("registry").avail.value == "up"
-    assert not started_mark.is_marked(site.root, "web")
+    assert not started_mark.is_started(site.root, "web")
     declare_states(site.root, {"registry": "FROZEN_STOP"})
     assert adapter.verify("registry").avail.value == "up"
     declare_states(site.root, {"registry": "STOPPED"})
@@ -381,28 +381,28 @@ def test_by_hand_a_foreign_service_needs_cluster(site, capsys, monkeypatch):
     registry(site)
     monkeypatch.setenv("OSVC_ROOT", str(site.top))
     monkeypatch.setenv("OSVC_NODENAME", "n1")
-    started_mark.set_mark(site.root, "registry")
+    started_mark.set_started(site.root, "registry")
     assert svcmgr.main(["-s", "registry", "stop"], "svcmgr") == 1
     assert "managed by a clusterware" in capsys.readouterr().err
     assert svcmgr.main(["-s", "registry", "--cluster", "startip"], "svcmgr") == 1
     assert calls(site) == []
     assert svcmgr.main(["-s", "registry", "--cluster", "stop"], "svcmgr") == 0
     assert calls(site) == ["registry.sh stop"]
-    assert not started_mark.is_marked(site.root, "registry")
+    assert not started_mark.is_started(site.root, "registry")
 
 
-def test_one_action_at_a_time(site):
+def test_second_concurrent_action_is_refused(site):
     """A second one is refused while the first has the service's lock."""
     registry(site)
-    line = foreign_line(site.root, "registry")
+    line = script_line(site.root, "registry")
     inner = []
 
     def run(script, verb, output, say):
         log = site.loader.log("registry")
-        inner.append(ForeignService(site.root, line, log).act("stop", wait_lock_s=0.0))
+        inner.append(ScriptService(site.root, line, log).act("stop", wait_lock_s=0.0))
         return run_script(script, verb, output, say)
 
-    assert ForeignService(site.root, line, site.loader.log("registry"), run).act("start") == 0
+    assert ScriptService(site.root, line, site.loader.log("registry"), run).act("start") == 0
     assert inner == [1]
     assert calls(site) == ["registry.sh start"]
 
@@ -466,7 +466,7 @@ def test_a_script_that_ignores_time_is_ended_at_the_limit(site, runner, inbox):
     assert finished(runner, inbox, ActionVerb.VERIFY, number + 1).avail is Avail.DOWN
 
 
-def test_a_stop_ends_what_its_start_has_begun(site, adapter):
+def test_stop_kills_processes_that_start_spawned(site, adapter):
     """The script says 0 and has told nobody; su - would have given its program a new environment."""
     begins = f"test $1 = stop || env -i setsid sleep 300 >/dev/null 2>&1 & echo $! >>{site.top}/pids"
     registry(site, begins)

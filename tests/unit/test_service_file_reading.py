@@ -7,7 +7,7 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.service_file.keywords import Keyword
 from opensvc_hb.agent.service_file.reading import ResolvedConfig, UnresolvedError
-from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.agent.service_file.sections import KEYS
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.ini import parse
 from opensvc_hb.values import Kind
@@ -38,7 +38,7 @@ def site(tmp_path):
 
 
 def value(text, section, name, kind=Kind.PATH):
-    file = parse(text, "f", WORDS)
+    file = parse(text, "f", KEYS)
     return ResolvedConfig(file, "web", "n1", ("n1", "n2")).value(
         section, Keyword(name, "", scopable=True, kind=kind)
     )
@@ -56,7 +56,7 @@ def test_an_accent_in_a_description_refuses_no_service(site):
     assert "fs#1.mnt_opt: is not UTF-8 text" in str(errors[0])
 
 
-def test_references_are_put_in():
+def test_references_are_expanded():
     """Of words, of the writer's own section, of other resources; items, numbers and sums."""
     assert value(SAYS, "fs#data", "mnt") == "/srv/web"
     assert value(SAYS, "fs#data", "dev") == "/dev/n2.2"
@@ -64,7 +64,7 @@ def test_references_are_put_in():
     assert value(SAYS, "app#1", "script") == "/srv/web/run"
 
 
-def test_a_reference_that_leads_nowhere_is_refused_but_in_commands():
+def test_dangling_reference_is_refused_except_in_commands():
     """Nothing is ever mounted on a folder that is called {svcname}; awk keeps its braces."""
     with pytest.raises(ValueError, match=r"^\{env.nowhere\} cannot be put in: \[env\] has no"):
         value(SAYS, "fs#data", "bad")
@@ -84,9 +84,9 @@ def test_a_reference_that_leads_nowhere_is_refused_but_in_commands():
         ("[DEFAULT]\nnodes =\n", ()),
     ],
 )
-def test_the_nodes_of_a_service(text, nodes):
+def test_heartbeat_service_defaults_to_all_cluster_nodes(text, nodes):
     """All of the cluster where the heartbeat drives it and none are named: no node is alone with it."""
-    assert ResolvedConfig(parse(text, "f", WORDS), "web", "n1", ("n1", "n2")).nodes == nodes
+    assert ResolvedConfig(parse(text, "f", KEYS), "web", "n1", ("n1", "n2")).nodes == nodes
 
 
 @pytest.mark.parametrize(
@@ -101,16 +101,16 @@ def test_the_nodes_of_a_service(text, nodes):
         ("mnt = /a\n  own_word = 1\nmnt_opt = rw", "/a", "rw"),
     ],
 )
-def test_an_indented_keyword_is_one(lines, mnt, opt):
+def test_indented_keyword_is_recognised(lines, mnt, opt):
     """And an indented line that goes on with a value does that."""
-    file = parse(f"[fs#1]\n{lines}\n", "f", WORDS)
+    file = parse(f"[fs#1]\n{lines}\n", "f", KEYS)
     assert (file.value("fs#1", "mnt"), file.value("fs#1", "mnt_opt")) == (mnt, opt)
 
 
-def test_a_header_may_be_indented_and_have_other_letters():
+def test_section_header_may_be_indented_and_in_other_case():
     """A list of days in JSON is none."""
     text = '[DEFAULT]\nsync_days = ["monday",\n  "friday"]\n  [FS#1]\n  mnt = /a\n'
-    file = parse(text, "f", WORDS)
+    file = parse(text, "f", KEYS)
     assert list(file.sections) == ["DEFAULT", "fs#1"]
     assert file.value("fs#1", "mnt") == "/a"
 
@@ -126,7 +126,7 @@ def test_a_header_may_be_indented_and_have_other_letters():
         ("standby = true", "only agents after 1.8 know it: with that agent installed, it runs the service"),
     ],
 )
-def test_a_keyword_that_would_be_missed_is_an_error(site, line, says):
+def test_misspelt_keyword_is_error(site, line, says):
     """A typing error is named with the keyword that it is near to."""
     site.service("svc", f"{BASE}{FS}{line}\n")
     errors, _ = site.loader.validate("svc")
@@ -139,7 +139,7 @@ def test_a_service_that_runs_takes_the_rest_of_a_file_with_a_typing_error(site):
     assert [member.rid for member in site.loader.service("svc").members] == ["fs#1", "hb#0", "sync#i0"]
 
 
-def test_keywords_for_making_a_resource_change_nothing(site):
+def test_provisioning_keywords_have_no_effect(site):
     """As `create --provision` of the agents writes them; a notice says so."""
     site.service(
         "svc", f"{BASE}orchestrate = ha\ntopology = failover\n{FS}vg = data\nsize = 10g\nmkfs_opt = -q\n"
@@ -163,7 +163,7 @@ def test_keywords_for_making_a_resource_change_nothing(site):
         ("[task#1]\ncommand = a\n", "unit = NAME.timer"),
     ],
 )
-def test_what_has_no_driver_here_refuses_the_service(site, section, says):
+def test_section_without_driver_refuses_service(site, section, says):
     """By name: nobody takes it for a typing error, and nothing runs without it."""
     site.service("svc", BASE + section)
     assert any(says in str(error) for error in site.loader.validate("svc")[0])
@@ -181,7 +181,7 @@ def test_nodes_of_the_heartbeat_are_nodes_of_the_cluster(site):
     assert error.what == "'n2.example.com' is not in /etc/opensvc/hb/nodes (have n1, n2): write n2"
 
 
-def test_a_section_of_a_disk_that_says_nothing_makes_no_resource(site):
+def test_empty_disk_section_makes_no_resource(site):
     """The agents have templates with such sections; one that says more must be whole."""
     site.service("svc", f"{BASE}[disk#0]\n;type = lvm\n")
     errors, notices = site.loader.validate("svc")
@@ -200,10 +200,10 @@ def test_a_section_of_a_disk_that_says_nothing_makes_no_resource(site):
         ("[fs#1]\nmnt_opt = ro\n", ""),
     ],
 )
-def test_two_resources_in_one_section_are_not_one(site, second, says):
+def test_two_resources_in_one_section_are_refused(site, second, says):
     """A copied section with its old name, or a header that is commented out; one keyword may stand twice."""
     site.service("web", f"{BASE}[fs#1]\ntype = ext4\ndev = /dev/a\nmnt = /srv/a\n{second}")
-    errors = [str(error) for error in site.loader.judge("web").errors]
+    errors = [str(error) for error in site.loader.check_file("web").errors]
     assert bool(errors) == bool(says)
     assert says in " ".join(errors)
 
@@ -229,16 +229,16 @@ def test_a_trigger_is_a_command_line(site, text, argv):
     assert member.triggers["pre_start"] == argv
 
 
-def test_a_node_that_is_none_of_the_service_s_is_mentioned(site):
+def test_node_outside_service_gives_notice(site):
     """What is to hold there changes nothing; a service without a heartbeat may have nodes of its own."""
     (site.root.etc / "hb").mkdir(exist_ok=True)
     (site.root.etc / "hb/nodes").write_text("n1\nn2\n")
     site.service("web", f"{BASE}[app#1]\nscript = /srv/a\nstart = 1\ndisable_on = n3\nmonitor_on = nodes\n")
-    notices = [str(notice) for notice in site.loader.judge("web").notices]
+    notices = [str(notice) for notice in site.loader.check_file("web").notices]
     assert len(notices) == 1
     assert "app#1.disable_on: 'n3' is no node of this service" in notices[0]
     site.service("db", BASE.replace("n1 n2", "n1 n9"))
-    notices = [str(notice) for notice in site.loader.judge("db").notices]
+    notices = [str(notice) for notice in site.loader.check_file("db").notices]
     assert "DEFAULT.nodes: 'n9' is not in /etc/opensvc/hb/nodes" in " ".join(notices)
 
 
@@ -258,7 +258,7 @@ def test_a_pool_is_written_as_in_any_of_the_agents(site, section):
     assert "pool tank" in [member.resource.label for member in site.loader.service("web").members]
 
 
-def test_references_to_references_end_in_time():
+def test_nested_references_expand_in_bounded_time():
     """Each of five levels has the one below 25 times: ten million in all, which would hold up a reload."""
     levels = "".join(f"a{at} = {f'{{env.a{at - 1}}}' * 25}\n" for at in range(1, 6))
     text = f"[DEFAULT]\nstart_timeout = {{env.a5}}1\n[env]\na0 =\n{levels}"
@@ -267,7 +267,7 @@ def test_references_to_references_end_in_time():
 
 
 @pytest.mark.parametrize("text", ["9.0*" * 999 + "9", "(" * 300 + "1" + ")" * 300, "-" * 100_000 + "1"])
-def test_a_sum_that_is_none_stays_as_it_is(text):
+def test_invalid_arithmetic_is_left_unexpanded(text):
     """It would be infinite, or too deep for Python."""
     assert value(f"[fs#1]\nsize = $({text})\n", "fs#1", "size", Kind.NUMBER) == f"$({text})"
 
@@ -275,6 +275,6 @@ def test_a_sum_that_is_none_stays_as_it_is(text):
 def test_an_odd_file_is_refused_in_time():
     """The files of other services wait for it."""
     with pytest.raises(ConfigurationErrors, match="has more than 20000 lines"):
-        parse("x\n" * 30_000, "f", WORDS)
+        parse("x\n" * 30_000, "f", KEYS)
     with pytest.raises(ValueError, match="# # #"):
         value("[a#1]\nk = ' " + "# " * 60_000, "a#1", "k", Kind.WORD)

@@ -48,7 +48,7 @@ dev = x
         ("DEFAULT", "comment", "x", "nodes = n1 n2\n", "nodes = n1 n2\ncomment = x\n"),
     ],
 )
-def test_a_keyword_is_set_at_the_line_that_holds(section, key, value, old, new):
+def test_set_changes_line_that_is_in_effect(section, key, value, old, new):
     """The last of several lines, or a new one behind the last of the section; nothing else moves."""
     assert set_value(TEXT, section, key, value) == TEXT.replace(old, new)
 
@@ -59,7 +59,7 @@ def test_continuation_lines_of_the_old_value_go_and_comments_stay():
     assert set_value(text, "fs#1", "mnt", "z") == "[fs#1]\nmnt = z\n   # why\ndev = d\n"
 
 
-def test_a_file_without_a_last_line_end_and_one_of_another_system_are_kept_so():
+def test_missing_final_newline_and_foreign_line_ends_are_kept():
     """A new line begins on a line of its own, and ends as the others do."""
     assert set_value("[a]\nb = c", "a", "d", "e") == "[a]\nb = c\nd = e\n"
     assert set_value("[a]\r\nb = c\r\n", "a", "b", "e") == "[a]\r\nb = e\r\n"
@@ -87,7 +87,7 @@ def test_a_section_that_does_not_exist_is_made_on_demand_only():
         ("x\n[y", "dev", "a"),
     ],
 )
-def test_what_the_grammar_cannot_hold_is_refused(section, key, value):
+def test_unrepresentable_value_is_refused(section, key, value):
     """Nothing is written that would be read back as something else."""
     with pytest.raises(UnwritableError):
         set_value(TEXT, section, key, value, may_add_section=True)
@@ -131,7 +131,7 @@ def test_a_parameter_is_section_and_keyword(parameter, expected):
     assert split_parameter(parameter) == expected
 
 
-def test_names_that_a_service_can_have():
+def test_service_names_are_validated():
     """A name is a file's, a link's and a lock's; some are taken."""
     assert all(is_service_name(name) for name in ("web", "web.example.com", "9to5", "a_b-c"))
     bad = ("", ".web", "-s", "a/b", "a b", "node", "auth", "web.env", "web.cluster", "web.d", "wéb", "a\nb")

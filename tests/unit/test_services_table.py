@@ -10,9 +10,9 @@ from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import (
     ServiceLine,
-    agent_service,
     find_agent_service,
     find_service,
+    linked_service,
     name_problem,
     read_services,
     services_path,
@@ -53,7 +53,7 @@ def test_no_file_names_no_service(root):
     assert read_services(services_path(root)) == ()
 
 
-def test_columns_comments_and_blanks(root):
+def test_columns_comments_and_blanks_are_parsed(root):
     """Tabs and spaces part columns; comments and blank lines are nothing; nodes are lower case."""
     text = "# ours\n\nregistry\t/r.sh  N1 n2\t/bin/true # why\r\n  busybox /b.sh n2 n1 /bin/true"
     assert read_services(write(root, text)) == (
@@ -101,7 +101,7 @@ def test_one_line_is_found_among_wrong_ones(root):
     assert find_service(path, "other") is None
 
 
-def test_what_was_read_counts_while_the_file_stands(root, monkeypatch):
+def test_table_is_cached_while_file_is_unchanged(root, monkeypatch):
     """Each of a thousand starts asks for its line: the file is read once, and again when it has changed."""
     reads = []
 
@@ -152,7 +152,7 @@ def test_a_cluster_link_to_svcmgr_is_the_agents_service(tmp_path):
     (tmp_path / "own.cluster").symlink_to("/usr/local/sbin/own.sh")
     (tmp_path / "file.cluster").write_text("")
     (tmp_path / "round.cluster").symlink_to("round.cluster")
-    answers = {path.name: agent_service(str(path)) for path in tmp_path.iterdir() if path.name.endswith("r")}
+    answers = {path.name: linked_service(str(path)) for path in tmp_path.iterdir() if path.name.endswith("r")}
     assert answers == {
         "web.cluster": "web",
         "old.cluster": "old",
@@ -213,7 +213,7 @@ def test_a_service_is_removed_and_the_rest_stays(root):
         ({"script": "{noexec}"}, "Startup script {noexec} mode not valid", "stdout", False),
     ],
 )
-def test_refusals_have_openhas_words(root, script, tmp_path, change, said, stream, alone):
+def test_refusals_use_openha_wording(root, script, tmp_path, change, said, stream, alone):
     """The file stays as it was."""
     text = "busybox /b.sh n2 n1 /bin/true\n"
     path = write(root, text)
@@ -225,11 +225,11 @@ def test_refusals_have_openhas_words(root, script, tmp_path, change, said, strea
     with pytest.raises(edit.ServiceEditRefused) as refused:
         add(root, **values)
     assert str(refused.value) == said.format(noexec=noexec)
-    assert (refused.value.is_on_stdout, refused.value.is_alone) == (stream == "stdout", alone)
+    assert (refused.value.is_on_stdout, refused.value.is_bare) == (stream == "stdout", alone)
     assert path.read_text() == text
 
 
-def test_the_first_failing_check_in_openhas_order_is_told(root, script):
+def test_first_failing_check_in_openha_order_is_reported(root, script):
     """Full, length, there already, script, check script, hosts, same node."""
     write(root, "".join(f"svc{number} /s.sh n1 n2 /bin/true\n" for number in range(128)))
     with pytest.raises(edit.ServiceEditRefused, match="max services count"):

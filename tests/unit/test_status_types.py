@@ -3,17 +3,19 @@
 import json
 
 from opensvc_hb import status_types as st
-from opensvc_hb.cli.hbmgr.status.command import _of_services
+from opensvc_hb.cli.hbmgr.status.command import _filter_services
 from opensvc_hb.cli.hbmgr.text import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.alarms.alarm_input import Notices
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.report import status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
-from opensvc_hb.daemon.notifications.queue import Told
+from opensvc_hb.daemon.notifications.queue import NotificationStats
 from tests.unit.test_daemon_alarms import NOW, pair
 
-ERRORS = Notices(store="no space", services=("/etc/opensvc/svc1.env:3: wrong", "/etc/opensvc/db.env:1: svc1"))
+ERRORS = DaemonProblems(
+    store="no space", services=("/etc/opensvc/svc1.env:3: wrong", "/etc/opensvc/db.env:1: svc1")
+)
 
 
 def document():
@@ -28,12 +30,12 @@ def test_the_daemon_sends_each_declared_key():
     assert set(service) == set(st.ServiceStatus.__annotations__)
     assert set(status["alarms"][0]) == set(st.AlarmStatus.__annotations__)
     assert {"origin"}.union(*service["instances"].values()) == set(st.InstanceStatus.__annotations__)
-    assert {"command", *vars(Told())} == set(st.NotifyStatus.__annotations__)
+    assert {"command", *vars(NotificationStats())} == set(st.NotifyStatus.__annotations__)
 
 
 def test_the_page_of_a_service_has_the_errors_of_its_own_file_only():
     """The subject decides, not a name somewhere in the text."""
-    texts = [alarm["text"] for alarm in _of_services(document(), ["svc1"])["alarms"]]
+    texts = [alarm["text"] for alarm in _filter_services(document(), ["svc1"])["alarms"]]
     assert [text for text in texts if ".env:" in text] == [ERRORS.services[0]]
 
 
@@ -44,5 +46,5 @@ def test_commands_read_alarms_without_id_subject_and_severity():
     for page in (status_text(status), status_page(status, [], "now")):
         assert "svc1.env:3: wrong" in page
         assert "df -h /var/lib/opensvc" in page
-    assert _of_services(status, ["svc1"])["other_alarms"] >= 3
+    assert _filter_services(status, ["svc1"])["other_alarms"] >= 3
     assert f"opensvc_hb_alarms {len(status['alarms'])}\n" in metrics_text(status, 0.0)

@@ -100,14 +100,14 @@ def test_a_file_that_would_be_wrong_is_left_as_it_is(site, svcmgr):
         (["disable", "--rid", "ip"], "no section and no family ip in this file"),
     ],
 )
-def test_what_cannot_be_done_is_one_line_and_exit_1(site, svcmgr, words, said):
+def test_impossible_change_gives_one_line_and_exit_1(site, svcmgr, words, said):
     """The texts are the agents'; nothing is changed."""
     site.service("svc", BASE + FS)
     assert svcmgr(*words) == (1, f"{said}\n")
     assert text_of(site) == BASE + FS
 
 
-def test_get_prints_the_text_or_what_holds_here(site, svcmgr):
+def test_get_prints_raw_or_evaluated_value(site, svcmgr):
     """As written; with --eval the value of this node; an inherited keyword counts as the section's."""
     site.service("svc", BASE + "optional = true\n" + FS + "tags = a\ntags@n1 = b\n")
     assert svcmgr("get", "--param", "fs#1.tags") == (0, "a\n")
@@ -139,7 +139,7 @@ def test_delete_removes_the_sections_that_are_named(site, svcmgr):
     assert text_of(site) == f"{BASE}\n{FS}"
 
 
-def test_a_dry_run_judges_and_says_and_writes_nothing(site, svcmgr):
+def test_dry_run_validates_and_writes_nothing(site, svcmgr):
     """Every action on the file has one."""
     site.service("svc", BASE + FS)
     before = text_of(site)
@@ -154,7 +154,7 @@ def test_a_dry_run_judges_and_says_and_writes_nothing(site, svcmgr):
     assert (text_of(site), (site.root.etc / "new.env").exists()) == (before, False)
 
 
-def test_create_makes_a_right_file_of_a_model_and_of_parameters(site, svcmgr, tmp_path):
+def test_create_builds_valid_file_from_template_and_parameters(site, svcmgr, tmp_path):
     """The cluster's nodes and the node's own kind of service, unless something else is asked for."""
     (site.root.hb).mkdir()
     (site.root.hb / "nodes").write_text("n1  # first\n\nN2\n")
@@ -251,7 +251,7 @@ def waiters():
     return [line for line in Path("/proc/locks").read_text().splitlines(keepends=True) if "->" in line]
 
 
-def test_a_text_that_somebody_else_changed_is_not_overwritten(site):
+def test_concurrently_changed_file_is_not_overwritten(site):
     """Who edited a copy for an hour is told."""
     site.service("svc", BASE)
     before = file_change.read_text(site.loader, "svc")

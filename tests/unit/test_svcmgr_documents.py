@@ -45,7 +45,7 @@ def test_the_completion_has_every_action_and_option():
         (["hbmgr", "config", ""], "check"),
     ],
 )
-def test_the_completion_offers_what_can_follow(tmp_path, words, offered):
+def test_completion_offers_valid_next_arguments(tmp_path, words, offered):
     """In bash, after these words."""
     (tmp_path / "etc/opensvc/hb").mkdir(parents=True)
     (tmp_path / "etc/opensvc/hb/nodes").write_text("n1\nn2 # second\n")

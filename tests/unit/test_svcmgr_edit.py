@@ -166,7 +166,7 @@ def test_at_a_terminal_a_wrong_text_can_be_thrown_away(site, editor):
     assert (site.root.etc / "svc.env").read_text() == BASE
 
 
-def test_the_editor_is_the_operator_s_own():
+def test_editor_is_chosen_from_environment():
     """VISUAL, EDITOR, vi; with its arguments."""
     assert editor_of({"VISUAL": "emacs -nw", "EDITOR": "nano"}) == ["emacs", "-nw"]
     assert editor_of({"VISUAL": "", "EDITOR": "nano"}) == ["nano"]

@@ -12,7 +12,7 @@ from opensvc_hb.agent.sync.remote import ssh_argv
 from opensvc_hb.cli.handover import Handover
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import busy
-from opensvc_hb.linux.started_mark import set_mark
+from opensvc_hb.linux.started_mark import set_started
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
@@ -52,7 +52,7 @@ def test_a_service_whose_stop_fails_is_started_again(site):
     site.service("svc", BASE + FS + "fails = stop\n[fs#2]\ntype = fake\nfile = FILE:up2\n")
     (site.top / "up").touch()
     (site.top / "up2").touch()
-    set_mark(site.root, "svc")
+    set_started(site.root, "svc")
     assert command(site, "n2").switch("svc") == 1
     assert (site.commands, site.journal[-1]) == ([], "start fs#2")
     assert site.log[-1] == "ERROR SVC the stop failed, so it was started here again"
@@ -74,7 +74,7 @@ def test_an_obstacle_refuses_the_switch_before_anything_is_stopped(site, monkeyp
         (1, "12:00:00 ERROR   SVC.FS#1 broken\n", ""),
     ],
 )
-def test_a_start_that_fails_there_is_told_here(site, capfd, status, stderr, said):
+def test_failed_remote_start_is_reported_locally(site, capfd, status, stderr, said):
     """Whether ssh failed or the service: it is stopped here, and somebody must act."""
     site.service("svc", BASE + FS)
     site.results["ssh"] = CommandResult(("ssh",), status, "", stderr)
@@ -100,7 +100,7 @@ def test_a_switch_needs_another_node_of_the_service(site, to, said):
 
 
 @pytest.mark.parametrize("cluster", [False, True])
-def test_the_heartbeat_is_asked_to_move_what_it_drives(site, cluster):
+def test_switch_of_heartbeat_service_goes_through_daemon(site, cluster):
     """With --cluster and without; with --to a node of the service and without."""
     asked = []
 
@@ -124,7 +124,7 @@ def test_the_heartbeat_is_asked_to_move_what_it_drives(site, cluster):
     assert (site.journal, site.commands) == ([], [])
 
 
-def test_what_the_heartbeat_refuses_is_an_error(site):
+def test_daemon_refusal_is_error(site):
     """In its own words; also that it does not run."""
     site.service("svc", BASE + FS + HEARTBEAT)
     site.answers["command"] = {"ok": False, "code": 5, "error": "refused: the peer is frozen"}
@@ -132,15 +132,15 @@ def test_what_the_heartbeat_refuses_is_an_error(site):
     assert site.log == ["ERROR SVC refused: the peer is frozen"]
 
 
-def test_without_a_daemon_it_is_said_how_to_start_it(site):
+def test_missing_daemon_error_explains_how_to_start_it(site):
     """The real question, on a root where nobody listens."""
     site.service("svc", BASE + FS + HEARTBEAT)
-    handover = Handover(site.loader.asking(None), Options(), None)
+    handover = Handover(site.loader.with_sender(None), Options(), None)
     assert handover.switch("svc") == 1
     assert "systemctl start opensvc-hb" in site.log[0]
 
 
-def test_freezestop_is_the_heartbeat_s(site):
+def test_freezestop_requires_heartbeat(site):
     """Without one the operator's own words are stop and freeze."""
     site.service("svc", BASE + FS)
     assert command(site).freezestop("svc") == 1
@@ -157,7 +157,7 @@ def test_a_frozen_service_and_one_under_maintenance_are_not_moved(site):
     assert site.log == ["INFO SVC Abort action for frozen service"]
 
 
-def test_a_dry_run_says_who_would_do_what(site):
+def test_dry_run_prints_plan_of_switch(site):
     """Neither the daemon nor ssh hears of it."""
     site.service("svc", BASE + FS)
     site.service("ha", BASE + FS + HEARTBEAT)

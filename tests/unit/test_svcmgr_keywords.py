@@ -14,10 +14,10 @@ from opensvc_hb.agent.service_file.keywords import Keyword, integer
 from opensvc_hb.cli.keywords_text import (
     Table,
     all_tables,
-    chosen,
     default_text,
     keywords_document,
     keywords_text,
+    select_tables,
 )
 
 TOP = Path(__file__).resolve().parents[2]
@@ -48,14 +48,14 @@ def test_every_driver_has_a_table_and_every_table_a_text():
     assert len({table.head for table in tables}) == len(tables)
 
 
-def test_a_word_chooses_tables():
+def test_filter_argument_selects_tables():
     """A family, a type, a section of a file as it stands there; case does not matter."""
     tables, _ = all_tables(DriverFinder())
-    assert [table.head for table in chosen(tables, "default")] == ["[DEFAULT]"]
-    assert all("[fs#N]" in table.head for table in chosen(tables, "fs#1"))
-    assert len(chosen(tables, "fs.ext4")) == 1
-    assert chosen(tables, "nosuch") == []
-    assert chosen(tables, "") == tables
+    assert [table.head for table in select_tables(tables, "default")] == ["[DEFAULT]"]
+    assert all("[fs#N]" in table.head for table in select_tables(tables, "fs#1"))
+    assert len(select_tables(tables, "fs.ext4")) == 1
+    assert select_tables(tables, "nosuch") == []
+    assert select_tables(tables, "") == tables
 
 
 def test_without_a_terminal_a_keyword_is_one_line():
@@ -69,14 +69,14 @@ def test_without_a_terminal_a_keyword_is_one_line():
 
 
 @pytest.mark.parametrize("columns", [80, 64, 63, 40, 10])
-def test_on_a_terminal_no_line_is_wider(columns):
+def test_no_line_exceeds_terminal_width(columns):
     """Narrow ones get the text below the name."""
     lines = keywords_text([SOME], columns).splitlines()
     assert max(len(line) for line in lines) <= max(columns, 24)
     assert " ".join(" ".join(lines).split()) == " ".join(keywords_text([SOME]).split())
 
 
-def test_the_document_says_the_same():
+def test_json_output_matches_tables():
     """For programs: absent is null."""
     document = json.loads(json.dumps(keywords_document([SOME])))
     assert document["[x#N]"]["keywords"][1] == {
@@ -101,7 +101,7 @@ def test_a_default_is_shown_as_one_would_write_it():
 @pytest.mark.parametrize(
     ("page", "options"), [("docs/man/svc.env.5", []), ("docs/service-file.md", ["--markdown"])]
 )
-def test_the_pages_on_a_service_s_file_are_those_of_the_declarations(page, options):
+def test_service_file_manual_pages_match_declarations(page, options):
     """They follow the drivers; `make docs` writes them anew."""
     argv = [sys.executable, str(TOP / "packaging/write-keywords-page"), *options]
     written = subprocess.run(argv, capture_output=True, text=True, check=True, timeout=60).stdout

@@ -60,7 +60,7 @@ def test_the_log_is_printed_as_it_stands(site, capfdbinary):
     assert capfdbinary.readouterr().out == b"new\n"
 
 
-def test_a_service_that_said_nothing_has_an_empty_log_and_an_unknown_one_is_an_error(site, capfd):
+def test_empty_log_is_fine_and_unknown_service_is_error(site, capfd):
     """A log without a service is printed: the file may be gone, what happened is not."""
     site.service("svc", BASE)
     assert logs(site) == 0
@@ -72,7 +72,7 @@ def test_a_service_that_said_nothing_has_an_empty_log_and_an_unknown_one_is_an_e
     assert capfd.readouterr().out == "it was\n"
 
 
-def test_a_number_of_lines_is_a_number(site):
+def test_non_numeric_line_count_is_usage_error(site):
     """Else it is wrong usage."""
     with pytest.raises(UsageError, match=r"^invalid number of lines: 'x'$"):
         logs(site, "--lines", "x")

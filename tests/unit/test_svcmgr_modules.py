@@ -5,15 +5,15 @@ import importlib
 import pytest
 
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.cli.svcmgr import MODULES
+from opensvc_hb.cli.svcmgr import HANDLER_MODULES
 from opensvc_hb.cli.svcmgr_options import ACTION_HELP, CommandLine
 from opensvc_hb.paths import Root
 
 
-@pytest.mark.parametrize("module", sorted(set(MODULES.values())))
+@pytest.mark.parametrize("module", sorted(set(HANDLER_MODULES.values())))
 def test_a_module_has_the_handlers_of_the_actions_that_name_it(tmp_path, module):
     """None is missing, none is out of reach, and each is an action that help lists."""
     handlers = importlib.import_module(f"opensvc_hb.cli.{module}").handlers
-    named = {action for action, its_module in MODULES.items() if its_module == module}
+    named = {action for action, its_module in HANDLER_MODULES.items() if its_module == module}
     assert set(handlers(Loader(Root(tmp_path), "n1"), CommandLine("get"))) == named
     assert named <= set(ACTION_HELP)

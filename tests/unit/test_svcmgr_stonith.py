@@ -6,7 +6,7 @@ import pytest
 from agent_site import BASE, Site
 
 from opensvc_hb.agent.declare import declare
-from opensvc_hb.agent.service_file.names import called_as
+from opensvc_hb.agent.service_file.names import parse_command_name
 from opensvc_hb.cli import stonith
 from opensvc_hb.cli.svcmgr_options import read_command_line
 from opensvc_hb.errors import ConfigurationErrors
@@ -31,7 +31,7 @@ def run(site, *words):
     return stonith.handlers(site.loader, line)["stonith"]("svc"), site.log
 
 
-def test_the_daemon_is_told_the_command_of_this_node(site):
+def test_daemon_gets_stonith_command_scoped_to_this_node(site):
     """With its scope and its quotes; a disabled section says nothing, nor does the agents' `target`."""
     site.service("svc", BASE + HB + SECTION + "target = card2\n")
     (declared,) = declare(site.loader).services
@@ -41,7 +41,7 @@ def test_the_daemon_is_told_the_command_of_this_node(site):
     assert declared.fences == ()
 
 
-def test_what_is_missing_or_of_another_kind_is_refused_by_name(site):
+def test_incomplete_or_unsupported_stonith_section_is_refused(site):
     """A service whose fencing is not understood does not run without it."""
     for kind, why in (("drac", "one of callout, fence_"), ("ilo", "resets a node.*fence_ilo4_ssh")):
         site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = {kind}\ntarget = card2\n")
@@ -62,7 +62,7 @@ def test_a_fence_agent_has_its_options_in_the_section(site):
 
 
 @pytest.mark.parametrize("is_off", [True, False])
-def test_an_agent_is_believed_when_its_device_says_off_and_no_log_has_its_password(site, monkeypatch, is_off):
+def test_fence_agent_succeeds_on_confirmed_off_and_logs_no_password(site, monkeypatch, is_off):
     """By hand as before a takeover."""
     site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = fence_card\npassword = s3cret\n")
     silent(site)
@@ -110,11 +110,11 @@ def test_a_command_that_fails_is_a_failure(site, command):
     assert run(site, "--cluster")[0] == 1
 
 
-def test_by_hand_it_needs_a_word(site):
+def test_manual_stonith_needs_cluster_option(site):
     """The heartbeat does it by itself; the link SVC.stonith brings the word along."""
     site.service("svc", BASE + HB + SECTION)
     silent(site)
     code, _said = run(site)
     assert (code, site.commands) == (1, [])
-    called = called_as("/etc/opensvc/svc.stonith")
+    called = parse_command_name("/etc/opensvc/svc.stonith")
     assert (called.svcname, called.cluster, called.action) == ("svc", True, "stonith")

@@ -168,7 +168,7 @@ def start(pair, text):
     assert pair.call("-s", "svc", "start").returncode == 0
 
 
-def test_a_running_service_is_made_what_its_file_says_and_then_sent(pair):
+def test_changed_file_is_applied_to_running_service_and_then_sent(pair):
     """What is new is started, what is gone or disabled is stopped; a launcher's time limit runs nothing."""
     start(pair, BASE + FS + "[fs#2]\ntype = fake\nfile = FILE:b\n[fs#3]\ntype = fake\nfile = FILE:c\n")
     pair.n1.service("svc", BASE + FS + "[fs#3]\ndisable = true\ntype = fake\nfile = FILE:c\n" + NEW)
@@ -187,7 +187,7 @@ def test_a_running_service_is_made_what_its_file_says_and_then_sent(pair):
     assert pair.sync() == (0, [POSTSYNC]), "it runs as its file says"
 
 
-def test_what_has_to_end_before_it_begins_is_asked_about(pair):
+def test_change_that_needs_restart_asks_for_confirmation(pair):
     """Nobody is at the terminal: nothing is done, and the command that says yes is told."""
     start(pair, BASE + FS)
     pair.n1.service("svc", BASE + FS.replace("up", "other") + NEW)
@@ -231,7 +231,7 @@ def test_without_force_the_schedule_holds_back(pair):
     assert pair.sync("syncnodes", "--cron") == (0, [])
 
 
-def test_a_copy_that_the_schedule_refuses_by_hand_is_a_failure(pair):
+def test_manual_sync_refused_by_schedule_fails(pair):
     """Whoever has typed it believes that the other node has the file."""
     day = DAY_NAMES[(time.localtime().tm_wday + 3) % 7]
     schedule = f'sync_days = ["{day}"]\nsync_period = ["00:00", "23:59"]\n'
@@ -241,7 +241,7 @@ def test_a_copy_that_the_schedule_refuses_by_hand_is_a_failure(pair):
     assert pair.sync("syncnodes", "--cron") == (0, [])
 
 
-def test_a_frozen_service_and_one_that_nobody_else_has_send_nothing(pair):
+def test_frozen_or_single_node_service_sends_nothing(pair):
     """Refused; and there is nobody to send to."""
     (pair.n1.root.var).mkdir(parents=True)
     (pair.n1.root.var / "FROZEN.svc").touch()
@@ -277,7 +277,7 @@ def test_a_node_that_cannot_be_reached_is_an_error_and_holds_no_other_one_back(p
         ("", "n9", "node n2 synchronization failed: it says that it is 'n9': compare its name with `nodes`"),
     ],
 )
-def test_a_node_is_asked_who_it_is_first(pair, node_conf, name, expected):
+def test_remote_node_identity_is_verified_first(pair, node_conf, name, expected):
     """One of another kind, or another one than was meant, gets nothing."""
     (pair.n2.root.etc / "node.conf").write_text(node_conf)
     (pair.n2.top / "name").write_text(name)
@@ -287,7 +287,7 @@ def test_a_node_is_asked_who_it_is_first(pair, node_conf, name, expected):
     assert (pair.n2.root.etc / "svc.env").exists() is not expected
 
 
-def test_what_arrives_is_judged_there(pair):
+def test_received_file_is_validated_on_remote_node(pair):
     """A file that the other node cannot take is said by the sender; it has the copy all the same."""
     pair.n2.service("svc", "[DEFAULT]\n", suffix=".conf")
     code, lines = pair.sync()
@@ -334,7 +334,7 @@ def test_data_is_copied_with_its_triggers_around_it(pair):
     assert f"sync#1 .... up rsync {top}/data, {top}/list* to nodes" in pair.status(pair.n1)
 
 
-def test_what_a_copy_of_data_deletes_or_replaces_is_kept_within_a_limit(pair):
+def test_deleted_or_replaced_files_are_backed_up_within_limit(pair):
     """After a takeover only the returned node has its last files. They outlast those of later copies."""
     data(pair, "keep_replaced = 1\n")
     there, home = pair.n2.top / "copy/data", pair.n2.top / KEPT
@@ -375,7 +375,7 @@ def test_a_tag_that_no_resource_has_is_refused(pair):
     assert pair.sync("syncall", "--tags", "typo") == (1, refused)
 
 
-def test_rid_chooses_what_is_sent(pair):
+def test_rid_selects_resources_to_send(pair):
     """Only that resource; a node that does not know the service yet says so."""
     data(pair)
     code, lines = pair.sync("syncnodes", "--force", "--rid", "sync#1")
@@ -408,7 +408,7 @@ def test_a_transfer_that_fails_is_an_error_with_its_reason(pair, more, reason):
     assert [path.name for path in (pair.n2.root.var / "sync/n2").iterdir()] == ["svc!sync#i0"]
 
 
-def test_sections_that_cannot_be_are_refused(pair):
+def test_invalid_sync_sections_are_refused(pair):
     """What a copy needs, and what is not available, with file, line and keyword."""
     pair.n1.service(
         "svc", BASE + "sync_period = 12:00-13\n[sync#1]\ntype = copy\nsrc = /a\nsnap = true\ntarget = all\n"
@@ -478,7 +478,7 @@ def alive(pid):
         return False
 
 
-def test_an_old_pid_in_the_lock_ends_nobody(pair):
+def test_stale_pid_in_lock_kills_no_process(pair):
     """The holder has not written its own yet: the process that now has the old number is let alone."""
     lock = pair.n1.root.locks / "svc"
     lock.parent.mkdir(parents=True)
@@ -558,7 +558,7 @@ def test_a_mass_command_without_a_service_says_so(tmp_path):
     assert mass(pair, "allupservices", "syncall", "--cron") == (0, [], ""), "a timer asks every ten minutes"
 
 
-def test_a_timer_hears_nothing_where_another_agent_drives(tmp_path):
+def test_timer_run_is_silent_when_another_agent_drives(tmp_path):
     """A person is told who does."""
     pair = Pair(tmp_path)
     pair.n1.root.hb.mkdir(parents=True, exist_ok=True)
@@ -569,7 +569,7 @@ def test_a_timer_hears_nothing_where_another_agent_drives(tmp_path):
     assert "hb.conf says agent = none" in complaint
 
 
-def test_a_service_that_cannot_be_read_is_said_and_the_others_acted_on(many):
+def test_unreadable_service_is_reported_and_others_are_processed(many):
     """Exit 1 beside what the others make."""
     (many.n1.root.etc / "b.env").write_text("[DEFAULT]\nnodes = n1\n")
     code, names, stderr = mass(many, "allservices", "print", "status")
@@ -594,7 +594,7 @@ def test_wrong_usage_of_a_mass_command_is_exit_2(many, arguments, error):
     assert error in done.stderr
 
 
-def test_what_a_copy_replaces_is_kept_where_it_was(pair):
+def test_replaced_file_is_backed_up_on_remote_node(pair):
     """`--force` goes over a file that was changed there; of one that is the same nothing is said."""
     assert pair.sync()[0] == 0
     there = pair.n2.root.etc / "svc.env"

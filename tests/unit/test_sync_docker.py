@@ -57,7 +57,7 @@ def test_an_image_that_a_node_lacks_is_sent_once(images, tmp_path):
     assert images.send(peer) == ""
 
 
-def test_an_image_that_has_not_arrived_is_told(images, tmp_path):
+def test_image_that_did_not_arrive_is_reported(images, tmp_path):
     """By its id there, with the other node's reason."""
     with pytest.raises(ActionError, match="there is no image web:1 here"):
         images.send(Peer("n2", "/"))

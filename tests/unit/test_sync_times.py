@@ -124,13 +124,13 @@ def test_a_schedule_is_read(convert, text, expected):
         (schedule.schedule, "", "a schedule is"),
     ],
 )
-def test_a_schedule_that_cannot_be_is_refused(convert, text, complaint):
+def test_invalid_schedule_is_refused(convert, text, complaint):
     """One reason, which says what is allowed."""
     with pytest.raises(ValueError, match=re.escape(complaint)):
         convert(text)
 
 
-def test_a_node_tells_what_it_is_in_one_line_whatever_its_login_prints():
+def test_node_identity_is_parsed_despite_login_banner():
     """The last line that is an object counts; anything else is a reason."""
     facts = remote.NodeFacts("n2", "/", "DEV")
     assert remote.read_facts(f"Welcome to n2\n{remote.facts_line(facts)}\n") == facts
@@ -138,14 +138,14 @@ def test_a_node_tells_what_it_is_in_one_line_whatever_its_login_prints():
         assert "is opensvc-hb installed there?" in remote.read_facts(answer)
 
 
-def test_no_word_of_a_remote_command_is_read_again_by_its_shell():
+def test_remote_command_arguments_are_shell_quoted():
     """Names with blanks and signs arrive as they are; a node's name is never an option."""
     argv = remote.ssh_argv("-n2", ("svcmgr", "-s", "a b;c"))
     assert argv[-3:] == ("--", "-n2", "svcmgr -s 'a b;c'")
     assert "BatchMode=yes" in argv
 
 
-def test_why_a_remote_command_failed_is_one_line():
+def test_remote_command_failure_is_one_line():
     """The end of what it wrote, or its exit status."""
     assert remote.reason_of("one\ntwo\n\nthree\nfour\n") == "two / three / four"
     assert remote.reason_of("", "said\n") == "said"

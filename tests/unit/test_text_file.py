@@ -7,7 +7,15 @@ import os
 import pytest
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.text_file import MAX_BYTES, cannot_be, columns_of, decode, lookalike, read, stranger
+from opensvc_hb.text_file import (
+    MAX_BYTES,
+    character_error,
+    decode,
+    lookalike,
+    non_ascii_hint,
+    read,
+    split_columns,
+)
 
 TEXT = "n1 # für uns\nn2\n"
 
@@ -30,12 +38,12 @@ TEXT = "n1 # für uns\nn2\n"
 )
 def test_columns_are_the_same_however_a_file_is_saved(saved):
     """A mark, another encoding, the line ends of another system, another code page in a comment."""
-    assert columns_of(decode(saved, "f").text) == [(1, ("n1",)), (2, ("n2",))]
+    assert split_columns(decode(saved, "f").text) == [(1, ("n1",)), (2, ("n2",))]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_a_changed_text_is_saved_as_the_file_was(encoding, end):
+def test_changed_text_keeps_encoding_and_line_ends(encoding, end):
     """Nothing but the change is another byte."""
     saved = TEXT.replace("\n", end).encode(encoding)
     file = decode(saved, "f")
@@ -54,29 +62,29 @@ def test_a_changed_text_is_saved_as_the_file_was(encoding, end):
         ("f\udcfcr", r"is not UTF-8 text: save the file as UTF-8, or convert it: iconv"),
     ],
 )
-def test_what_nobody_sees_is_named(text, says):
+def test_invisible_characters_are_named(text, says):
     """A character that is shown as nothing, and bytes of another code page."""
     with pytest.raises(AssertionError, match=says):
-        assert not cannot_be(text), cannot_be(text)
+        assert not character_error(text), character_error(text)
 
 
-def test_letters_of_any_language_can_be():
+def test_letters_of_any_language_are_accepted():
     """So can blanks and line ends; what joins letters can where it is spared."""
-    assert cannot_be("Geschäft für 写真\n\tb") == ""
-    assert cannot_be("\U0001f469\u200d\U0001f4bb", ("Cf",)) == ""
+    assert character_error("Geschäft für 写真\n\tb") == ""
+    assert character_error("\U0001f469\u200d\U0001f4bb", ("Cf",)) == ""
 
 
 def test_a_column_has_no_quotes_and_no_comma():
     """As lists are typed; a lone quote is somebody's mistake, and stays to be refused."""
-    assert columns_of('n1, \'net\', "eth0" /srv/a,b " ,') == [
+    assert split_columns('n1, \'net\', "eth0" /srv/a,b " ,') == [
         (1, ("n1", "net", "eth0", "/srv/a,b", '"', ","))
     ]
 
 
 def test_a_letter_of_another_alphabet_is_named():
     """A refusal that shows the very letters that are allowed helps nobody."""
-    assert stranger("\u0430sk") == ": U+0430 (cyrillic small letter a) is in it"
-    assert stranger("ask") == ""
+    assert non_ascii_hint("\u0430sk") == ": U+0430 (cyrillic small letter a) is in it"
+    assert non_ascii_hint("ask") == ""
     assert lookalike("\uff24EV") == "U+FF24 (fullwidth latin capital letter d)"
     assert lookalike("/srv/gr\u00fcn/\u0441\u0430\u0439\u0442") == ""
 
@@ -89,7 +97,7 @@ def test_a_damaged_file_is_no_text():
         decode(b"\xff\xfen\0001", "f")
 
 
-def test_what_is_no_file_of_ours_holds_nobody(tmp_path):
+def test_pipe_folder_or_huge_file_does_not_block_reader(tmp_path):
     """A pipe in its place, a folder, a film."""
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "film").write_bytes(b"x" * (MAX_BYTES + 1))

@@ -20,25 +20,25 @@ from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.cli import unit_launcher
 from opensvc_hb.core.states import ProbeStatus as Answers
 from opensvc_hb.linux import external_manager, package_manager, unit_groups
-from opensvc_hb.linux.external_manager import ExternallyManaged, ManagerReply, NotDoneError, ReportedState
-from opensvc_hb.linux.package_manager import at_work
-from opensvc_hb.linux.processes import boottime, look_at, signal_process
+from opensvc_hb.linux.external_manager import ExternallyManaged, ManagerError, ManagerReply, ReportedState
+from opensvc_hb.linux.package_manager import busy_packager
+from opensvc_hb.linux.processes import boottime, read_pid, signal_process
 from opensvc_hb.linux.systemd_unit import (
     Unit,
-    answer_of,
-    lacks_file,
-    names_of,
-    question,
-    seconds_of,
+    file_error,
+    reply_from,
+    show_argv,
+    timespan_s,
+    unit_and_triggered,
     unit_name,
     was_stopped,
 )
 from opensvc_hb.linux.unit_drop_ins import DropIns
 from opensvc_hb.linux.unit_graph import UnitGraph
 from opensvc_hb.linux.unit_groups import unit_of_group
-from opensvc_hb.linux.unit_order import circle
+from opensvc_hb.linux.unit_order import ordering_cycle
 from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.runner.monitoring_wire import reports_of
+from opensvc_hb.runner.monitoring_wire import resource_reports
 
 
 @pytest.mark.parametrize(
@@ -57,17 +57,17 @@ from opensvc_hb.runner.monitoring_wire import reports_of
         ("", "", ReportedState.UNKNOWN),
     ],
 )
-def test_what_systemd_says(active, sub, says):
+def test_status_follows_systemd_unit_state(active, sub, says):
     """What stops runs still; what starts is not up yet."""
     found = {"ActiveState": active, "SubState": sub, "StateChangeTimestampMonotonic": "1000000000"}
-    answer = answer_of(found, 1001.0)
-    assert (answer.says, answer.is_ending) == (says, active == "deactivating")
+    answer = reply_from(found, 1001.0)
+    assert (answer.state, answer.is_stopping) == (says, active == "deactivating")
 
 
 def test_a_unit_that_starts_for_ever_is_down():
     """Its own limit may be none: somebody waits for this service."""
     found = {"ActiveState": "activating", "SubState": "start", "StateChangeTimestampMonotonic": "1000000000"}
-    assert answer_of(found, 2000.0).says is ReportedState.DOWN
+    assert reply_from(found, 2000.0).state is ReportedState.DOWN
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_a_unit_that_starts_for_ever_is_down():
         ("backup.timer", "backup.timer"),
     ],
 )
-def test_a_unit_is_named_as_people_do(text, name):
+def test_unit_names_are_accepted_as_by_systemctl(text, name):
     """`systemctl` takes these names, too."""
     assert unit_name(text) == name
 
@@ -89,16 +89,16 @@ def test_a_unit_is_named_as_people_do(text, name):
     "text",
     ["srv-data.mount", "multi-user.target", "/etc/nginx", "a b", "db@", ".hidden", "php*", "ssh?", "[a-z]"],
 )
-def test_what_is_no_application_is_refused(text):
+def test_non_application_unit_is_refused(text):
     """A file system has a resource of its own; a path names no unit."""
     with pytest.raises(ValueError, match=r"unit"):
         unit_name(text)
 
 
-def test_a_timer_has_what_it_starts():
+def test_timer_includes_unit_that_it_starts():
     """Else a job would go on here while the other node begins the next one."""
-    assert names_of("backup.timer") == ("backup.timer", "backup.service")
-    assert names_of("nginx.service") == ("nginx.service",)
+    assert unit_and_triggered("backup.timer") == ("backup.timer", "backup.service")
+    assert unit_and_triggered("nginx.service") == ("nginx.service",)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_a_timer_has_what_it_starts():
         ("300", "200", {"RemainAfterExit": "yes"}, True),
     ],
 )
-def test_who_is_told_to_stop_has_not_failed(left, ended, more, stopped):
+def test_requested_stop_is_not_failure(left, ended, more, stopped):
     """Its program ends behind that; one that ends by itself, whatever its exit status, ends before."""
     found = {"ActiveState": "inactive", "Result": "success", "ActiveExitTimestampMonotonic": left}
     assert was_stopped({**found, "ExecMainExitTimestampMonotonic": ended, **more}) is stopped
@@ -128,7 +128,7 @@ sys.stdin.read()
 
 
 @pytest.mark.parametrize(("how", "name"), [("alone", "dpkg"), ("shared", "")])
-def test_a_package_manager_at_work_is_told_by_its_lock(tmp_path, monkeypatch, how, name):
+def test_busy_package_manager_is_detected_by_its_lock(tmp_path, monkeypatch, how, name):
     """Whoever only asks what is installed shares it."""
     lock = tmp_path / "lock"
     lock.touch()
@@ -137,11 +137,11 @@ def test_a_package_manager_at_work_is_told_by_its_lock(tmp_path, monkeypatch, ho
     argv = [sys.executable, "-c", LOCKS, str(lock), how]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         other.stdout.readline()
-        assert at_work() == name
-    assert at_work() == ""
+        assert busy_packager() == name
+    assert busy_packager() == ""
 
 
-def test_the_files_of_a_unit_tell_what_it_starts(tmp_path):
+def test_started_unit_is_derived_from_unit_files(tmp_path):
     """A timer's service may be called otherwise, and a socket may start one for each connection."""
     folders = [str(tmp_path / "etc"), str(tmp_path / "lib")]
     for path, text in {
@@ -153,13 +153,15 @@ def test_the_files_of_a_unit_tell_what_it_starts(tmp_path):
     }.items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text(text)
-    started = {name: names_of(name, folders)[1:] for name in ("other.timer", "accept.socket", "boot.timer")}
+    started = {
+        name: unit_and_triggered(name, folders)[1:] for name in ("other.timer", "accept.socket", "boot.timer")
+    }
     assert started == {
         "other.timer": ("work.service",),
         "accept.socket": ("accept@.service",),
         "boot.timer": (),
     }
-    assert names_of("copy@home.timer", folders) == ("copy@home.timer", "sync@home.service")
+    assert unit_and_triggered("copy@home.timer", folders) == ("copy@home.timer", "sync@home.service")
 
 
 def test_a_service_may_have_all_instances_of_a_template(tmp_path):
@@ -174,12 +176,12 @@ def test_a_service_may_have_all_instances_of_a_template(tmp_path):
     assert unit_groups.owner_of("0::/system.slice/other@3.service", owned) == ""
 
 
-def test_spans_of_time():
+def test_time_spans_are_parsed():
     """As `systemctl show` writes them."""
-    assert (seconds_of("1min 30s"), seconds_of("1h"), seconds_of("infinity")) == (90.0, 3600.0, float("inf"))
+    assert (timespan_s("1min 30s"), timespan_s("1h"), timespan_s("infinity")) == (90.0, 3600.0, float("inf"))
 
 
-def test_the_group_of_a_unit_is_told_by_its_path():
+def test_unit_is_identified_by_cgroup_path():
     """What a user's own systemd runs is no unit of the node's, whatever its name."""
     slices = "0::/system.slice/system-postgresql.slice"
     assert unit_of_group(f"{slices}/postgresql@15-main.service/x") == "postgresql@15-main.service"
@@ -194,9 +196,9 @@ def test_the_files_of_a_unit_tell_whether_it_is_here(tmp_path):
     """An instance has its template's; a masked one leads to nothing."""
     (tmp_path / "db@.service").write_text("")
     (tmp_path / "web.service").symlink_to("/dev/null")
-    assert lacks_file("db@1.service", [str(tmp_path)]) == ""
-    assert "unmask" in lacks_file("web.service", [str(tmp_path)])
-    assert "install" in lacks_file("db.service", [str(tmp_path)])
+    assert file_error("db@1.service", [str(tmp_path)]) == ""
+    assert "unmask" in file_error("web.service", [str(tmp_path)])
+    assert "install" in file_error("db.service", [str(tmp_path)])
 
 
 # -- whose it is ---------------------------------------------------------------------------------
@@ -214,28 +216,28 @@ class Systemctl:
         return SimpleNamespace(status=0, stdout="", stderr="")
 
 
-def test_lines_for_units_come_and_go_with_the_services(tmp_path):
+def test_unit_drop_ins_come_and_go_with_services(tmp_path):
     """One reload for all that has changed; a file that cannot be read keeps its units."""
     run, place = tmp_path / "run", tmp_path / "system"
     systemctl = Systemctl()
     drop_ins = DropIns(str(run), systemctl, place)
     wanted = {"nginx.service": "web", "db.service": "db", "db.timer": "db"}
     for _ in range(2):
-        drop_ins.keep(
+        drop_ins.sync(
             {Holding(HoldingKind.UNIT, unit): name for unit, name in wanted.items()}, lambda _: True
         )
-    assert (drop_ins.here(), systemctl.reloads) == (wanted, 1)
+    assert (drop_ins.installed(), systemctl.reloads) == (wanted, 1)
     text = drop_ins.path_of("nginx.service").read_text()
     assert f"ConditionPathExists={run}/units/nginx.service\n" in text
     assert "Restart=no" in text
     assert "Restart=no" not in drop_ins.path_of("db.timer").read_text()
-    drop_ins.keep({}, lambda svcname: svcname != "web")
-    assert (drop_ins.here(), systemctl.reloads) == ({"nginx.service": "web"}, 2)
+    drop_ins.sync({}, lambda svcname: svcname != "web")
+    assert (drop_ins.installed(), systemctl.reloads) == ({"nginx.service": "web"}, 2)
     unit_groups.permit(str(run), "nginx.service", "web")
-    drop_ins.keep({}, lambda _: True)
-    assert drop_ins.here(), "it runs by a start of the service"
+    drop_ins.sync({}, lambda _: True)
+    assert drop_ins.installed(), "it runs by a start of the service"
     unit_groups.withdraw(str(run), ["nginx.service"])
-    drop_ins.keep({}, lambda _: True)
+    drop_ins.sync({}, lambda _: True)
     assert list(place.iterdir()) == []
 
 
@@ -264,7 +266,9 @@ After={}
 )
 def test_units_that_wait_for_each_other_at_a_boot_are_named(after, told):
     """systemd leaves out one of them, which may be the daemon."""
-    said = circle(lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=SHOWN.format(after), stderr=""))
+    said = ordering_cycle(
+        lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=SHOWN.format(after), stderr="")
+    )
     assert said.endswith(told)
     assert bool(said) is bool(told)
 
@@ -282,15 +286,15 @@ class Ours(ExternallyManaged):
         self.heeds = heeds
         self.orders = 0
         self.child = subprocess.Popen(["sh", "-c", f"{script}"], stdout=subprocess.PIPE)
-        self.process = look_at(self.child.pid)
+        self.process = read_pid(self.child.pid)
 
-    def ask(self):
+    def query(self):
         return self.words.pop(0) if len(self.words) > 1 else self.words[0]
 
     def processes(self):
         self.child.poll()
-        now = look_at(self.process.pid)
-        return (now,) if now is not None and now.lives else ()
+        now = read_pid(self.process.pid)
+        return (now,) if now is not None and now.alive else ()
 
     def order_stop(self):
         self.orders += 1
@@ -333,15 +337,15 @@ def test_a_stop_is_over_when_the_processes_have_gone(ours):
         assert thing.orders == (0 if says is DOWN else 1)
 
 
-def test_a_stop_that_somebody_undoes_is_ordered_again(ours, monkeypatch):
+def test_stop_undone_by_another_caller_is_repeated(ours, monkeypatch):
     """Who has asked is not who decides."""
-    monkeypatch.setattr(Ours, "order_again_s", 0.05)
+    monkeypatch.setattr(Ours, "repeat_stop_s", 0.05)
     thing = ours(UNKNOWN, heeds=3)
     external_manager.stop(thing, boottime() + LIMIT_S, print)
     assert (thing.orders, thing.processes()) == (3, ())
 
 
-def test_what_does_not_end_in_its_time_is_killed(ours):
+def test_unit_that_does_not_stop_in_time_is_killed(ours):
     """And it is said which."""
     thing, said = ours(UNKNOWN, script="trap '' TERM; echo; while :; do sleep 1; done"), []
     thing.child.stdout.readline()
@@ -350,16 +354,16 @@ def test_what_does_not_end_in_its_time_is_killed(ours):
     assert "killed" in said[0]
 
 
-def test_what_stays_up_without_a_process_is_not_stopped(ours):
+def test_unit_still_active_without_process_is_not_stopped(ours):
     """As a unit whose file says RemainAfterExit, and whose stop systemd refuses."""
     thing = ours(UP)
     thing.child.kill()
     thing.child.wait()
-    with pytest.raises(NotDoneError, match="still up"):
+    with pytest.raises(ManagerError, match="still up"):
         external_manager.stop(thing, boottime(), print)
 
 
-def test_nothing_is_started_beside_what_an_earlier_run_has_left(ours):
+def test_unit_is_not_started_next_to_leftovers_of_earlier_run(ours):
     """Two databases on one directory."""
     thing, said = ours(UP), []
     external_manager.start(thing, LIMIT_S, said.append)
@@ -390,7 +394,7 @@ def test_units_and_launchers_have_one_order(tmp_path):
 
 
 @pytest.mark.parametrize(("ago_s", "age_s"), [(60.0, 60.0), (None, 9000.0), (10000.0, 9000.0)])
-def test_a_timer_goes_by_what_other_nodes_have_run(tmp_path, ago_s, age_s):
+def test_timer_accounts_for_runs_on_other_nodes(tmp_path, ago_s, age_s):
     """Else a persistent one makes up for last night's job at each switch."""
     unit = driver("app.unit")
     stamp = tmp_path / "stamp-backup.timer"
@@ -408,9 +412,9 @@ def test_a_timer_goes_by_what_other_nodes_have_run(tmp_path, ago_s, age_s):
 RUNS = "ActiveState=active\nSubState=running\nResult=success\n"
 
 
-def test_a_unit_that_runs_and_does_not_answer_is_down_and_started_anew(tmp_path, monkeypatch):
+def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monkeypatch):
     """systemd calls a database up that has not answered for hours."""
-    unit, show = driver("app.unit"), " ".join(question("nowhere.service"))
+    unit, show = driver("app.unit"), " ".join(show_argv("nowhere.service"))
     hangs = ActionError("'/bin/true' did not end within 10 s, killed")
     transcript = [(show, (0, RUNS, "")), ("/bin/true", (0, "", ""))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", (7, "", "connection refused"))]
@@ -439,7 +443,7 @@ def test_a_check_beside_a_unit_is_a_command(tmp_path):
 
 
 @pytest.mark.patient
-def test_a_systemd_that_does_not_answer_is_no_down(tmp_path):
+def test_unresponsive_systemd_does_not_count_as_down(tmp_path):
     """It has just executed itself anew, or it hangs."""
 
     class Silent(Recorder):
@@ -453,13 +457,13 @@ def test_a_systemd_that_does_not_answer_is_no_down(tmp_path):
 
 
 @pytest.mark.patient
-def test_what_comes_back_within_moments_is_asked_again():
+def test_briefly_disconnected_systemd_is_queried_again():
     """systemd says "disconnected" to whoever asks while it executes itself anew."""
     answers = [
         SimpleNamespace(status=1, stdout="", stderr="disconnected"),
         SimpleNamespace(status=0, stdout="ActiveState=active\nSubState=running\n", stderr=""),
     ]
-    assert external_manager.settled(Unit("web.service", lambda _argv, _limit_s: answers.pop(0))) == UP
+    assert external_manager.settled_state(Unit("web.service", lambda _argv, _limit_s: answers.pop(0))) == UP
 
 
 STOPPED = (
@@ -471,32 +475,32 @@ STOPPED = (
     ("manager", "is_ours", "answer"),
     [("dpkg", True, Answers.UPGRADING), ("", True, Answers.STOPPED), ("", False, Answers.DOWN)],
 )
-def test_a_unit_that_somebody_stops_has_not_failed(tmp_path, monkeypatch, manager, is_ours, answer):
+def test_externally_stopped_unit_has_not_failed(tmp_path, monkeypatch, manager, is_ours, answer):
     """The monitor hears who is at work on it; our own stop is none of that."""
-    monkeypatch.setattr(module("app.unit"), "at_work", lambda: manager)
+    monkeypatch.setattr(module("app.unit"), "busy_packager", lambda: manager)
     unit = driver("app.unit")
-    systemctl = Recorder([(" ".join(question("nowhere.service")), (0, STOPPED, ""))])
+    systemctl = Recorder([(" ".join(show_argv("nowhere.service")), (0, STOPPED, ""))])
     lent = context(tmp_path, systemctl, runtime=str(tmp_path))
     resource = unit("app#1", converted(unit, unit="nowhere"), lent)
     if is_ours:
         unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
     shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
-    [told] = reports_of({"resources": {"app#1": shown}})
-    assert told.answer is answer
+    [told] = resource_reports({"resources": {"app#1": shown}})
+    assert told.status is answer
     assert manager in told.detail
 
 
-def test_an_installed_agent_hears_no_down_while_a_package_manager_is_at_work(tmp_path, monkeypatch):
+def test_installed_agent_gets_no_down_while_package_manager_runs(tmp_path, monkeypatch):
     """It cannot tell who has stopped a unit, and would move the service."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
-    monkeypatch.setattr(unit_launcher, "at_work", lambda: "dpkg")
+    monkeypatch.setattr(unit_launcher, "busy_packager", lambda: "dpkg")
     unit = Unit(
         "nowhere.service", lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=STOPPED, stderr="")
     )
     assert unit_launcher._status(unit) == unit_launcher.DOWN
     unit_groups.permit(str(tmp_path / "run/opensvc"), "nowhere.service", "svc1")
-    assert unit_launcher._status(unit) == unit_launcher.UNSURE
+    assert unit_launcher._status(unit) == unit_launcher.UNKNOWN
 
 
 SYSTEMCTL = """#!/bin/sh

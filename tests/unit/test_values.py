@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.values import Kind, as_written, is_impossible, meant, number_of, one_word
+from opensvc_hb.values import Kind, one_word, parse_number, parse_value, quote_for_file, value_error
 
 
 @pytest.mark.parametrize(
@@ -40,9 +40,9 @@ from opensvc_hb.values import Kind, as_written, is_impossible, meant, number_of,
         ('"/srv/web"  # as it is', None, '"/srv/web"  # as it is'),
     ],
 )
-def test_quotes_commas_and_comments(written, kind, text):
+def test_quotes_commas_and_comments_are_stripped_by_value_kind(written, kind, text):
     """Each kind has its own; a driver that names none gets what is written."""
-    assert meant(written, kind).text == text
+    assert parse_value(written, kind).text == text
 
 
 @pytest.mark.parametrize(
@@ -61,9 +61,9 @@ def test_quotes_commas_and_comments(written, kind, text):
         ("/srv/\u0432\u0435\u0431", Kind.PATH, ""),
     ],
 )
-def test_what_may_be_meant_otherwise_is_said(written, kind, notice):
+def test_ambiguous_value_gives_notice(written, kind, notice):
     """A path that has such a sign; a command that the agent of 2014 would cut."""
-    found = meant(written, kind).notice
+    found = parse_value(written, kind).notice
     assert notice in found
     assert bool(notice) == bool(found)
 
@@ -84,41 +84,41 @@ def test_what_may_be_meant_otherwise_is_said(written, kind, notice):
         ("/srv/*/web", "* stands for nothing"),
     ],
 )
-def test_what_no_path_can_be(text, says):
+def test_invalid_path_is_refused(text, says):
     """Each with what to look at."""
-    assert says in is_impossible(text, Kind.PATH)
+    assert says in value_error(text, Kind.PATH)
 
 
 def test_quotes_make_a_path_of_any_name():
     """All but what stands for something else: that is a mistake in quotes, too."""
     for text in ("/srv/a /srv/b", "/srv/web;", "/srv/*"):
-        assert not is_impossible(text, Kind.PATH, is_quoted=True)
-    assert is_impossible("/srv/$SVC", Kind.PATH, is_quoted=True)
-    assert not is_impossible("//server/data$", Kind.DEVICE)
+        assert not value_error(text, Kind.PATH, is_quoted=True)
+    assert value_error("/srv/$SVC", Kind.PATH, is_quoted=True)
+    assert not value_error("//server/data$", Kind.DEVICE)
 
 
-def test_a_name_with_a_blank_is_no_word_of_a_list():
+def test_name_with_blank_is_refused_in_list():
     """Half of it would be copied, or asked for."""
-    text = meant('"/etc/my shop" /etc/b', Kind.PATHS).text
-    assert "a blank stands between quotes" in is_impossible(text, Kind.PATHS)
+    text = parse_value('"/etc/my shop" /etc/b', Kind.PATHS).text
+    assert "a blank stands between quotes" in value_error(text, Kind.PATHS)
 
 
-def test_a_number_is_one_to_everybody():
+def test_ambiguous_number_is_refused():
     """Some write a thousand with a point."""
-    assert number_of("1.5", "seconds") == 1.5
+    assert parse_number("1.5", "seconds") == 1.5
     with pytest.raises(ValueError, match=r"'1\.000' is 1 to some and 1000 to others"):
-        number_of("1.000", "seconds")
+        parse_number("1.000", "seconds")
     with pytest.raises(ValueError, match="'1_000' is not a number of seconds"):
-        number_of("1_000", "seconds")
+        parse_number("1_000", "seconds")
 
 
-def test_what_is_set_is_what_is_read():
+def test_value_that_is_set_reads_back_unchanged():
     """Quotes are put where a sign would begin a comment, and nowhere else."""
-    assert as_written("/srv/a #1", Kind.PATH) == '"/srv/a #1"'
+    assert quote_for_file("/srv/a #1", Kind.PATH) == '"/srv/a #1"'
     for text in ("/srv/a", "/srv/a # the data"):
-        assert as_written(text, Kind.PATH) == text
+        assert quote_for_file(text, Kind.PATH) == text
     for kind in (Kind.COMMAND, None):
-        assert as_written("a #1", kind) == "a #1"
-    assert one_word(as_written("/srv/a #1", Kind.PATH)) == "/srv/a #1"
+        assert quote_for_file("a #1", kind) == "a #1"
+    assert one_word(quote_for_file("/srv/a #1", Kind.PATH)) == "/srv/a #1"
     with pytest.raises(ValueError, match="goes on in the next line"):
         one_word("a\nb")

@@ -20,7 +20,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 from pathlib import Path
-from typing import Dict, List, Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 from image import Image
 from vm import BOOT_LIMIT_S, Vm, VmError, wait
@@ -56,7 +56,7 @@ class Network:
             start_new_session=True,
         )
         assert self._holder.stdout.readline() == b"ready\n", "no network namespace"
-        self.words: Tuple[str, ...] = ("nsenter", f"--net=/proc/{self._holder.pid}/ns/net", "--")
+        self.words: tuple[str, ...] = ("nsenter", f"--net=/proc/{self._holder.pid}/ns/net", "--")
         """Words in front of a program's that run it in here."""
         self._ip("link", "set", "lo", "up")
         for name, network in NETWORKS.items():
@@ -102,10 +102,10 @@ class Bed:
         self.workdir = workdir
         workdir.mkdir(parents=True, exist_ok=True)
         self.network = Network()
-        self._taps: Dict[Tuple[str, str], str] = {}
+        self._taps: dict[tuple[str, str], str] = {}
         try:
             self.array = self._make_array()
-            self.nodes: List[Vm] = [self._make_node(name, number + 1) for number, name in enumerate(NODES)]
+            self.nodes: list[Vm] = [self._make_node(name, number + 1) for number, name in enumerate(NODES)]
             for node in self.nodes:
                 if disks:
                     subprocess.run(["cp", "--sparse=always", disks[node.name], node.written], check=True)
@@ -167,7 +167,7 @@ class Bed:
 
     # -- how they are made ------------------------------------------------------------------------
 
-    def _ports(self, name: str, number: int, links: Tuple[str, ...]) -> Dict[str, str]:
+    def _ports(self, name: str, number: int, links: tuple[str, ...]) -> dict[str, str]:
         taps = {}
         for link in links:
             taps[link] = self._taps[name, link] = f"vm{number}-{link}"
@@ -231,7 +231,7 @@ def _said(machine: Vm, command: str) -> str:
         return str(error)
 
 
-def _links_setting(links: Tuple[str, ...], number: int) -> str:
+def _links_setting(links: tuple[str, ...], number: int) -> str:
     return "vm.links=" + ",".join(f"{name}={NETWORKS[name]}.{number}/24" for name in links)
 
 

@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-from typing import Dict
 
 from bed import NETWORKS, NODES, Bed
 from services import LAUNCHER, LAUNCHER_PLACE
@@ -101,7 +100,7 @@ class Cluster:
 
     # -- what a node says -----------------------------------------------------------------------------
 
-    def states(self, node: Vm, svcname: str) -> Dict[str, str]:
+    def states(self, node: Vm, svcname: str) -> dict[str, str]:
         """Return {node: state} of a service, as one node sees it; {} while no daemon answers there."""
         said = node.run("hbmgr status --format json")
         service = json.loads(said.out)["services"].get(svcname) if said.status == 0 else None

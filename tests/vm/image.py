@@ -25,7 +25,7 @@ import time
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Iterator, List
+from typing import Iterator
 
 HERE = Path(__file__).resolve().parent
 CACHE = Path("/var/tmp/opensvc-hb-vm")
@@ -113,13 +113,13 @@ class Image:
         return self.directory / "key"
 
 
-def packages() -> List[str]:
+def packages() -> list[str]:
     """Return the names in the list."""
     lines = PACKAGE_LIST.read_text().splitlines()
     return [line for line in lines if line and not line.startswith("#")]
 
 
-def digest_of(parts: List[bytes]) -> str:
+def digest_of(parts: list[bytes]) -> str:
     """Return a short digest of some texts."""
     return hashlib.sha256(b"\0".join(parts)).hexdigest()[:16]
 
@@ -168,7 +168,7 @@ def locked() -> Iterator[None]:
         yield
 
 
-def apt_sources() -> List[str]:
+def apt_sources() -> list[str]:
     """Return mmdebstrap's words for where packages come from: this machine's sources of the suite.
 
     None: mmdebstrap takes its default.

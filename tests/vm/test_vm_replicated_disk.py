@@ -163,7 +163,7 @@ def test_no_confirmed_write_is_lost(cluster, bed, tell):
     tell("deb2 is back, and no split brain followed")
 
 
-def test_both_lose_power(cluster, bed, tell):
+def test_last_writer_starts_alone_after_both_lose_power(cluster, bed, tell):
     """A halt, then one plug after the other: who wrote last starts alone, and the other one waits."""
     deb1, deb2 = bed.nodes
     deb1.run("systemctl poweroff")
@@ -197,7 +197,7 @@ def test_both_lose_power(cluster, bed, tell):
     tell("deb1 has a whole copy again")
 
 
-def test_a_standby_gets_what_it_lacks_and_a_split_brain_is_mended(cluster, bed, tell):
+def test_standby_resyncs_and_split_brain_is_repaired(cluster, bed, tell):
     """The service runs on meanwhile. The printed commands first save what only the lost copy has."""
     deb1, deb2 = bed.nodes
     deb2.pull_plug()

@@ -99,7 +99,7 @@ def fetched(node, seen):
     return len(seen)
 
 
-def test_the_tutorial_as_it_was_written(bed, tell):
+def test_tutorial_runs_as_written(bed, tell):
     """From two docker services to their failover and failback, on real disks, networks and power."""
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes

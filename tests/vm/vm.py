@@ -23,7 +23,7 @@ import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, Mapping, Optional, Sequence, TypeVar, Union
+from typing import Callable, Mapping, Optional, Sequence, TypeVar, Union
 
 from image import Image
 
@@ -241,7 +241,7 @@ class Vm:
             if WAS_RESET not in told.read_bytes():
                 return
 
-    def _argv(self) -> List[str]:
+    def _argv(self) -> list[str]:
         """Return the words that run the machine."""
         words = [
             *self.network,
@@ -308,8 +308,8 @@ class Vm:
     def _login(self) -> str:
         return f"root@{self.ssh_address}"
 
-    def _ssh_options(self) -> List[str]:
-        options: Dict[str, str] = {
+    def _ssh_options(self) -> list[str]:
+        options: dict[str, str] = {
             "BatchMode": "yes",
             "ConnectTimeout": "5",
             "ControlPath": str(self.folder / "ssh"),

@@ -59,7 +59,7 @@ class HbOpenha(Resource):
 
     def _status(self, verbose=False):
         # The agent's daemon shows this status until its next check, so it must not come from our cache.
-        word, texts = seen(self.hb_name, DAEMON.instance_now)
+        status, texts = seen(self.hb_name, DAEMON.instance_now)
         for level, text in texts:
             self.status_log(text, level)
-        return {"up": core.status.UP, "down": core.status.DOWN}.get(word, core.status.WARN)
+        return {"up": core.status.UP, "down": core.status.DOWN}.get(status, core.status.WARN)

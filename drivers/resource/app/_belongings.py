@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Callable, Iterator, Tuple
+from typing import Callable, Iterator
 
 from opensvc_hb.agent.resource import ActionError, Holding, Kind, Resource, Status, scoped, words
 from opensvc_hb.linux.belongings import Application, Belongings, container_list, unit_list
-from opensvc_hb.linux.package_manager import at_work
+from opensvc_hb.linux.package_manager import busy_packager
 
 KEYWORDS = (
     scoped(
@@ -36,7 +36,7 @@ KEYWORDS = (
 
 
 def belongings_of(
-    resource: Resource, units: Tuple[str, ...] = (), command: Tuple[str, ...] = ()
+    resource: Resource, units: tuple[str, ...] = (), command: tuple[str, ...] = ()
 ) -> Belongings:
     options = {} if resource.takes_more else resource.options  # an OCF agent's options are its own
     containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
@@ -47,19 +47,19 @@ def belongings_of(
 def with_containers(resource: Resource, belongings: Belongings, must_run: bool) -> Status:
     """Return the status of an application that is up itself: down if one of its containers has crashed."""
     try:
-        why, was_stopped = belongings.crashed(resource.context.svcname, must_run)
+        reason, was_stopped = belongings.crash_report(resource.context.svcname, must_run)
     except ActionError as error:
         resource.say(str(error))
         return Status.WARN
-    if not why:
+    if not reason:
         return Status.UP
-    resource.say(why)
-    if was_stopped and at_work():
-        resource.say_stopped(at_work())
+    resource.say(reason)
+    if was_stopped and busy_packager():
+        resource.say_stopped(busy_packager())
     return Status.DOWN
 
 
-def of_service(resource: Resource) -> Callable[[], Iterator[Holding]]:
+def service_holdings(resource: Resource) -> Callable[[], Iterator[Holding]]:
     """Return a function that yields the holdings of the resource's whole service."""
 
     def holdings() -> Iterator[Holding]:
@@ -70,14 +70,14 @@ def of_service(resource: Resource) -> Callable[[], Iterator[Holding]]:
     return holdings
 
 
-def dangers_of(resource: Resource, belongings: Belongings) -> Tuple[str, ...]:
+def dangers_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:
     """Return the alarms for undeclared work and restart policies; only a service that moves has any."""
     moves = any(other.group == "hb" for other in resource.context.service_resources())
-    return belongings.dangers(of_service(resource)) if moves else ()
+    return belongings.dangers(service_holdings(resource)) if moves else ()
 
 
-def held_of(resource: Resource, belongings: Belongings) -> Tuple[str, ...]:
+def active_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:
     """Return what still runs for an application; untracked work may run until a stop has succeeded."""
     may_run = resource.is_unstopped and not resource.is_elsewhere
-    unseen = belongings.unseen(of_service(resource)) if may_run else ()
-    return (*belongings.held(), *(f"perhaps the {thing}, as no stop has succeeded" for thing in unseen))
+    unseen = belongings.unseen(service_holdings(resource)) if may_run else ()
+    return (*belongings.held(), *(f"perhaps the {holding}, as no stop has succeeded" for holding in unseen))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Mapping, Tuple, Union
+from typing import Any, Mapping, Union
 
 from opensvc_hb.agent.resource import integer, scoped
 
@@ -23,12 +23,12 @@ POSITIONS = (
 )
 
 
-def start_key(options: Mapping[str, Any], rid: str) -> Tuple[Union[int, str], ...]:
+def start_key(options: Mapping[str, Any], rid: str) -> tuple[Union[int, str], ...]:
     number = options.get("start")
     return (LAST if number is None else number, rid)
 
 
-def stop_key(options: Mapping[str, Any], rid: str) -> Tuple[Union[int, str], ...]:
+def stop_key(options: Mapping[str, Any], rid: str) -> tuple[Union[int, str], ...]:
     """Return the sort key for a stop; without a `stop` number the start order is reversed."""
     number, start = options.get("stop"), options.get("start")
     if number is not None:

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from opensvc_hb.agent.resource import ResourceContext
 
-from .._places import place_of
+from .._places import locate
 
 LAST_LINE_BYTES = 4096
 LAST_LINE_CHARS = 160
 
 
-def cannot_run(context: ResourceContext, path: Path) -> str:
+def script_error(context: ResourceContext, path: Path) -> str:
     if not path.exists():
         return f"script {path} does not exist on this node: copy it here, or correct 'script'"
     if not os.access(path, os.X_OK):
@@ -26,12 +26,12 @@ def cannot_run(context: ResourceContext, path: Path) -> str:
     if first.endswith(b"\r"):
         return f"script {path} has the line ends of Windows: dos2unix {path}"
     interpreter = os.fsdecode((first[2:].split() or [b""])[0])
-    if Path(interpreter).exists() or place_of(context, interpreter or "/").missing:
+    if Path(interpreter).exists() or locate(context, interpreter or "/").unmounted:
         return ""
     return f"script {path} needs {interpreter}, which does not exist on this node: install it"
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Return a duration as the agents write it: `0:00:01.250000`."""
     whole_s, microseconds = divmod(round(seconds * 1e6), 1_000_000)
     text = f"{whole_s // 3600}:{whole_s // 60 % 60:02}:{whole_s % 60:02}"

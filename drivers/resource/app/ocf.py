@@ -11,7 +11,7 @@ from __future__ import annotations
 import functools
 import re
 from pathlib import Path
-from typing import Any, ClassVar, Dict, Iterator, Mapping, Optional, Tuple, Union
+from typing import Any, ClassVar, Iterator, Mapping, Optional, Union
 
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, ResourceContext, Status, scoped, seconds
 from opensvc_hb.linux.kernel_files import text_of
@@ -20,18 +20,18 @@ from ._positions import LAST, POSITIONS, start_key, stop_key
 from .simple import CHECK_TIMEOUT_S, SimpleApp
 
 ROOT = Path("/usr/lib/ocf")
-ASK_LIMIT_S = 20.0
-USUAL_LIMIT_S = 600.0
+METADATA_LIMIT_S = 20.0
+DEFAULT_LIMIT_S = 600.0
 # An interval of 0 would mean a probe for whether the resource runs at all, in which agents check less.
 RUNNING_INTERVAL_MS = 10_000
 _NAME = re.compile(r"([\w.-]+):([\w.-]+)\Z")
-_SPELT = re.compile(r"""<parameter\s+name=["']?([\w.-]+)""")
+_PARAMETER = re.compile(r"""<parameter\s+name=["']?([\w.-]+)""")
 _ACTION = re.compile(r"<action\s([^>]*)>")
-_SAID = re.compile(r"""(\w+)\s*=\s*["']([\w.-]+)["']""")
+_ATTRIBUTE = re.compile(r"""(\w+)\s*=\s*["']([\w.-]+)["']""")
 _TIME = re.compile(r"(\d+)\s*(ms|m|min|h|)s?(?:ec)?\Z")
 _UNITS = {"ms": 0.001, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
 # Agents that need Pacemaker: they read or write its node attributes, or have roles that it assigns.
-_OF_PACEMAKER = frozenset(
+_PACEMAKER_ONLY = frozenset(
     {
         *(
             "ClusterMon",
@@ -52,11 +52,11 @@ _OF_PACEMAKER = frozenset(
 def agent_name(text: str) -> str:
     """Parse the agent's name PROVIDER:TYPE, with an optional `ocf:` prefix."""
     name = text.removeprefix("ocf:")
-    found = _NAME.match(name)
-    if found is None:
+    match = _NAME.match(name)
+    if match is None:
         raise ValueError(f"'{text}' is no agent: write PROVIDER:TYPE, such as heartbeat:pgsql")
-    provider, kind = found.groups()
-    if kind in _OF_PACEMAKER or provider == "pacemaker":
+    provider, kind = match.groups()
+    if kind in _PACEMAKER_ONLY or provider == "pacemaker":
         raise ValueError(f"{name} works in a cluster of Pacemaker's only")
     return name
 
@@ -89,16 +89,16 @@ class OcfApp(SimpleApp):
         ),
     )
     root: ClassVar[Path] = ROOT
-    scratch: ClassVar[Path] = Path("/run/resource-agents")  # where agents keep their state files
+    state_folder: ClassVar[Path] = Path("/run/resource-agents")  # where agents keep their state files
 
     def __init__(self, rid: str, options: Mapping[str, Any], context: ResourceContext) -> None:
-        own = {keyword.name for keyword in self.keywords} | {"type"}
-        self.parameters = {name: str(value) for name, value in options.items() if name not in own}
-        self._written = {name: options.get(name) for name in ("start", "stop")}
+        our_keywords = {keyword.name for keyword in self.keywords} | {"type"}
+        self.parameters = {name: str(value) for name, value in options.items() if name not in our_keywords}
+        self._positions = {name: options.get(name) for name in ("start", "stop")}
         provider, _, kind = str(options["ocf"]).partition(":")
         script = str(self.root / "resource.d" / provider / kind)
-        always = {"script": script, "check": 1, "start": LAST, "stop": LAST}
-        super().__init__(rid, {**options, **always}, context)
+        fixed = {"script": script, "check": 1, "start": LAST, "stop": LAST}
+        super().__init__(rid, {**options, **fixed}, context)
         self._is_probe = True
 
     @property
@@ -106,12 +106,12 @@ class OcfApp(SimpleApp):
         return str(self.options["ocf"])
 
     @property
-    def sort_key(self) -> Tuple[Union[int, str], ...]:
-        return start_key(self._written, self.rid)
+    def sort_key(self) -> tuple[Union[int, str], ...]:
+        return start_key(self._positions, self.rid)
 
     @property
-    def stop_sort_key(self) -> Tuple[Union[int, str], ...]:
-        return stop_key(self._written, self.rid)
+    def stop_sort_key(self) -> tuple[Union[int, str], ...]:
+        return stop_key(self._positions, self.rid)
 
     def status(self) -> Status:
         """Run the agent's monitor; only as a probe (interval 0) if the service runs elsewhere."""
@@ -124,35 +124,35 @@ class OcfApp(SimpleApp):
     def start(self) -> None:
         """Create the directory for the agent's state files, then start the resource."""
         try:
-            self.scratch.mkdir(mode=0o755, parents=True, exist_ok=True)
+            self.state_folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         except OSError as error:
-            raise ActionError(f"{self.scratch}: {error.strerror}") from error
+            raise ActionError(f"{self.state_folder}: {error.strerror}") from error
         super().start()
 
-    def programs(self) -> Tuple[Tuple[str, str], ...]:
+    def programs(self) -> tuple[tuple[str, str], ...]:
         return (("ocf", str(self.script_path)),)
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         if not self.script_path.exists():
-            what = f"{self.label} is not on this node: apt install resource-agents"
-            return (Concern(what, "ocf", prevents=True),)
-        return tuple(Concern(text, "ocf") for text in self._wrong_parameters())
+            problem = f"{self.label} is not on this node: apt install resource-agents"
+            return (Concern(problem, "ocf", prevents=True),)
+        return tuple(Concern(text, "ocf") for text in self._parameter_errors())
 
     def lacks(self) -> str:
         return "" if self.script_path.exists() else self.concerns()[0]
 
-    def _wrong_parameters(self) -> Iterator[str]:
+    def _parameter_errors(self) -> Iterator[str]:
         try:
             from lxml import etree
         except ImportError:
             return  # the check is only advice, so lxml is optional
         variables = self._variables("meta-data")
-        told = self.context.run([str(self.script_path), "meta-data"], ASK_LIMIT_S, variables)
+        result = self.context.run([str(self.script_path), "meta-data"], METADATA_LIMIT_S, variables)
         try:
-            known = etree.fromstring(told.stdout.encode(), etree.XMLParser(resolve_entities=False))
+            metadata = etree.fromstring(result.stdout.encode(), etree.XMLParser(resolve_entities=False))
         except etree.XMLSyntaxError:
             return
-        parameters = {each.get("name"): each.get("required") == "1" for each in known.iter("parameter")}
+        parameters = {each.get("name"): each.get("required") == "1" for each in metadata.iter("parameter")}
         given = set(self._reskeys())
         for name in sorted(given - parameters.keys()):
             yield f"{self.label} has no parameter {name}: it has {', '.join(sorted(parameters))}"
@@ -166,33 +166,33 @@ class OcfApp(SimpleApp):
 
     def _call_limit_s(self, verb: str) -> Optional[float]:
         """Return a call's time limit: the section's, else the service's, else the agent's own."""
-        of_service = None if verb == "status" else self.context.default(f"{verb}_timeout")
-        limit = super()._call_limit_s(verb) or of_service
-        return float(limit) if limit else self._own_limits_s.get("monitor" if verb == "status" else verb)
+        service_limit = None if verb == "status" else self.context.default(f"{verb}_timeout")
+        limit = super()._call_limit_s(verb) or service_limit
+        return float(limit) if limit else self._agent_limits_s.get("monitor" if verb == "status" else verb)
 
     @functools.cached_property
-    def _own_limits_s(self) -> Dict[str, float]:
+    def _agent_limits_s(self) -> dict[str, float]:
         """The timeout of each action in the agent's metadata; of several monitors the first."""
-        found: Dict[str, float] = {}
-        for action in _ACTION.findall(self._text):
-            said = dict(_SAID.findall(action))
-            time = _TIME.match(said.get("timeout", ""))
+        limits: dict[str, float] = {}
+        for action in _ACTION.findall(self._script_text):
+            attributes = dict(_ATTRIBUTE.findall(action))
+            time = _TIME.match(attributes.get("timeout", ""))
             if time is not None:
-                found.setdefault(said.get("name", ""), int(time[1]) * _UNITS[time[2]])
-        return found
+                limits.setdefault(attributes.get("name", ""), int(time[1]) * _UNITS[time[2]])
+        return limits
 
     @functools.cached_property
-    def _text(self) -> str:
+    def _script_text(self) -> str:
         """The text of the agent's script, which contains its metadata."""
         return text_of(self.script_path)
 
-    def _called(self, verb: str) -> Tuple[str, ...]:
+    def _argv(self, verb: str) -> tuple[str, ...]:
         return (str(self.script_path), "monitor" if verb == "status" else verb)
 
-    def _environment(self, verb: str) -> Dict[str, str]:
+    def _environment(self, verb: str) -> dict[str, str]:
         return {**super()._environment(verb), **self._variables(verb)}
 
-    def _variables(self, verb: str) -> Dict[str, str]:
+    def _variables(self, verb: str) -> dict[str, str]:
         """Return the OCF environment for a call, including Pacemaker's timeout and interval."""
         provider, _, kind = self.label.partition(":")
         limit_s = self.status_limit_s if verb == "status" else self._call_limit_s(verb)
@@ -204,13 +204,13 @@ class OcfApp(SimpleApp):
             "OCF_RESOURCE_INSTANCE": f"{self.context.svcname}_{self.rid.replace('#', '_')}",
             "OCF_RESOURCE_TYPE": kind,
             "OCF_RESOURCE_PROVIDER": provider,
-            "OCF_RESKEY_CRM_meta_timeout": f"{1000 * (limit_s or USUAL_LIMIT_S):.0f}",
+            "OCF_RESKEY_CRM_meta_timeout": f"{1000 * (limit_s or DEFAULT_LIMIT_S):.0f}",
             "OCF_RESKEY_CRM_meta_interval": f"{interval_ms}",
             **{f"OCF_RESKEY_{name}": value for name, value in self._reskeys().items()},
         }
 
-    def _reskeys(self) -> Dict[str, str]:
+    def _reskeys(self) -> dict[str, str]:
         """Return the parameters with their names spelt as in the agent, which may use capitals."""
-        names = {name.lower(): name for name in _SPELT.findall(self._text)}
-        plain = ((name.removeprefix("ocf_"), said) for name, said in self.parameters.items())
-        return {names.get(name, name): said for name, said in plain}
+        names = {name.lower(): name for name in _PARAMETER.findall(self._script_text)}
+        pairs = ((name.removeprefix("ocf_"), value) for name, value in self.parameters.items())
+        return {names.get(name, name): value for name, value in pairs}

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from ._places import Places
+from ._places import DaemonPaths
 
 PROGRAM = "containerd"
 # The Kubernetes plugins, by their name in containerd 1 and their names in containerd 2.
@@ -31,26 +31,26 @@ def configuration_path(exec_root: str) -> str:
     return f"{exec_root}/containerd/containerd.toml"
 
 
-def configuration(places: Places) -> str:
+def configuration(paths: DaemonPaths) -> str:
     """Return the text of containerd's configuration, without settings that docker does not use."""
-    at = f"{places.exec_root}/containerd"
+    folder = f"{paths.exec_root}/containerd"
     # a JSON string is a valid TOML string, for any path
     return f"""version = 2
-root = {json.dumps(f"{places.data_root}/containerd/daemon")}
-state = {json.dumps(f"{at}/daemon")}
+root = {json.dumps(f"{paths.data_root}/containerd/daemon")}
+state = {json.dumps(f"{folder}/daemon")}
 disabled_plugins = {json.dumps(DISABLED_PLUGINS)}
 oom_score = 0
 
 [grpc]
-address = {json.dumps(socket_path(places.exec_root))}
+address = {json.dumps(socket_path(paths.exec_root))}
 
 [debug]
-address = {json.dumps(f"{at}/containerd-debug.sock")}
+address = {json.dumps(f"{folder}/containerd-debug.sock")}
 """
 
 
-def write_configuration(places: Places) -> None:
+def write_configuration(paths: DaemonPaths) -> None:
     """Write containerd's configuration file; raises OSError."""
-    path = Path(configuration_path(places.exec_root))
+    path = Path(configuration_path(paths.exec_root))
     path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
-    path.write_text(configuration(places), encoding="utf-8")
+    path.write_text(configuration(paths), encoding="utf-8")

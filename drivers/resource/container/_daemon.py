@@ -17,7 +17,7 @@ import shutil
 import subprocess
 import time
 from pathlib import Path
-from typing import Callable, Dict, Iterator, Mapping, Optional, Sequence, Tuple
+from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Resource, ResourceContext
 from opensvc_hb.linux.docker_api import (
@@ -26,28 +26,28 @@ from opensvc_hb.linux.docker_api import (
     is_listening,
     socket_path_excess,
 )
-from opensvc_hb.linux.docker_engine import Engine, View
+from opensvc_hb.linux.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.holdings import describe
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.locks import lock_now, open_lock_in_new_folder
+from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.processes import SYSTEM_PATH, boottime
 
 from ._containerd import PROGRAM, configuration_path, socket_path, write_configuration
-from ._network import PACKET_FILTER, filter_environment, is_left, make_bridge, names_of, remove_network
-from ._places import Places, forget_container, noted_containers
-from ._processes import EngineProcess, EngineProcesses, Role, end_in_order, kill_all
-from ._settings import Settings, option, settings_of
+from ._network import PACKET_FILTER, filter_environment, has_remains, make_bridge, net_names, remove_network
+from ._places import DaemonPaths, forget_container, recorded_containers
+from ._processes import EngineProcess, EngineProcesses, Role, kill_all, terminate_in_order
+from ._settings import DaemonSettings, daemon_settings, pop_option
 from ._storage import leftover_mounts, missing_file_system, moves_with_service
 
 # How long to wait while another service creates its bridge, which is quick.
 NETWORK_LIMIT_S = 30.0
-UNSEEN_S = 2.0  # during exec a process briefly has no command line
-END_LIMIT_S = 15.0  # from SIGTERM to SIGKILL, as long as the later agents wait
+INVISIBLE_S = 2.0  # during exec a process briefly has no command line
+TERM_GRACE_S = 15.0  # from SIGTERM to SIGKILL, as long as the later agents wait
 KILL_LIMIT_S = 10.0
-KNOCK_LIMIT_S = 5.0
-STEP_S = 0.02
+PING_LIMIT_S = 5.0
+RETRY_S = 0.02
 # The interval between scans of all processes. On a busy node, scans slow down the daemon that we wait for.
-LOOK_EVERY_S = 1.0
+POLL_S = 1.0
 LOG_BYTES_MAX = 5 << 20  # the size at which the log is rotated, like the services' logs
 
 
@@ -57,55 +57,55 @@ class PrivateDaemon:
     def __init__(
         self,
         context: ResourceContext,
-        places: Places,
+        paths: DaemonPaths,
         program: str,
         arguments: Sequence[str],
         engine: Engine,
         node_file: str,
     ) -> None:
         self.context = context
-        self.places = places
+        self.paths = paths
         self.engine = engine
         self.program = program
         self._arguments = tuple(arguments)
         self._node_file = node_file
-        self._names = names_of(context.svcname, context.runtime)
+        self._names = net_names(context.svcname, context.runtime)
 
     @property
-    def settings(self) -> Settings:
+    def settings(self) -> DaemonSettings:
         """Return the daemon's settings except its paths; raises ActionError if they cannot be used."""
         try:
-            return settings_of(self._arguments, self._names, self._node_file)
+            return daemon_settings(self._arguments, self._names, self._node_file)
         except ValueError as error:
             raise ActionError(f"docker daemon: {error}") from None
 
     def option(self, name: str) -> str:
-        return option(self._arguments, name)[0]
+        return pop_option(self._arguments, name)[0]
 
-    def argv(self, arguments: Sequence[str]) -> Tuple[str, ...]:
-        places = self.places
+    def argv(self, arguments: Sequence[str]) -> tuple[str, ...]:
+        paths = self.paths
         return (
-            *(self.program, "-H", self.engine.url, "--data-root", places.data_root),
-            *("--pidfile", places.pid_file, "--exec-root", places.exec_root),
-            *("--containerd", socket_path(places.exec_root), "--config-file", str(places.settings)),
+            *(self.program, "-H", self.engine.url, "--data-root", paths.data_root),
+            *("--pidfile", paths.pid_file, "--exec-root", paths.exec_root),
+            *("--containerd", socket_path(paths.exec_root), "--config-file", str(paths.settings)),
             *arguments,
         )
 
     @property
     def processes(self) -> EngineProcesses:
         return EngineProcesses(
-            self.places.exec_root, self.places.pid_file, noted_containers(self.places.notes)
+            self.paths.exec_root, self.paths.pid_file, recorded_containers(self.paths.records)
         )
 
-    def leftovers(self) -> Tuple[EngineProcess, ...]:
+    def leftovers(self) -> tuple[EngineProcess, ...]:
         """Return the living processes of the daemon and its containers, without asking the daemon."""
         return self.processes.find()
 
-    def objection(self) -> str:
-        excess = socket_path_excess(self.places.socket)
+    def start_obstacle(self) -> str:
+        excess = socket_path_excess(self.paths.socket)
         if excess:
             return (
-                f"the path of the docker daemon's socket, {self.places.socket}, is {excess} bytes longer "
+                f"the path of the docker daemon's socket, {self.paths.socket}, is {excess} bytes longer "
                 f"than the {SOCKET_PATH_BYTES_MAX} of a socket: give the service a shorter name"
             )
         try:
@@ -122,11 +122,11 @@ class PrivateDaemon:
             return f"{PACKET_FILTER} cannot be run: chmod 755 {PACKET_FILTER}"
         return ""
 
-    def concerns(self) -> Tuple[str, ...]:
-        if moves_with_service(self.context.service_resources(), self.places.data_root):
+    def concerns(self) -> tuple[str, ...]:
+        if moves_with_service(self.context.service_resources(), self.paths.data_root):
             return ()
         return (
-            f"docker_data_dir {self.places.data_root} is on no file system of this service: "
+            f"docker_data_dir {self.paths.data_root} is on no file system of this service: "
             "images and containers stay behind when it moves",
         )
 
@@ -135,64 +135,64 @@ class PrivateDaemon:
 
         With `quietly`, only problems are logged. Raises ActionError, also if a daemon runs but hangs.
         """
-        if self._answers() and self.has_containerd():
+        if self._is_responding() and self.has_containerd():
             return False
-        refusal = self.objection()
+        refusal = self.start_obstacle()
         if refusal:
             raise ActionError(refusal)
-        missing = missing_file_system(self.context.service_resources(), self.places.data_root)
+        missing = missing_file_system(self.context.service_resources(), self.paths.data_root)
         if missing:
             self.context.warning(missing)
             raise ActionError("docker daemon is not running")
-        with self._locked(self.places.start_lock):
-            if self._answers():
+        with self._locked(self.paths.start_lock):
+            if self._is_responding():
                 if not self.has_containerd():
                     self._start_containerd(quietly)  # the daemon reconnects by itself
                 return False  # another container's start has started the daemon
-            self.clear_away("by a docker daemon that is gone")
+            self.clean_up("by a docker daemon that is gone")
             try:
                 self._start(quietly)
             except ActionError:
-                self.clear_away()
+                self.clean_up()
                 raise
         return True
 
-    def end_if_idle(self, look: Callable[[], View]) -> None:
+    def stop_if_idle(self, query: Callable[[], Snapshot]) -> None:
         """End the daemon unless a container of the service runs in it, or is just being started."""
-        with self._locked(self.places.start_lock), self._unused() as unused:
+        with self._locked(self.paths.start_lock), self._try_exclusive() as unused:
             if not unused:
                 return
             try:
-                alive = [container for container in look().containers if container.is_alive]
+                alive = [container for container in query().containers if container.is_alive]
             except EngineDownError:
                 return
-            ours = container_names(self.context)
-            if any(container.name in ours for container in alive):
+            own_names = container_names(self.context)
+            if any(container.name in own_names for container in alive):
                 return
             if alive:
-                strangers = ", ".join(container.name for container in alive)
-                self.context.warning(f"containers of no resource of this service end, too: {strangers}")
+                foreign = ", ".join(container.name for container in alive)
+                self.context.warning(f"containers of no resource of this service end, too: {foreign}")
             self.context.info("no more container handled by docker daemon. shut it down")
-            left = end_in_order(self.processes, END_LIMIT_S)
+            left = terminate_in_order(self.processes, TERM_GRACE_S)
             if any(process.role is Role.DAEMON for process in left):
-                self.context.warning(f"the docker daemon is killed: not ended within {END_LIMIT_S:g} s")
-            self.clear_away()
+                self.context.warning(f"the docker daemon is killed: not ended within {TERM_GRACE_S:g} s")
+            self.clean_up()
 
-    def end_by_force(self, why: str) -> None:
+    def kill(self, reason: str) -> None:
         """Kill a daemon that no longer answers, together with its containers."""
-        self.context.warning(f"{why}: it is killed, and its containers with it")
-        with self._locked(self.places.start_lock):
-            self.clear_away()
+        self.context.warning(f"{reason}: it is killed, and its containers with it")
+        with self._locked(self.paths.start_lock):
+            self.clean_up()
 
-    def clear_away_leftovers(self) -> bool:
+    def clean_up_leftovers(self) -> bool:
         """Remove a dead daemon's processes and mounts; tell whether there were any."""
-        found = bool(self.leftovers() or self._leftover_mounts())
-        if found or is_left(self.places.packet_filter, self._names):
-            with self._locked(self.places.start_lock):
-                self.clear_away("by a docker daemon that is gone")
-        return found
+        has_leftovers = bool(self.leftovers() or self._leftover_mounts())
+        if has_leftovers or has_remains(self.paths.packet_filter, self._names):
+            with self._locked(self.paths.start_lock):
+                self.clean_up("by a docker daemon that is gone")
+        return has_leftovers
 
-    def clear_away(self, left_by: str = "") -> None:
+    def clean_up(self, left_by: str = "") -> None:
         """Kill the daemon's processes, and remove its mounts, socket and pid file.
 
         Raises ActionError if a process survives, because it could still write to the daemon's data.
@@ -203,56 +203,56 @@ class PrivateDaemon:
         survivors = kill_all(self.processes, KILL_LIMIT_S) if living else ()
         if survivors:
             raise ActionError(f"of the docker daemon these survive SIGKILL: {describe(survivors)}")
-        for container_id in noted_containers(self.places.notes):
-            forget_container(self.places.notes, container_id)
+        for container_id in recorded_containers(self.paths.records):
+            forget_container(self.paths.records, container_id)
         self._unmount_leftovers()
-        remove_network(self.context, self.places.packet_filter, self._names)
-        for path in (self.places.pid_file, self.places.socket):
+        remove_network(self.context, self.paths.packet_filter, self._names)
+        for path in (self.paths.pid_file, self.paths.socket):
             with contextlib.suppress(OSError):  # a read-only disk: the stale socket has no listener
                 Path(path).unlink(missing_ok=True)
         # the folder has pids of dead processes, which may have been reused
-        shutil.rmtree(self.places.exec_root, ignore_errors=True)
+        shutil.rmtree(self.paths.exec_root, ignore_errors=True)
 
     @contextlib.contextmanager
     def in_use(self) -> Iterator[None]:
-        with self._locked(self.places.use_lock, fcntl.LOCK_SH):
+        with self._locked(self.paths.use_lock, fcntl.LOCK_SH):
             yield
 
     # -- start -----------------------------------------------------------------------------------
 
     def _start(self, quietly: bool) -> None:
-        self._make(Path(self.places.socket).parent, 0o755)
+        self._make_folder(Path(self.paths.socket).parent, 0o755)
         if not quietly:
             self.context.info("starting docker daemon")
-        self._begin_containerd(quietly)
+        self._spawn_containerd(quietly)
         settings = self.settings
         environment = _environment(os.environ)
         try:
-            self.places.settings.write_text(json.dumps(settings.file, indent=1), encoding="utf-8")
+            self.paths.settings.write_text(json.dumps(settings.file, indent=1), encoding="utf-8")
             if settings.uses_packet_filter:
-                folder = self.places.packet_filter
+                folder = self.paths.packet_filter
                 environment.update(filter_environment(folder, self._names, environment["PATH"]))
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
         if settings.bridge:
-            with self._locked(self.places.network_lock, limit_s=NETWORK_LIMIT_S):
+            with self._locked(self.paths.network_lock, limit_s=NETWORK_LIMIT_S):
                 make_bridge(self.context, self._names, settings.bridge, settings.address)
         self._spawn(self.argv(settings.arguments), quietly, environment)  # dockerd waits for containerd
         self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
         self._wait_for("the docker daemon", Role.DAEMON, self._is_ready)
 
     def _start_containerd(self, quietly: bool) -> None:
-        self._begin_containerd(quietly)
+        self._spawn_containerd(quietly)
         self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
 
-    def _begin_containerd(self, quietly: bool) -> None:
-        places = self.places
-        self._make(Path(places.exec_root), 0o711)
+    def _spawn_containerd(self, quietly: bool) -> None:
+        paths = self.paths
+        self._make_folder(Path(paths.exec_root), 0o711)
         try:
-            write_configuration(places)
+            write_configuration(paths)
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
-        argv = (PROGRAM, "--config", configuration_path(places.exec_root), "--log-level", "warn")
+        argv = (PROGRAM, "--config", configuration_path(paths.exec_root), "--log-level", "warn")
         self._spawn(argv, quietly, _environment(os.environ))
 
     def _spawn(self, argv: Sequence[str], quietly: bool, environment: Mapping[str, str]) -> None:
@@ -262,7 +262,7 @@ class PrivateDaemon:
         log = self._open_log()
         try:
             # setsid exits at once, so the program is not our child and need not be reaped
-            done = subprocess.run(
+            result = subprocess.run(
                 ["setsid", "--fork", *argv],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -275,45 +275,45 @@ class PrivateDaemon:
             raise ActionError(f"{argv[0]} cannot be started: {error.strerror}") from error
         finally:
             os.close(log)
-        if done.returncode != 0:
-            raise ActionError(f"{argv[0]} cannot be started: {self._last_words()}")
+        if result.returncode != 0:
+            raise ActionError(f"{argv[0]} cannot be started: {self._exit_reason()}")
 
-    def _answers(self) -> bool:
+    def _is_responding(self) -> bool:
         """Tell whether the daemon answers; False if it is down, ActionError if it hangs."""
         try:
-            self.engine.greet()
+            self.engine.ping()
         except EngineDownError:
             return False
         return True
 
     def _is_ready(self) -> bool:
         with contextlib.suppress(ActionError):
-            self.engine.greet(KNOCK_LIMIT_S)
+            self.engine.ping(PING_LIMIT_S)
             return True
         return False
 
     def has_containerd(self) -> bool:
-        return is_listening(socket_path(self.places.exec_root))
+        return is_listening(socket_path(self.paths.exec_root))
 
-    def _wait_for(self, name: str, role: Role, answers: Callable[[], bool]) -> None:
+    def _wait_for(self, name: str, role: Role, is_ready: Callable[[], bool]) -> None:
         deadline = boottime() + self.context.limit_s("start")
-        look_at = boottime()
+        next_scan_at = boottime()
         unseen_since: Optional[float] = None
-        while not answers():
-            if boottime() >= look_at:
+        while not is_ready():
+            if boottime() >= next_scan_at:
                 is_seen = any(process.role is role for process in self.leftovers())
-                look_at = boottime() + LOOK_EVERY_S
+                next_scan_at = boottime() + POLL_S
                 if is_seen:
                     unseen_since = None
                 elif unseen_since is None:
                     unseen_since = boottime()
-                elif boottime() - unseen_since > UNSEEN_S:
-                    raise ActionError(f"{name} has ended: {self._last_words()}")
+                elif boottime() - unseen_since > INVISIBLE_S:
+                    raise ActionError(f"{name} has ended: {self._exit_reason()}")
             if boottime() >= deadline:
                 raise ActionError(f"{name} does not answer within start_timeout")
-            time.sleep(STEP_S)  # no event tells when the daemon listens
+            time.sleep(RETRY_S)  # no event tells when the daemon listens
 
-    def _make(self, path: Path, mode: int) -> None:
+    def _make_folder(self, path: Path, mode: int) -> None:
         try:
             path.mkdir(mode=mode, parents=True, exist_ok=True)
         except OSError as error:
@@ -321,7 +321,7 @@ class PrivateDaemon:
 
     def _open_log(self) -> int:
         """Open the log; if that fails, the daemon runs without one."""
-        path = Path(self.places.log)
+        path = Path(self.paths.log)
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -335,12 +335,12 @@ class PrivateDaemon:
             return os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
         return descriptor
 
-    def _last_words(self) -> str:
+    def _exit_reason(self) -> str:
         """Return the line of the log that says why the daemon ended."""
-        text = bytes_of(self.places.log).decode(errors="replace")
+        text = bytes_of(self.paths.log).decode(errors="replace")
         lines = [line.strip() for line in text.splitlines() if line.strip()]
         reasons = [line for line in lines if _is_reason(line)]
-        return f"{(reasons or lines or ['no reason given'])[-1]} ({self.places.log})"
+        return f"{(reasons or lines or ['no reason given'])[-1]} ({self.paths.log})"
 
     # -- leftovers -------------------------------------------------------------------------------
 
@@ -350,8 +350,8 @@ class PrivateDaemon:
             if result.status != 0:
                 self.context.warning(" ".join(result.stderr.split()))
 
-    def _leftover_mounts(self) -> Tuple[str, ...]:
-        return leftover_mounts(self.context.service_resources(), self.places)
+    def _leftover_mounts(self) -> tuple[str, ...]:
+        return leftover_mounts(self.context.service_resources(), self.paths)
 
     # -- locks -----------------------------------------------------------------------------------
 
@@ -360,20 +360,20 @@ class PrivateDaemon:
         descriptor = self._open_lock(path)
         deadline = boottime() + (limit_s or max(map(self.context.limit_s, ("start", "stop"))))
         try:
-            while not lock_now(descriptor, kind):
+            while not try_lock(descriptor, kind):
                 if boottime() >= deadline:
                     raise ActionError(f"another starts or ends a docker daemon: {path} is locked")
-                time.sleep(STEP_S)  # flock has no time limit
+                time.sleep(RETRY_S)  # flock has no time limit
             yield
         finally:
             os.close(descriptor)
 
     @contextlib.contextmanager
-    def _unused(self) -> Iterator[bool]:
+    def _try_exclusive(self) -> Iterator[bool]:
         """Yield True if no container is being started, and block such starts inside the block."""
-        descriptor = self._open_lock(self.places.use_lock)
+        descriptor = self._open_lock(self.paths.use_lock)
         try:
-            yield lock_now(descriptor)
+            yield try_lock(descriptor)
         finally:
             os.close(descriptor)
 
@@ -393,15 +393,15 @@ def container_names(context: ResourceContext) -> Mapping[str, str]:
 
 
 def container_name(resource: Resource) -> str:
-    usual = f"{resource.context.svcname}.{resource.rid.replace('#', '.')}"
-    return str(resource.options.get("container_name") or usual)
+    default = f"{resource.context.svcname}.{resource.rid.replace('#', '.')}"
+    return str(resource.options.get("container_name") or default)
 
 
 def program_path(program: str) -> str:
     return shutil.which(program, path=_environment(os.environ)["PATH"]) or ""
 
 
-def _environment(base: Mapping[str, str]) -> Dict[str, str]:
+def _environment(base: Mapping[str, str]) -> dict[str, str]:
     """Return the environment `base` with the system's program directories added to PATH."""
     folders = dict.fromkeys((*base.get("PATH", "").split(":"), *SYSTEM_PATH.split(":")))
     return {**base, "PATH": ":".join(folder for folder in folders if folder)}

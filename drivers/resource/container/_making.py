@@ -11,19 +11,19 @@ import json
 import re
 import shlex
 from dataclasses import dataclass
-from typing import List, Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 from opensvc_hb.agent.resource import ActionError
-from opensvc_hb.linux.docker_engine import Container, View
+from opensvc_hb.linux.docker_engine import Container, Snapshot
 
-from ._run_options import RunOptions, without_values
+from ._run_options import RunOptions, split_env_values
 
 LABEL = "opensvc.definition"
-_OPTIONS_OF_PLACES = ("--volume=", "--mount=", "--tmpfs=")
+_MOUNT_OPTIONS = ("--volume=", "--mount=", "--tmpfs=")
 
 
 @dataclass(frozen=True)
-class Definition:
+class ContainerSpec:
     """A container as its section defines it; with `is_conf`, the command is split as by a shell."""
 
     name: str
@@ -33,46 +33,46 @@ class Definition:
     is_conf: bool = False
 
     @property
-    def name_aside(self) -> str:
+    def backup_name(self) -> str:
         """The name under which a replaced container is kept, with its data outside of volumes."""
         return f"{self.name}.before"
 
     @property
     def digest(self) -> str:
-        return hashlib.sha256(json.dumps([self.options.words, self.command]).encode()).hexdigest()[:16]
+        return hashlib.sha256(json.dumps([self.options.args, self.command]).encode()).hexdigest()[:16]
 
-    def changes(self, view: View, container: Container) -> str:
-        found = []
-        image = view.image_called(self.image)
+    def changes(self, snapshot: Snapshot, container: Container) -> str:
+        changes = []
+        image = snapshot.find_image(self.image)
         if image is not None and container.image_id != image.id:
             ids = f"'{container.image_id[:12]}' instead of '{image.id[:12]}'"
-            found.append(f"the running container is based on image {ids}")
+            changes.append(f"the running container is based on image {ids}")
         label = container.labels.get(LABEL)
-        if label is not None and (label != self.digest or self._means_other_words(container)):
-            found.append("run_args or run_command have changed since the container was made")
-        return ", and ".join(found)
+        if label is not None and (label != self.digest or self._command_differs(container)):
+            changes.append("run_args or run_command have changed since the container was made")
+        return ", and ".join(changes)
 
-    def create_words(self, view: View, before: Optional[Container]) -> Tuple[str, ...]:
-        """Return the arguments of `docker create`; `before` is the container to replace, if any."""
-        volumes = self._kept_volumes(before) if before is not None else ()
+    def create_args(self, snapshot: Snapshot, old: Optional[Container]) -> tuple[str, ...]:
+        """Return the arguments of `docker create`; `old` is the container to replace, if any."""
+        volumes = self._kept_volumes(old) if old is not None else ()
         label = f"--label={LABEL}={self.digest}"
-        own = ("create", "-t", "-i", f"--name={self.name}", label)
-        options, _ = without_values(self.options.words)
-        return (*own, *options, *volumes, self._image_to_name(view), *self.command_words)
+        base = ("create", "-t", "-i", f"--name={self.name}", label)
+        options, _ = split_env_values(self.options.args)
+        return (*base, *options, *volumes, self._image_argument(snapshot), *self.command_args)
 
     @property
     def variables(self) -> Mapping[str, str]:
-        return without_values(self.options.words)[1]
+        return split_env_values(self.options.args)[1]
 
     @property
-    def command_words(self) -> Tuple[str, ...]:
+    def command_args(self) -> tuple[str, ...]:
         if not self.command or not self.is_conf:
             return (self.command,) if self.command else ()
         try:
             return tuple(shlex.split(self.command))
         except ValueError as error:
-            why = str(error).lower()
-            raise ActionError(f"run_command is not words of a shell: {why}: {self.command}") from None
+            reason = str(error).lower()
+            raise ActionError(f"run_command is not words of a shell: {reason}: {self.command}") from None
 
     def explain(self, failure: str) -> str:
         """Add our explanation to docker's error if a whole command was taken for the name of a program."""
@@ -81,24 +81,24 @@ class Definition:
         remedy = "rename the file to SVC.conf on both nodes, where it is split into words"
         return f"run_command is one argument in SVC.env, and no program has that name: {remedy}: {failure}"
 
-    def _means_other_words(self, container: Container) -> bool:
+    def _command_differs(self, container: Container) -> bool:
         """Tell whether the container's command differs from `run_command` as it is split now."""
         try:
-            return bool(self.command and container.command) and container.command != self.command_words
+            return bool(self.command and container.command) and container.command != self.command_args
         except ActionError:
             return False  # a new container could not be created anyway
 
-    def _image_to_name(self, view: View) -> str:
+    def _image_argument(self, snapshot: Snapshot) -> str:
         """Return the configured image, with an id replaced by a tag, which `docker ps` then shows."""
-        image = view.image_called(self.image)
+        image = snapshot.find_image(self.image)
         is_id = image is not None and image.id.startswith(self.image)
         return image.tags[0] if image is not None and is_id and image.tags else self.image
 
-    def _kept_volumes(self, container: Container) -> Tuple[str, ...]:
+    def _kept_volumes(self, container: Container) -> tuple[str, ...]:
         """Return options that give a new container the volumes of the old one: its data may be in them."""
-        given: List[str] = []
-        for word in self.options.words:
-            if word.startswith(_OPTIONS_OF_PLACES):
-                given += re.split("[:,=]", word)
-        volumes = container.own_volumes.items()
-        return tuple(f"--volume={name}:{place}" for place, name in volumes if place not in given)
+        targets: list[str] = []
+        for arg in self.options.args:
+            if arg.startswith(_MOUNT_OPTIONS):
+                targets += re.split("[:,=]", arg)
+        volumes = container.anonymous_volumes.items()
+        return tuple(f"--volume={name}:{path}" for path, name in volumes if path not in targets)

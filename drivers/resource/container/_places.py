@@ -10,7 +10,6 @@ import hashlib
 import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import FrozenSet
 
 from opensvc_hb.agent.resource import ResourceContext, container_notes
 from opensvc_hb.linux.docker_api import is_listening, socket_path_excess
@@ -20,7 +19,7 @@ _LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # the longest socket path
 
 
 @dataclass(frozen=True)
-class Places:
+class DaemonPaths:
     """The paths of one private daemon, as text."""
 
     socket: str
@@ -31,7 +30,7 @@ class Places:
     start_lock: str  # held while the daemon is started or stopped
     use_lock: str  # held, shared, while a container is being started
     network_lock: str  # shared by the node's private daemons; held while one picks a free address range
-    notes: Path  # the folder of container records: see `container_notes`
+    records: Path  # the folder of container records: see `container_notes`
 
     @property
     def settings(self) -> Path:
@@ -43,11 +42,11 @@ class Places:
         return Path(self.exec_root, "packet-filter")
 
 
-def private_places(context: ResourceContext, data_root: str) -> Places:
+def private_daemon_paths(context: ResourceContext, data_root: str) -> DaemonPaths:
     svcname = context.svcname
     exec_root = _exec_root(context.runtime, svcname)
     folder = _folder_of_socket(f"{context.var}/{svcname}", exec_root)
-    return Places(
+    return DaemonPaths(
         socket=f"{folder}/{_SOCKET}",
         pid_file=f"{folder}/docker.pid",
         data_root=data_root,
@@ -56,43 +55,43 @@ def private_places(context: ResourceContext, data_root: str) -> Places:
         start_lock=f"{context.runtime}/{svcname}.docker.lock",
         use_lock=f"{context.runtime}/{svcname}.docker.use",
         network_lock=f"{context.runtime}/docker-engines.lock",
-        notes=container_notes(context.runtime, svcname),
+        records=container_notes(context.runtime, svcname),
     )
 
 
-def _folder_of_socket(usual: str, spare: str) -> str:
-    """Return the folder of the running daemon's socket; if none runs, `usual` unless it is read-only."""
-    if Path(spare, _SOCKET).exists():
-        return spare
-    there = Path(usual)
-    while not there.exists():
-        there = there.parent
-    if os.access(there, os.W_OK) or is_listening(f"{usual}/{_SOCKET}"):
-        return usual
-    return spare
+def _folder_of_socket(default: str, fallback: str) -> str:
+    """Return the folder of the running daemon's socket; if none runs, `default` unless it is read-only."""
+    if Path(fallback, _SOCKET).exists():
+        return fallback
+    existing = Path(default)
+    while not existing.exists():
+        existing = existing.parent
+    if os.access(existing, os.W_OK) or is_listening(f"{default}/{_SOCKET}"):
+        return default
+    return fallback
 
 
 def _exec_root(runtime: str, svcname: str) -> str:
     """Return the daemon's exec root, short enough for its socket paths whatever the service's name."""
-    usual = f"{runtime}/{svcname}.docker"
-    if not socket_path_excess(usual + _LONGEST_SOCKET):
-        return usual
-    return f"/run/opensvc-docker-{hashlib.sha256(os.fsencode(usual)).hexdigest()[:16]}"
+    default = f"{runtime}/{svcname}.docker"
+    if not socket_path_excess(default + _LONGEST_SOCKET):
+        return default
+    return f"/run/opensvc-docker-{hashlib.sha256(os.fsencode(default)).hexdigest()[:16]}"
 
 
-def noted_containers(notes: Path) -> FrozenSet[str]:
+def recorded_containers(records: Path) -> frozenset[str]:
     """Return the ids of the containers that were started for the service since the node booted."""
     try:
-        return frozenset(os.listdir(notes))  # noqa: PTH208  # names only
+        return frozenset(os.listdir(records))  # noqa: PTH208  # names only
     except OSError:
         return frozenset()
 
 
-def note_container(notes: Path, container_id: str) -> None:
+def record_container(records: Path, container_id: str) -> None:
     """Record the container, so that its processes can be found without its daemon."""
-    notes.mkdir(parents=True, exist_ok=True)
-    (notes / container_id).touch()
+    records.mkdir(parents=True, exist_ok=True)
+    (records / container_id).touch()
 
 
-def forget_container(notes: Path, container_id: str) -> None:
-    (notes / container_id).unlink(missing_ok=True)
+def forget_container(records: Path, container_id: str) -> None:
+    (records / container_id).unlink(missing_ok=True)

@@ -13,13 +13,13 @@ import re
 import signal
 import time
 from pathlib import Path
-from typing import Dict, FrozenSet, Iterable, List, NamedTuple, Optional, Tuple
+from typing import Iterable, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.processes import Process, boottime, list_processes, signal_process
 
 PROC = Path("/proc")
-LOOK_EVERY_S = 0.05  # the kernel sends no event when a process that is not our child exits
+POLL_S = 0.05  # the kernel sends no event when a process that is not our child exits
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -45,34 +45,34 @@ class EngineProcess(NamedTuple):
 class EngineProcesses:
     """The processes of one daemon."""
 
-    def __init__(self, exec_root: str, pid_file: str, container_ids: FrozenSet[str] = frozenset()) -> None:
-        self._marks: Dict[str, Role] = {}
+    def __init__(self, exec_root: str, pid_file: str, container_ids: frozenset[str] = frozenset()) -> None:
+        self._role_by_argument: dict[str, Role] = {}
         if exec_root:
-            self._marks[f"{exec_root}/containerd/containerd.sock"] = Role.SHIM
-            self._marks[f"{exec_root}/containerd/containerd.toml"] = Role.CONTAINERD
+            self._role_by_argument[f"{exec_root}/containerd/containerd.sock"] = Role.SHIM
+            self._role_by_argument[f"{exec_root}/containerd/containerd.toml"] = Role.CONTAINERD
         # the daemon's private directory for sockets and state; "" if the daemon is not the service's own, so
         # that only its containers count
         self._exec_root = exec_root
         self._pid_file = pid_file  # identifies the daemon in its command line
         self._container_ids = container_ids  # the containers that were started for the service
 
-    def find(self) -> Tuple[EngineProcess, ...]:
+    def find(self) -> tuple[EngineProcess, ...]:
         """Return the living processes in the order in which they are to be killed."""
-        living = {pid: found for pid, found in list_processes().items() if found.lives and pid != os.getpid()}
-        roles: Dict[int, Role] = {}
+        living = {pid: found for pid, found in list_processes().items() if found.alive and pid != os.getpid()}
+        roles: dict[int, Role] = {}
         for pid in living:
             role = self._role(pid)
             if role is not None:
                 roles[pid] = role
-        children: Dict[int, List[int]] = {}
+        children: dict[int, list[int]] = {}
         for process in living.values():
             children.setdefault(process.parent, []).append(process.pid)
-        waiting = [pid for pid, role in roles.items() if role in (Role.SHIM, Role.CONTAINED)]
-        while waiting:
-            for child in children.get(waiting.pop(), ()):
+        pending = [pid for pid, role in roles.items() if role in (Role.SHIM, Role.CONTAINED)]
+        while pending:
+            for child in children.get(pending.pop(), ()):
                 if child not in roles:
                     roles[child] = Role.CONTAINED
-                    waiting.append(child)
+                    pending.append(child)
         found = (EngineProcess(role, living[pid]) for pid, role in roles.items())
         return tuple(sorted(found, key=lambda found: (found.role, found.process.pid)))
 
@@ -81,43 +81,43 @@ class EngineProcesses:
         if self._exec_root and self._exec_root in arguments and self._pid_file in arguments:
             return Role.DAEMON  # checked first: its arguments also name containerd's socket
         for argument in arguments:
-            role = self._marks.get(argument)
+            role = self._role_by_argument.get(argument)
             if role is not None:
                 return role
         if self._container_ids:
             group = bytes_of(PROC / str(pid) / "cgroup").decode(errors="replace")
-            if any(found in self._container_ids for found in _CONTAINER_ID.findall(group)):
+            if any(container_id in self._container_ids for container_id in _CONTAINER_ID.findall(group)):
                 return Role.CONTAINED
         return None
 
 
-def kill_all(processes: EngineProcesses, limit_s: float) -> Tuple[EngineProcess, ...]:
+def kill_all(processes: EngineProcesses, limit_s: float) -> tuple[EngineProcess, ...]:
     """Kill all processes, the daemon last because it would restart the others; return the survivors."""
     deadline = boottime() + limit_s
-    _send([process for process in processes.find() if process.role >= Role.CONTAINERD], signal.SIGSTOP)
+    _signal_all([process for process in processes.find() if process.role >= Role.CONTAINERD], signal.SIGSTOP)
     while True:
         left = processes.find()
         if not left or boottime() >= deadline:
             return left
-        _send(left, signal.SIGKILL)
-        time.sleep(LOOK_EVERY_S)
+        _signal_all(left, signal.SIGKILL)
+        time.sleep(POLL_S)
 
 
-def end_in_order(processes: EngineProcesses, limit_s: float) -> Tuple[EngineProcess, ...]:
+def terminate_in_order(processes: EngineProcesses, limit_s: float) -> tuple[EngineProcess, ...]:
     """Send SIGTERM to the daemon, then to its containerd, waiting for each; return the processes left."""
     deadline = boottime() + limit_s
     for role in (Role.DAEMON, Role.CONTAINERD):
-        _send([process for process in processes.find() if process.role is role], signal.SIGTERM)
+        _signal_all([process for process in processes.find() if process.role is role], signal.SIGTERM)
         while any(process.role is role for process in processes.find()):
             if boottime() >= deadline:
                 return processes.find()
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(POLL_S)
     return processes.find()
 
 
-def _send(processes: Iterable[EngineProcess], number: int) -> None:
-    for found in processes:
-        signal_process(found.process, number)
+def _signal_all(processes: Iterable[EngineProcess], signum: int) -> None:
+    for entry in processes:
+        signal_process(entry.process, signum)
 
 
 def _command_line(pid: int) -> bytes:
@@ -127,4 +127,4 @@ def _command_line(pid: int) -> bytes:
         return text
     tasks = PROC / str(pid) / "task"
     others = (bytes_of(tasks / thread / "cmdline") for thread in names_in(tasks) if thread != str(pid))
-    return next((found for found in others if found), b"")
+    return next((cmdline for cmdline in others if cmdline), b"")

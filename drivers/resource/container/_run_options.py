@@ -12,16 +12,16 @@ from __future__ import annotations
 import re
 import shlex
 from dataclasses import dataclass
-from typing import Dict, List, Mapping, Sequence, Tuple
+from typing import Mapping, Sequence
 
-_SWITCH_WORDS = """
+_SWITCH_NAMES = """
     --disable-content-trust --help --init --interactive --no-healthcheck --oom-kill-disable --privileged
     --publish-all --quiet --read-only --rm --tty --use-api-socket --detach --sig-proxy
 """
 # Options without a value; one may still be written, as `--tty=false`.
-_SWITCHES = frozenset(_SWITCH_WORDS.split())
+_SWITCHES = frozenset(_SWITCH_NAMES.split())
 
-_VALUED_WORDS = """
+_VALUED_NAMES = """
     --add-host --annotation --attach --blkio-weight --blkio-weight-device --cap-add --cap-drop
     --cgroup-parent --cgroupns --cidfile --cpu-count --cpu-percent --cpu-period --cpu-quota
     --cpu-rt-period --cpu-rt-runtime --cpu-shares --cpus --cpuset-cpus --cpuset-mems --detach-keys
@@ -36,7 +36,7 @@ _VALUED_WORDS = """
     --storage-opt --sysctl --tmpfs --ulimit --user --userns --uts --volume --volume-driver --volumes-from
     --workdir
 """
-_VALUED = frozenset(_VALUED_WORDS.split())
+_VALUED = frozenset(_VALUED_NAMES.split())
 
 _SHORT: Mapping[str, str] = {
     "a": "--attach",
@@ -63,14 +63,14 @@ _REFUSED: Mapping[str, str] = {
 }
 
 # Options about the terminal of `docker run`, which `docker create` does not accept.
-_OF_RUN_ALONE = frozenset(["--detach", "--detach-keys", "--sig-proxy", "--attach"])
+_RUN_ONLY = frozenset(["--detach", "--detach-keys", "--sig-proxy", "--attach"])
 
 
 @dataclass(frozen=True)
 class RunOptions:
     """The options of one container."""
 
-    words: Tuple[str, ...] = ()  # for `docker create`, one option per item, in the given order
+    args: tuple[str, ...] = ()  # for `docker create`, one option per item, in the given order
     # the policy in `run_args`, "" for none. It is dropped, because the cluster decides when a container
     # starts.
     restart_policy: str = ""
@@ -79,7 +79,7 @@ class RunOptions:
 _VARIABLE_FOLLOWS = re.compile(r"--env|-[ditP]*e")
 _VARIABLE = re.compile(r"(?P<option>--env=|-e=?|)(?P<name>[^=*]+)=(?P<value>.+)", re.DOTALL)
 # Variables that docker's and podman's own commands obey.
-_OF_THE_CLIENT = re.compile(
+_CLIENT_VARS = re.compile(
     r"PATH|HOME|USER|SHELL|TERM|TZ|LANG|TMPDIR|NOTIFY_SOCKET|OPENSSL_CONF|REGISTRY_AUTH_FILE|\w+_PROXY"
     r"|GO(GC|DEBUG|MAXPROCS|MEMLIMIT|TRACEBACK)|(LC|LD|XDG|DBUS|CNI|LISTEN|_CONTAINERS)_\w+|SSL_CERT_\w+"
     r"|DOCKER_(HOST|CONFIG|CONTEXT|API_VERSION|CERT_PATH|TLS\w*|CONTENT_TRUST\w*)|STORAGE_(DRIVER|OPTS)"
@@ -88,19 +88,19 @@ _OF_THE_CLIENT = re.compile(
 )
 
 
-def without_values(words: Sequence[str]) -> Tuple[Tuple[str, ...], Dict[str, str]]:
+def split_env_values(args: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:
     """Split off the values of `--env` options, because every user can read a command line."""
-    bare: List[str] = []
-    values: Dict[str, str] = {}
-    follows = False
-    for word in words:
-        found = _VARIABLE.fullmatch(word)
-        if found and bool(found["option"]) is not follows and not _OF_THE_CLIENT.fullmatch(found["name"]):
-            values[found["name"]] = found["value"]
-            bare.append(f"{found['option']}{found['name']}")
+    bare: list[str] = []
+    values: dict[str, str] = {}
+    after_env = False
+    for arg in args:
+        match = _VARIABLE.fullmatch(arg)
+        if match and bool(match["option"]) is not after_env and not _CLIENT_VARS.fullmatch(match["name"]):
+            values[match["name"]] = match["value"]
+            bare.append(f"{match['option']}{match['name']}")
         else:
-            bare.append(word)
-        follows = not follows and _VARIABLE_FOLLOWS.fullmatch(word) is not None
+            bare.append(arg)
+        after_env = not after_env and _VARIABLE_FOLLOWS.fullmatch(arg) is not None
     return tuple(bare), values
 
 
@@ -110,65 +110,65 @@ def image_name(text: str) -> str:
     return text
 
 
-def with_blanks(text: str, before: str = r"\s+-|\Z") -> str:
+def commas_to_blanks(text: str, before: str = r"\s+-|\Z") -> str:
     """Replace each unquoted comma or semicolon by a blank if the pattern `before` follows it."""
     commas = re.compile(rf"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|[,;](?={before})""", re.DOTALL)
-    return commas.sub(lambda found: found[1] or " ", text)
+    return commas.sub(lambda match: match[1] or " ", text)
 
 
 def run_options(text: str) -> RunOptions:
     """Parse `run_args`; refuse options that are unknown or reserved for the agent."""
     try:
-        waiting = shlex.split(with_blanks(text))
+        pending = shlex.split(commas_to_blanks(text))
     except ValueError as error:
         raise ValueError(f"'{text}' cannot be split into words: {str(error).lower()}") from None
-    words: List[str] = []
+    args: list[str] = []
     policy = ""
-    while waiting:
-        for option, value in _next_options(waiting):
+    while pending:
+        for option, value in _next_options(pending):
             if option in _REFUSED:
                 raise ValueError(f"option {option}: {_REFUSED[option]}")
             if option == "--restart":
                 policy = "" if value == "no" else value
-            elif option not in _OF_RUN_ALONE:
-                words.append(option if option in _SWITCHES and not value else f"{option}={value}")
-    return RunOptions(tuple(words), policy)
+            elif option not in _RUN_ONLY:
+                args.append(option if option in _SWITCHES and not value else f"{option}={value}")
+    return RunOptions(tuple(args), policy)
 
 
-def _next_options(waiting: List[str]) -> List[Tuple[str, str]]:
-    """Pop one option, or a group of short ones, from `waiting`; return (long name, value) pairs."""
-    word = waiting.pop(0)
-    if word.startswith("--"):
-        return [_long_option(word, waiting)]
-    if not word.startswith("-") or word == "-":
-        raise ValueError(f"'{word}' is no option of docker run (image and command: run_image, run_command)")
-    found: List[Tuple[str, str]] = []
-    letters = word[1:]
+def _next_options(pending: list[str]) -> list[tuple[str, str]]:
+    """Pop one option, or a group of short ones, from `pending`; return (long name, value) pairs."""
+    arg = pending.pop(0)
+    if arg.startswith("--"):
+        return [_long_option(arg, pending)]
+    if not arg.startswith("-") or arg == "-":
+        raise ValueError(f"'{arg}' is no option of docker run (image and command: run_image, run_command)")
+    options: list[tuple[str, str]] = []
+    letters = arg[1:]
     while letters:
         option = _SHORT.get(letters[0])
         if option is None:
-            raise ValueError(f"docker run has no option -{letters[0]} (in '{word}')")
+            raise ValueError(f"docker run has no option -{letters[0]} (in '{arg}')")
         rest = letters[1:]
         if option in _SWITCHES and not rest.startswith("="):
-            found.append((option, ""))
+            options.append((option, ""))
             letters = rest
             continue
         value = rest[1:] if rest.startswith("=") else rest
-        found.append((option, value if rest else _value_of(f"-{letters[0]}", waiting)))
+        options.append((option, value if rest else _pop_value(f"-{letters[0]}", pending)))
         letters = ""
-    return found
+    return options
 
 
-def _long_option(word: str, waiting: List[str]) -> Tuple[str, str]:
-    option, equals, value = word.partition("=")
+def _long_option(arg: str, pending: list[str]) -> tuple[str, str]:
+    option, equals, value = arg.partition("=")
     if option in _SWITCHES:
         return option, value
     if option not in _VALUED:
         raise ValueError(f"docker run has no option {option}")
-    return option, value if equals else _value_of(option, waiting)
+    return option, value if equals else _pop_value(option, pending)
 
 
-def _value_of(option: str, waiting: List[str]) -> str:
-    if not waiting:
+def _pop_value(option: str, pending: list[str]) -> str:
+    if not pending:
         raise ValueError(f"option {option} of docker run needs a value")
-    return waiting.pop(0)
+    return pending.pop(0)

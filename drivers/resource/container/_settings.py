@@ -13,13 +13,13 @@ import json
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Any, Dict, List, Mapping, Sequence, Tuple
+from typing import Any, Mapping, Sequence
 
-from ._network import BLOCK_BITS, BRIDGE_BITS, Names, blocks, first_address
+from ._network import BLOCK_BITS, BRIDGE_BITS, NetworkNames, address_blocks, first_address
 
 NODE_FILE = "/etc/docker/daemon.json"
 GRACE_KEY = "default-stop-timeout"
-_WORDS = """
+_SHARED_KEY_NAMES = """
     allow-nondistributable-artifacts apparmor-profile authorization-plugins builder cdi-spec-dirs
     cgroup-parent cpu-rt-period cpu-rt-runtime debug default-cgroupns-mode default-ipc-mode
     default-network-opts default-runtime default-shm-size default-stop-timeout default-ulimits dns dns-opts
@@ -29,8 +29,8 @@ _WORDS = """
     seccomp-profile selinux-enabled shutdown-timeout storage-driver storage-opts userland-proxy
     userland-proxy-path userns-remap
 """
-_FOR_ANY_DAEMON = frozenset(_WORDS.split())
-_OF_THE_SERVICE = ("containerd", "data-root", "exec-root", "graph", "hosts", "pidfile")
+_SHARED_KEYS = frozenset(_SHARED_KEY_NAMES.split())
+_RESERVED_KEYS = ("containerd", "data-root", "exec-root", "graph", "hosts", "pidfile")
 # Options whose key in daemon.json is not simply the option's name, with or without a final s.
 _KEYS = {
     "add-runtime": "runtimes",
@@ -45,14 +45,14 @@ _KEYS = {
 
 
 @dataclass(frozen=True)
-class Settings:
+class DaemonSettings:
     """The settings of a daemon, except its paths."""
 
-    arguments: Tuple[str, ...]
+    arguments: tuple[str, ...]
     file: Mapping[str, Any]
     bridge: str  # created unless it exists; "" for none
     address: str = ""  # the bridge's address with its mask; "" to pick a free one
-    remark: str = ""  # a problem that does not prevent the start; "" for none
+    warning: str = ""  # a problem that does not prevent the start; "" for none
 
     @property
     def uses_packet_filter(self) -> bool:
@@ -60,37 +60,37 @@ class Settings:
         return not off and self.file.get("iptables") is not False
 
 
-def settings_of(arguments: Sequence[str], names: Names, node_file: str) -> Settings:
+def daemon_settings(arguments: Sequence[str], names: NetworkNames, node_file: str) -> DaemonSettings:
     """Merge `docker_daemon_args` and the node's daemon.json into settings; raises ValueError."""
-    remark = ""
-    own_file, rest = option(arguments, "--config-file")
+    warning = ""
+    own_file, rest = pop_option(arguments, "--config-file")
     if own_file:
         file = _read(own_file)
-        for key in _OF_THE_SERVICE:
+        for key in _RESERVED_KEYS:
             if key in file:
                 raise ValueError(f"{own_file}: {key} is set by the service: take it out")
     else:
         try:
             file = _read(node_file) if Path(node_file).exists() else {}
         except ValueError as error:
-            file, remark = {}, f"{error}: its settings do not reach the service's docker daemon"
-        file = {key: value for key, value in file.items() if key in _FOR_ANY_DAEMON}
-    said = {_KEYS.get(name, name) for name in _option_names(rest)}
-    file = {key: value for key, value in file.items() if key not in said and key.rstrip("s") not in said}
-    bridge, rest = option(rest, "--bridge", "-b")
-    address, rest = option(rest, "--bip")
+            file, warning = {}, f"{error}: its settings do not reach the service's docker daemon"
+        file = {key: value for key, value in file.items() if key in _SHARED_KEYS}
+    given = {_KEYS.get(name, name) for name in _option_names(rest)}
+    file = {key: value for key, value in file.items() if key not in given and key.rstrip("s") not in given}
+    bridge, rest = pop_option(rest, "--bridge", "-b")
+    address, rest = pop_option(rest, "--bip")
     bridge, address = bridge or str(file.get("bridge", "")), address or str(file.pop("bip", ""))
     file["bridge"] = bridge or names.bridge
-    fixed = option(rest, "--fixed-cidr")[0] or str(file.get("fixed-cidr", ""))
+    fixed = pop_option(rest, "--fixed-cidr")[0] or str(file.get("fixed-cidr", ""))
     if fixed and not address:
         address = str(first_address(IPv4Network(fixed, strict=False)))
-    if "default-address-pool" not in said and "default-address-pools" not in file:
+    if "default-address-pool" not in given and "default-address-pools" not in file:
         file["default-address-pools"] = [
-            {"base": str(next(blocks(names.digest))), "size": BRIDGE_BITS},
+            {"base": str(next(address_blocks(names.digest))), "size": BRIDGE_BITS},
             {"base": "192.168.0.0/16", "size": BLOCK_BITS},
         ]
     made_by_docker = bridge in ("none", "docker0")
-    return Settings(tuple(rest), file, "" if made_by_docker else str(file["bridge"]), address, remark)
+    return DaemonSettings(tuple(rest), file, "" if made_by_docker else str(file["bridge"]), address, warning)
 
 
 def stop_grace_s(file: str) -> int:
@@ -101,39 +101,39 @@ def stop_grace_s(file: str) -> int:
         return 10
 
 
-def _read(path: str) -> Dict[str, Any]:
+def _read(path: str) -> dict[str, Any]:
     try:
         text = Path(path).read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ValueError(f"{path}: {getattr(error, 'strerror', None) or 'not text in UTF-8'}") from None
     try:
-        found = json.loads(text or "{}")
+        data = json.loads(text or "{}")
     except ValueError as error:
         raise ValueError(f"{path}: not JSON: {error}") from None
-    if not isinstance(found, dict):
+    if not isinstance(data, dict):
         raise ValueError(f"{path}: not a JSON object")  # noqa: TRY004  # the file's fault, not the caller's
-    return found
+    return data
 
 
-def option(arguments: Sequence[str], *names: str) -> Tuple[str, List[str]]:
+def pop_option(arguments: Sequence[str], *names: str) -> tuple[str, list[str]]:
     """Take an option out of a command line; return its last value and the rest."""
     value = ""
     rest = []
-    words = iter(arguments)
-    for word in words:
-        name, equals, behind = word.partition("=")
+    args = iter(arguments)
+    for arg in args:
+        name, equals, inline = arg.partition("=")
         if name in names:
-            value = behind if equals else next(words, "")
-        elif "-b" in names and word.startswith("-b"):
-            value = word[2:]  # -bNAME
+            value = inline if equals else next(args, "")
+        elif "-b" in names and arg.startswith("-b"):
+            value = arg[2:]  # -bNAME
         else:
-            rest.append(word)
+            rest.append(arg)
     return value, rest
 
 
-def _option_names(arguments: Sequence[str]) -> List[str]:
+def _option_names(arguments: Sequence[str]) -> list[str]:
     return [
-        word[2:].partition("=")[0] if word.startswith("--") else word[1:2]
-        for word in arguments
-        if word.startswith("-")
+        arg[2:].partition("=")[0] if arg.startswith("--") else arg[1:2]
+        for arg in arguments
+        if arg.startswith("-")
     ]

@@ -5,12 +5,12 @@ The daemon may live only where its data are mounted, and must leave nothing moun
 
 from __future__ import annotations
 
-from typing import Iterator, List, Sequence, Tuple
+from typing import Iterator, Sequence
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.linux.mounts import read_mounts
 
-from ._places import Places
+from ._places import DaemonPaths
 
 # The folders of the data directory in which a docker daemon mounts for its containers, with any storage
 # driver.
@@ -31,41 +31,41 @@ def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
 
 
 def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
-    return any(_has_data(mnt, data_root) for _, mnt in _mount_points(resources))
+    return any(_contains(mnt, data_root) for _, mnt in _mount_points(resources))
 
 
-def leftover_mounts(resources: Sequence[Resource], places: Places) -> Tuple[str, ...]:
+def leftover_mounts(resources: Sequence[Resource], paths: DaemonPaths) -> tuple[str, ...]:
     """Return the mounts that the daemon made for its containers, innermost first."""
-    folders = (places.exec_root, *(f"{places.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
+    folders = (paths.exec_root, *(f"{paths.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
     points = [mount.mount_point for mount in read_mounts()]
-    found = [point for point in points if any(_is_below(point, folder) for folder in folders)]
-    own = [mnt for _, mnt in _mount_points(resources) if _is_below(mnt, places.data_root)]
-    found = [point for point in found if not any(point == mnt or _is_below(point, mnt) for mnt in own)]
-    return tuple(sorted(found, key=len, reverse=True))
+    stale = [point for point in points if any(_is_below(point, folder) for folder in folders)]
+    mounts = [mnt for _, mnt in _mount_points(resources) if _is_below(mnt, paths.data_root)]
+    stale = [point for point in stale if not any(point == mnt or _is_below(point, mnt) for mnt in mounts)]
+    return tuple(sorted(stale, key=len, reverse=True))
 
 
-def _file_systems_of(resources: Sequence[Resource], data_root: str) -> Iterator[Tuple[Resource, Status]]:
+def _file_systems_of(resources: Sequence[Resource], data_root: str) -> Iterator[tuple[Resource, Status]]:
     """Yield the service's file systems above or below `data_root` with their status, innermost first."""
-    concerned: List[Tuple[Resource, str]] = [
+    relevant: list[tuple[Resource, str]] = [
         (resource, mnt)
         for resource, mnt in _mount_points(resources)
-        if _has_data(mnt, data_root) or _is_below(mnt, data_root)
+        if _contains(mnt, data_root) or _is_below(mnt, data_root)
     ]
-    for resource, _mnt in sorted(concerned, key=lambda pair: (pair[1] != data_root, -len(pair[1]))):
-        before = list(resource.messages)
+    for resource, _mnt in sorted(relevant, key=lambda pair: (pair[1] != data_root, -len(pair[1]))):
+        saved = list(resource.messages)
         status = resource.status()
-        resource.messages[:] = before
+        resource.messages[:] = saved
         yield resource, status
 
 
-def _mount_points(resources: Sequence[Resource]) -> Iterator[Tuple[Resource, str]]:
+def _mount_points(resources: Sequence[Resource]) -> Iterator[tuple[Resource, str]]:
     for resource in resources:
         mnt = resource.options.get("mnt") if resource.group == "fs" else None
         if mnt:
             yield resource, str(mnt)
 
 
-def _has_data(mnt: str, data_root: str) -> bool:
+def _contains(mnt: str, data_root: str) -> bool:
     return mnt == data_root or _is_below(data_root, mnt)
 
 

@@ -12,7 +12,7 @@ import contextlib
 import functools
 import re
 from pathlib import Path
-from typing import ClassVar, Collection, Iterator, Optional, Tuple
+from typing import ClassVar, Collection, Iterator, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -28,17 +28,17 @@ from opensvc_hb.agent.resource import (
     words,
 )
 from opensvc_hb.linux.compose import LIMIT_S, Compose, paths_of
-from opensvc_hb.linux.containers import PROJECT, STOPS_WITHIN_S, SYSTEM_SOCKET, Containers, service_of
+from opensvc_hb.linux.containers import DEFAULT_GRACE_S, PROJECT, SYSTEM_SOCKET, Containers, service_of
 from opensvc_hb.linux.docker_api import EngineDownError
-from opensvc_hb.linux.docker_engine import LOOK_LIMIT_S, Container, Engine, starts_by_itself
-from opensvc_hb.linux.external_manager import NotDoneError
-from opensvc_hb.linux.package_manager import at_work
+from opensvc_hb.linux.docker_engine import QUERY_S, Container, Engine, restart_warnings
+from opensvc_hb.linux.external_manager import ManagerError
+from opensvc_hb.linux.package_manager import busy_packager
 
-from .._commands import attempt, checked
+from .._commands import check_status, run_logged
 from .._external_manager import CHECK, ExternallyManagedResource
-from .._places import absence
+from .._places import file_error
 
-_NO_LETTER = re.compile(r"[^a-z0-9_-]+")
+_BAD_CHARS = re.compile(r"[^a-z0-9_-]+")
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]*\Z")
 
 
@@ -58,8 +58,8 @@ class Project(Containers):
         self.services: Optional[Collection[str]] = None  # the services to start; None until read
         self._context = context
 
-    def _counts(self, container: Container) -> bool:
-        return super()._counts(container) and (
+    def _affects_state(self, container: Container) -> bool:
+        return super()._affects_state(container) and (
             self.services is None or service_of(container) in self.services
         )
 
@@ -68,28 +68,28 @@ class Project(Containers):
 
     def order_start(self, limit_s: float) -> None:
         """Create the missing containers, then start all containers. No option here replaces a volume."""
-        if self.found():
+        if self.existing():
             self.read_services()
             self._remove_orphans()
-        for how in ("--no-start", "--detach"):
-            done = attempt(self._context, self.compose.command("up", how), limit_s)
-            self.take_policies()
-            checked(done._replace(argv=("compose",)))
+        for mode in ("--no-start", "--detach"):
+            result = run_logged(self._context, self.compose.command("up", mode), limit_s)
+            self.clear_restart_policies()
+            check_status(result._replace(argv=("compose",)))
 
     def _remove_orphans(self) -> None:
         """Remove containers whose service has left the files: a renamed one needs their name or port.
 
         Their volumes are kept. So are the containers of other profiles, and those that another file made.
         """
-        left = [each for each in self.found() if service_of(each) not in (self.services or ())]
-        known = self.compose.config(all_profiles=True)["services"] if left else {}
-        ours = {Path(path).resolve() for path in self.compose.files}
-        for each in left:
+        unlisted = [each for each in self.existing() if service_of(each) not in (self.services or ())]
+        known = self.compose.config(all_profiles=True)["services"] if unlisted else {}
+        own_files = {Path(path).resolve() for path in self.compose.files}
+        for each in unlisted:
             files = {Path(path).resolve() for path in paths_of(each) if Path(path).exists()}
-            if service_of(each) not in known and files <= ours:
+            if service_of(each) not in known and files <= own_files:
                 self._context.info(f"docker rm {each.name}: {self.compose.file} no longer has its service")
                 if each.is_alive:
-                    self._docker.stop(each, STOPS_WITHIN_S)
+                    self._docker.stop(each, DEFAULT_GRACE_S)
                 self._docker.remove(each.id)
 
 
@@ -103,7 +103,7 @@ class ComposeProject(ExternallyManagedResource):
     type_name = "container.compose"
     types = ("compose",)
     sections = ("container",)
-    questions_s = 5 * LOOK_LIMIT_S + LIMIT_S
+    query_limit_s = 5 * QUERY_S + LIMIT_S
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("compose",)),
         scoped(
@@ -155,49 +155,51 @@ class ComposeProject(ExternallyManagedResource):
     socket: ClassVar[str] = SYSTEM_SOCKET
 
     @functools.cached_property
-    def thing(self) -> Project:
-        usual = _NO_LETTER.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower()).strip(
+    def managed(self) -> Project:
+        default = _BAD_CHARS.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower()).strip(
             "-_"
         )
-        given = {
+        settings = {
             key: self.options[key] for key in ("file", "directory", "overrides", "env_files", "profiles")
         }
-        name, docker = self.options["project"] or usual, self.context.default("docker_exe") or "docker"
-        compose = Compose(self.context.run, project=name, docker=docker, socket=self.socket, **given)
+        name, docker = self.options["project"] or default, self.context.default("docker_exe") or "docker"
+        compose = Compose(self.context.run, project=name, docker=docker, socket=self.socket, **settings)
         return Project(compose, self.context)
 
     def ask_before_start(self) -> Optional[Status]:
         with contextlib.suppress(ActionError):  # without the files, all containers count
-            if any(each.is_alive for each in self.thing.found()):
-                self.thing.read_services()
+            if any(each.is_alive for each in self.managed.existing()):
+                self.managed.read_services()
         return super().ask_before_start()
 
     def status(self) -> Status:
         """Return the status; containers that a package upgrade has stopped do not count as failed."""
-        self.thing.services = None
+        self.managed.services = None
         status = super().status()
-        if status is Status.DOWN and self.thing.has_failed and self.messages:
+        if status is Status.DOWN and self.managed.has_failed and self.messages:
             # One container runs and one has failed. Only then is compose queried: the failed one may be a
             # leftover.
             with contextlib.suppress(ActionError):
-                self.thing.read_services()
+                self.managed.read_services()
                 self.messages.clear()
                 status = super().status()
         manager = (
-            at_work() if status is Status.DOWN and self.thing.was_stopped and not self.is_elsewhere else ""
+            busy_packager()
+            if status is Status.DOWN and self.managed.was_stopped and not self.is_elsewhere
+            else ""
         )
         if manager:
             self.say_stopped(manager)
         return status
 
     def prepare(self) -> None:
-        for absent in self._absent():
-            raise NotDoneError(absent)
+        for concern in self._missing_files():
+            raise ManagerError(concern)
 
-    def _absent(self) -> Iterator[Concern]:
-        compose = self.thing.compose
+    def _missing_files(self) -> Iterator[Concern]:
+        compose = self.managed.compose
         for key, paths in (("file", compose.files), ("env_files", compose.env_files)):
-            texts = (absence(self.context, str(compose.folder / path)) for path in paths)
+            texts = (file_error(self.context, str(compose.folder / path)) for path in paths)
             yield from (Concern(text, key, prevents=True) for text in texts if text)
 
     def start(self) -> None:
@@ -207,34 +209,34 @@ class ComposeProject(ExternallyManagedResource):
 
     def protect(self) -> None:
         """Remove the restart policies, which a new deployment brings back."""
-        self.thing.take_policies()
+        self.managed.clear_restart_policies()
 
     before_stop = protect
 
-    def holds(self) -> Tuple[Holding, ...]:
-        return (Holding(HoldingKind.PROJECT, self.thing.name),)
+    def holds(self) -> tuple[Holding, ...]:
+        return (Holding(HoldingKind.PROJECT, self.managed.name),)
 
-    def dangers(self) -> Tuple[str, ...]:
+    def dangers(self) -> tuple[str, ...]:
         """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
-            return tuple(text for each in self.thing.found() for text in starts_by_itself(each))
+            return tuple(text for each in self.managed.existing() for text in restart_warnings(each))
         return ()
 
-    def concerns(self) -> Tuple[str, ...]:
-        found, file = [*self._check_concerns(), *self._absent()], Path(self.options["file"])
+    def concerns(self) -> tuple[str, ...]:
+        concerns, file = [*self._check_concerns(), *self._missing_files()], Path(self.options["file"])
         try:
-            made = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
-            others = {each.labels[PROJECT] for each in made if str(file) in paths_of(each)} - {
-                self.thing.name
+            containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
+            others = {each.labels[PROJECT] for each in containers if str(file) in paths_of(each)} - {
+                self.managed.name
             }
             for other in sorted(others) if not self.options["project"] else ():
                 text = f"the project {other} was also made from {file}, and the service has other volumes"
-                found.append(Concern(f"{text}: write project = {other} or project = {self.thing.name}"))
-            if file.exists() and not any(self._absent()):
-                self.thing.read_services()
+                concerns.append(Concern(f"{text}: write project = {other} or project = {self.managed.name}"))
+            if file.exists() and not any(self._missing_files()):
+                self.managed.read_services()
         except EngineDownError:
             text = "docker daemon of this node is not running: systemctl enable --now docker"
-            found.append(Concern(text, prevents=True))
+            concerns.append(Concern(text, prevents=True))
         except ActionError as error:
-            found.append(Concern(str(error)))
-        return tuple(found)
+            concerns.append(Concern(str(error)))
+        return tuple(concerns)

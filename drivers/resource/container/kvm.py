@@ -17,7 +17,7 @@ import os
 import re
 import shutil
 from pathlib import Path
-from typing import ClassVar, Iterator, List, Tuple
+from typing import ClassVar, Iterator
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -34,18 +34,18 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.external_manager import (
     CannotStartError,
     ExternallyManaged,
+    ManagerError,
     ManagerReply,
-    NotDoneError,
     ReportedState,
 )
 from opensvc_hb.linux.machine_files import disk_files, firmware_files, machine_processes
 from opensvc_hb.linux.processes import Process, boottime
 
 from .._external_manager import CHECK, ExternallyManagedResource
-from .._places import absence
+from .._places import file_error
 from ._firmware import FirmwareCopies
 
-ASK_LIMIT_S = 4.0
+QUERY_LIMIT_S = 4.0
 ORDER_LIMIT_S = 60.0
 SEND_LIMIT_S = 10.0  # time limit to send the firmware files to all nodes
 # The states as `virsh domstate` prints them.
@@ -53,11 +53,11 @@ _STATES = {
     **dict.fromkeys(("running", "idle", "blocked", "paused", "pmsuspended", "in shutdown"), ReportedState.UP),
     **dict.fromkeys(("shut off", "crashed"), ReportedState.DOWN),
 }
-_TOLD = re.compile(r"([a-z ]*?)(?: \((.*)\))?")  # the output of `virsh domstate --reason`
+_DOMSTATE = re.compile(r"([a-z ]*?)(?: \((.*)\))?")  # the output of `virsh domstate --reason`
 # The reasons that a migrated machine may be off for; libvirt's daemon forgets the reason when it is
 # restarted.
 _MAY_RUN_ELSEWHERE = ("migrated", "unknown", "")
-_LIST = ("list", "--all", "--uuid", "--name")
+_LIST_ARGS = ("list", "--all", "--uuid", "--name")
 _NO_MACHINE = "00000000-0000-0000-0000-000000000000"
 _UUID = re.compile(r"<uuid>\s*([0-9A-Fa-f-]{32,36})\s*</uuid>")
 
@@ -71,88 +71,88 @@ def machine_name(text: str) -> str:
 class Machine(ExternallyManaged):
     """A machine, as libvirt calls it."""
 
-    order_again_s = 30.0  # a guest may take a second shutdown request for a different order
+    repeat_stop_s = 30.0  # a guest may take a second shutdown request for a different order
 
     def __init__(self, name: str, context: ResourceContext, top: Path = Path("/")) -> None:
         self.name = name
         self._context = context
         self._top = str(top)
         self.definition = top / f"etc/libvirt/qemu/{name}.xml"
-        self.boots_with_node = top / f"etc/libvirt/qemu/autostart/{name}.xml"
+        self.autostart_link = top / f"etc/libvirt/qemu/autostart/{name}.xml"
         self.saved = top / f"var/lib/libvirt/qemu/save/{name}.save"
         self.is_off = False
         self.reason = ""  # libvirt's reason for the machine's state
 
     @property
-    def called(self) -> str:
+    def virsh_id(self) -> str:
         """The machine's identifier for virsh: its UUID, or else its name unless that is numeric."""
         with contextlib.suppress(OSError):
-            found = _UUID.search(self.definition.read_text(errors="replace"))
-            if found is not None:
-                return found.group(1)
+            match = _UUID.search(self.definition.read_text(errors="replace"))
+            if match is not None:
+                return match.group(1)
         if not self.name.strip().lstrip("+").isdigit():
             return self.name
-        lines = (line.split(maxsplit=1) for line in self.virsh(*_LIST).stdout.splitlines())
+        lines = (line.split(maxsplit=1) for line in self.virsh(*_LIST_ARGS).stdout.splitlines())
         return next((each[0] for each in lines if each[1:] == [self.name]), _NO_MACHINE)
 
-    def virsh(self, *words: str, limit_s: float = ASK_LIMIT_S) -> CommandResult:
+    def virsh(self, *args: str, limit_s: float = QUERY_LIMIT_S) -> CommandResult:
         """Run virsh; raises ActionError on timeout."""
-        return self._context.run(["virsh", "--connect", "qemu:///system", *words], limit_s)
+        return self._context.run(["virsh", "--connect", "qemu:///system", *args], limit_s)
 
-    def ask(self) -> ManagerReply:
+    def query(self) -> ManagerReply:
         """Return the state; if libvirt does not answer, a machine without a process is down."""
         try:
-            told = self.virsh("domstate", self.called, "--reason")
+            result = self.virsh("domstate", self.virsh_id, "--reason")
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, str(error))
-        found = _TOLD.fullmatch(told.stdout.strip())
-        state, self.reason = found.groups("") if found is not None else (told.stdout.strip(), "")
+        match = _DOMSTATE.fullmatch(result.stdout.strip())
+        state, self.reason = match.groups("") if match is not None else (result.stdout.strip(), "")
         self.is_off = state == "shut off"
         if self.is_off and self.reason not in _MAY_RUN_ELSEWHERE and not self.processes():
             # The machine has stopped here, perhaps without our stop. Libvirt forgets that when it is
             # restarted.
             with contextlib.suppress(OSError):
-                self.note(is_here=False)
-        if told.status == 0:
-            why = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
-            why = "it may have been moved to another node" if self.may_have_moved else why
+                self.set_started(started=False)
+        if result.status == 0:
+            detail = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
+            detail = "it may have been moved to another node" if self.may_have_moved else detail
             return ManagerReply(
-                _STATES.get(state, ReportedState.UNKNOWN), why, is_ending=state == "in shutdown"
+                _STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping=state == "in shutdown"
             )
         return ManagerReply(
-            ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, " ".join(told.stderr.split())
+            ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, " ".join(result.stderr.split())
         )
 
     @property
-    def _note(self) -> Path:
+    def _started_flag(self) -> Path:
         return container_notes(self._context.runtime, self._context.svcname) / f"machine {self.name}"
 
     @property
     def may_have_moved(self) -> bool:
         """Whether the machine was started here and, by libvirt's last answer, may have migrated."""
-        return self.is_off and self.reason in _MAY_RUN_ELSEWHERE and self._note.exists()
+        return self.is_off and self.reason in _MAY_RUN_ELSEWHERE and self._started_flag.exists()
 
-    def note(self, is_here: bool) -> None:
+    def set_started(self, started: bool) -> None:
         """Record that the machine was started here, or remove that record."""
-        if is_here:
-            self._note.parent.mkdir(parents=True, exist_ok=True)
-            self._note.touch()
+        if started:
+            self._started_flag.parent.mkdir(parents=True, exist_ok=True)
+            self._started_flag.touch()
         else:
-            self._note.unlink(missing_ok=True)
+            self._started_flag.unlink(missing_ok=True)
 
-    def processes(self) -> Tuple[Process, ...]:
+    def processes(self) -> tuple[Process, ...]:
         return machine_processes(self.name, self._top)
 
     def order_start(self, limit_s: float) -> None:
-        told = self.virsh("start", self.called, "--force-boot", limit_s=limit_s)
-        if told.status != 0:
-            raise NotDoneError(f"virsh start {self.name}: {' '.join(told.stderr.split())}")
+        result = self.virsh("start", self.virsh_id, "--force-boot", limit_s=limit_s)
+        if result.status != 0:
+            raise ManagerError(f"virsh start {self.name}: {' '.join(result.stderr.split())}")
 
     def order_stop(self) -> None:
         """Ask the guest to shut down."""
-        told = self.virsh("shutdown", self.called, limit_s=ORDER_LIMIT_S)
-        if told.status != 0:
-            raise NotDoneError(f"virsh shutdown {self.name}: {' '.join(told.stderr.split())}")
+        result = self.virsh("shutdown", self.virsh_id, limit_s=ORDER_LIMIT_S)
+        if result.status != 0:
+            raise ManagerError(f"virsh shutdown {self.name}: {' '.join(result.stderr.split())}")
 
 
 class KvmMachine(ExternallyManagedResource):
@@ -166,7 +166,7 @@ class KvmMachine(ExternallyManagedResource):
     type_name = "container.kvm"
     types = ("kvm",)
     sections = ("container",)
-    questions_s = 4 * ASK_LIMIT_S + 2.5
+    query_limit_s = 4 * QUERY_LIMIT_S + 2.5
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("kvm",)),
         scoped(
@@ -188,21 +188,21 @@ class KvmMachine(ExternallyManagedResource):
     top: ClassVar[Path] = Path("/")
 
     @functools.cached_property
-    def thing(self) -> Machine:
+    def managed(self) -> Machine:
         return Machine(str(self.options["name"] or self.context.svcname), self.context, self.top)
 
     @property
-    def _copy(self) -> Path:
+    def _xml_copy(self) -> Path:
         """The path of the copy of the machine's definition that is sent to the other nodes."""
-        return Path(self.context.var) / f"{self.context.svcname}.{self.thing.name}.xml"
+        return Path(self.context.var) / f"{self.context.svcname}.{self.managed.name}.xml"
 
     @functools.cached_property
     def _copies(self) -> FirmwareCopies:
-        return FirmwareCopies(self.thing.name, self.context)
+        return FirmwareCopies(self.managed.name, self.context)
 
     def prepare(self) -> None:
         """Check that the machine may start, define it if it is unknown, and disable its autostart."""
-        machine = self.thing
+        machine = self.managed
         if self.lacks():
             raise CannotStartError(self.lacks())
         if machine.may_have_moved:
@@ -211,106 +211,106 @@ class KvmMachine(ExternallyManagedResource):
                 f"hbmgr switch {self.context.svcname}; if it runs nowhere, hbmgr off, then on"
             )
         if not machine.definition.exists():
-            self.context.info(f"virsh define {self._copy}")
-            told = machine.virsh("define", str(self._copy), limit_s=ORDER_LIMIT_S)
-            if told.status != 0:
-                raise CannotStartError(f"virsh define {self._copy}: {' '.join(told.stderr.split())}")
-        if machine.boots_with_node.is_symlink():
+            self.context.info(f"virsh define {self._xml_copy}")
+            result = machine.virsh("define", str(self._xml_copy), limit_s=ORDER_LIMIT_S)
+            if result.status != 0:
+                raise CannotStartError(f"virsh define {self._xml_copy}: {' '.join(result.stderr.split())}")
+        if machine.autostart_link.is_symlink():
             self.context.info(f"virsh autostart --disable {machine.name}")
-            machine.virsh("autostart", "--disable", machine.called)
+            machine.virsh("autostart", "--disable", machine.virsh_id)
         if machine.saved.exists():
             self.context.warning(f"{machine.name} has a managed save, which is not resumed: {machine.saved}")
 
     def start(self) -> None:
         """Start the machine, and save a copy of its definition."""
         super().start()
-        self.thing.note(is_here=True)
-        self._copies.begin()
-        self._keep_copy()
+        self.managed.set_started(started=True)
+        self._copies.mark_current()
+        self._save_definition()
 
-    def holds(self) -> Tuple[Holding, ...]:
-        return (Holding(HoldingKind.MACHINE, self.thing.name),)
+    def holds(self) -> tuple[Holding, ...]:
+        return (Holding(HoldingKind.MACHINE, self.managed.name),)
 
     def remind(self) -> None:
         """Send the firmware files if the running machine has changed them."""
         until = boottime() + SEND_LIMIT_S
-        self._copies.send(self._firmware(), until, lambda: self.thing.ask().says is ReportedState.UP)
+        self._copies.send(self._nvram_files(), until, lambda: self.managed.query().state is ReportedState.UP)
 
     def before_stop(self) -> None:
-        if self.thing.processes():
+        if self.managed.processes():
             with contextlib.suppress(OSError):
-                self._copies.begin()
+                self._copies.mark_current()
 
-    def ended(self) -> None:
+    def after_stop(self) -> None:
         """Send the firmware's last state, unless the stop is urgent; a failure does not fail the stop."""
-        if self.stop_by is not None and not self.thing.may_have_moved:
+        if self.stop_by is not None and not self.managed.may_have_moved:
             try:
-                until = min(self.stop_by, boottime() + 2 * SEND_LIMIT_S)
-                self._copies.send(self._firmware(), until, self._copies.note.exists)
+                deadline = min(self.stop_by, boottime() + 2 * SEND_LIMIT_S)
+                self._copies.send(self._nvram_files(), deadline, self._copies.record.exists)
             except OSError as error:
-                self.context.warning(f"the UEFI and TPM state of {self.thing.name} was not sent: {error}")
+                self.context.warning(f"the UEFI and TPM state of {self.managed.name} was not sent: {error}")
             for text in self._copies.failures():
                 self.context.warning(text)
-        self._copies.note.unlink(missing_ok=True)
-        self.thing.note(is_here=False)
+        self._copies.record.unlink(missing_ok=True)
+        self.managed.set_started(started=False)
 
-    def files_to_push(self) -> Tuple[str, ...]:
+    def files_to_push(self) -> tuple[str, ...]:
         """Return the definition's copy, refreshed if the machine runs here, and the firmware files."""
-        if self.thing.processes():
-            self._keep_copy()
-        return (str(self._copy), *map(str, self._firmware()))
+        if self.managed.processes():
+            self._save_definition()
+        return (str(self._xml_copy), *map(str, self._nvram_files()))
 
-    def _firmware(self) -> List[Path]:
+    def _nvram_files(self) -> list[Path]:
         """Return the files with the machine's boot entries and the keys of its TPM."""
         return [self.top / path.lstrip("/") for path in firmware_files(self._definition())]
 
     def _definition(self) -> str:
         with contextlib.suppress(OSError):
-            return self._copy.read_text(encoding="utf-8", errors="replace")
+            return self._xml_copy.read_text(encoding="utf-8", errors="replace")
         return ""
 
-    def _keep_copy(self) -> None:
+    def _save_definition(self) -> None:
         """Copy the definition atomically; if that fails, the other nodes keep their old copy."""
         with contextlib.suppress(OSError):
-            data = self.thing.definition.read_bytes()
-            aside = self._copy.with_suffix(".new")
-            descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
+            data = self.managed.definition.read_bytes()
+            temporary = self._xml_copy.with_suffix(".new")
+            descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
             with os.fdopen(descriptor, "wb") as file:  # the definition may contain passwords
                 file.write(data)
-            aside.replace(self._copy)
+            temporary.replace(self._xml_copy)
 
     def lacks(self) -> str:
-        if self.thing.definition.exists() or self._copy.exists():
+        if self.managed.definition.exists() or self._xml_copy.exists():
             return ""
-        return f"libvirt has no machine {self.thing.name} here: virsh define FILE.xml"
+        return f"libvirt has no machine {self.managed.name} here: virsh define FILE.xml"
 
-    def dangers(self) -> Tuple[str, ...]:
+    def dangers(self) -> tuple[str, ...]:
         """Report libvirt's autostart, missing firmware files, and an outdated definition."""
         return (*self._dangers(), *self._copies.failures())
 
     def _dangers(self) -> Iterator[str]:
-        machine = self.thing
-        if machine.boots_with_node.is_symlink():
+        machine = self.managed
+        if machine.autostart_link.is_symlink():
             yield f"libvirt starts {machine.name} at each boot: virsh autostart --disable {machine.name}"
-        for path in () if machine.processes() else self._firmware():
+        for path in () if machine.processes() else self._nvram_files():
             if not path.exists():
                 send = f"where it runs: svcmgr -s {self.context.svcname} syncnodes --force"
                 yield f"{path} is not here, without which {machine.name} may not boot: {send}"
-        is_known_twice = self._copy.exists() and machine.definition.exists() and not machine.processes()
-        if is_known_twice and self._copy.read_bytes() != machine.definition.read_bytes():
-            yield f"{machine.name} is defined otherwise than where it ran last: virsh define {self._copy}"
+        has_both = self._xml_copy.exists() and machine.definition.exists() and not machine.processes()
+        if has_both and self._xml_copy.read_bytes() != machine.definition.read_bytes():
+            yield f"{machine.name} is defined otherwise than where it ran last: virsh define {self._xml_copy}"
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         if not shutil.which("virsh"):
-            needs = "apt install libvirt-clients libvirt-daemon-system"
-            return (Concern(f"virsh is not on this node: {needs}", prevents=True),)
-        found = list(self._check_concerns())
+            remedy = "apt install libvirt-clients libvirt-daemon-system"
+            return (Concern(f"virsh is not on this node: {remedy}", prevents=True),)
+        concerns = list(self._check_concerns())
         try:
-            told = self.thing.virsh("version")
-            if told.status != 0:
-                found.append(Concern(" ".join(told.stderr.split()), prevents=True))
+            result = self.managed.virsh("version")
+            if result.status != 0:
+                concerns.append(Concern(" ".join(result.stderr.split()), prevents=True))
         except ActionError as error:
-            found.append(Concern(f"libvirt does not answer: {error}", prevents=True))
-        absent = (self.lacks(), *(absence(self.context, path) for path in disk_files(self._definition())))
-        found.extend(Concern(text, "name", prevents=True) for text in absent if text)
-        return tuple(found)
+            concerns.append(Concern(f"libvirt does not answer: {error}", prevents=True))
+        missing = (self.lacks(), *(file_error(self.context, path) for path in disk_files(self._definition())))
+        concerns.extend(Concern(text, "name", prevents=True) for text in missing if text)
+        return tuple(concerns)

@@ -16,7 +16,7 @@ import json
 import re
 import shlex
 import shutil
-from typing import Any, FrozenSet, Iterator, Mapping, Sequence, Tuple
+from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -34,170 +34,170 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.external_manager import (
     CannotStartError,
     ExternallyManaged,
+    ManagerError,
     ManagerReply,
-    NotDoneError,
     ReportedState,
 )
 from opensvc_hb.linux.processes import Process
 
-from .._commands import must
+from .._commands import run_ok
 from .._external_manager import CHECK, ExternallyManagedResource
 from ._making import LABEL
 from ._places import forget_container
 from ._processes import EngineProcesses
-from ._run_options import image_name, with_blanks, without_values
+from ._run_options import commas_to_blanks, image_name, split_env_values
 
-ASK_LIMIT_S = 5.0
+QUERY_LIMIT_S = 5.0
 ORDER_LIMIT_S = 60.0
-STOPPED_IN_S = 45  # the grace period of `podman stop`, for a container with a restart policy
-_RUNS = ("running", "paused", "stopping")
-_CAN_START = ("configured", "created", "initialized", "exited", "stopped")
+STOP_GRACE_S = 45  # the grace period of `podman stop`, for a container with a restart policy
+_RUNNING_STATES = ("running", "paused", "stopping")
+_STARTABLE_STATES = ("configured", "created", "initialized", "exited", "stopped")
 _SWITCHES = re.compile(r"-[ditP]+")
-_NAMELESS = re.compile(r"[0-9a-f]{64}")
+_ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
 
 
-def run_options(text: str) -> Tuple[str, ...]:
+def run_options(text: str) -> tuple[str, ...]:
     """Parse options of `podman run`; drop `--detach` and refuse `--cgroups`."""
     try:
-        words = shlex.split(with_blanks(text))
+        args = shlex.split(commas_to_blanks(text))
     except ValueError as error:
         raise ValueError(f"'{text}' cannot be split into words: {str(error).lower()}") from None
-    if any(word.partition("=")[0] == "--cgroups" for word in words):
+    if any(arg.partition("=")[0] == "--cgroups" for arg in args):
         raise ValueError("option --cgroups: the container is found by its control group")
-    words = [word.replace("d", "") if _SWITCHES.fullmatch(word) else word for word in words]
-    return tuple(word for word in words if word not in ("-", "--detach"))
+    args = [arg.replace("d", "") if _SWITCHES.fullmatch(arg) else arg for arg in args]
+    return tuple(arg for arg in args if arg not in ("-", "--detach"))
 
 
-def places(text: str) -> Tuple[str, ...]:
+def mount_list(text: str) -> tuple[str, ...]:
     """Split a list of volumes or devices at blanks and commas, except commas between mount options."""
-    return arguments(with_blanks(text, r"\s|\Z|/|[^,\s]*:"))
+    return arguments(commas_to_blanks(text, r"\s|\Z|/|[^,\s]*:"))
 
 
-def variables(text: str) -> Tuple[str, ...]:
+def variable_list(text: str) -> tuple[str, ...]:
     """Split a list of variables; an unquoted comma before a blank is a separator."""
-    return arguments(with_blanks(text, r"\s|\Z"))
+    return arguments(commas_to_blanks(text, r"\s|\Z"))
 
 
-class Container(ExternallyManaged):
+class ManagedContainer(ExternallyManaged):
     """A container as `podman create` gets it: options, then the image and its command."""
 
-    order_again_s = 30.0  # a program that is signalled twice may exit without saving
+    repeat_stop_s = 30.0  # a program that is signalled twice may exit without saving
 
     def __init__(
         self,
         name: str,
         options: Sequence[str],
-        words: Sequence[str],
-        is_brief: bool,  # each start recreates it
+        args: Sequence[str],
+        always_recreate: bool,  # each start recreates it
         context: ResourceContext,
     ) -> None:
         self.name = name
         self._options = tuple(options)
-        self._words = tuple(words)
-        self._digest = hashlib.sha256(json.dumps([*options, *words]).encode()).hexdigest()[:16]
-        self._is_brief = is_brief
+        self._args = tuple(args)
+        self._digest = hashlib.sha256(json.dumps([*options, *args]).encode()).hexdigest()[:16]
+        self._always_recreate = always_recreate
         self._context = context
-        self._notes = container_notes(context.runtime, context.svcname)
+        self._records = container_notes(context.runtime, context.svcname)
         self._id = ""
-        self.restarts = ""  # a warning if the last inspect found a restart policy, else ""
+        self.restart_warning = ""  # a warning if the last inspect found a restart policy, else ""
 
-    def look(self) -> Mapping[str, Any]:
+    def inspect(self) -> Mapping[str, Any]:
         """Return podman's record of the container, {} if there is none; raises ActionError."""
-        told = self._context.run(["podman", "container", "inspect", self.name], ASK_LIMIT_S)
-        if told.status != 0 and "no such container" in told.stderr.lower():
+        result = self._context.run(["podman", "container", "inspect", self.name], QUERY_LIMIT_S)
+        if result.status != 0 and "no such container" in result.stderr.lower():
             return {}
         try:
-            found: Mapping[str, Any] = json.loads(told.stdout)[0]
-            if found["Name"] != self.name:
+            info: Mapping[str, Any] = json.loads(result.stdout)[0]
+            if info["Name"] != self.name:
                 return {}  # podman also matches a name against the beginning of an id
-            self._id = str(found["Id"])
-            self.restarts = _restarts(found)
+            self._id = str(info["Id"])
+            self.restart_warning = _restart_warning(info)
         except (LookupError, TypeError, ValueError):
             raise ActionError(
-                f"podman does not tell of {self.name}: {' '.join(told.stderr.split())}"
+                f"podman does not tell of {self.name}: {' '.join(result.stderr.split())}"
             ) from None
-        return found
+        return info
 
-    def ask(self) -> ManagerReply:
+    def query(self) -> ManagerReply:
         """Return podman's state of the container; without processes it counts as down."""
         try:
-            found = self.look()
+            info = self.inspect()
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, str(error))
-        state, lives = _state(found), bool(self.processes())
-        if state in _RUNS:
-            why = "" if lives else f"podman calls it {state}, and nothing of it runs"
+        state, is_alive = _state(info), bool(self.processes())
+        if state in _RUNNING_STATES:
+            reason = "" if is_alive else f"podman calls it {state}, and nothing of it runs"
             return ManagerReply(
-                ReportedState.UP if lives else ReportedState.DOWN, why, is_ending=state == "stopping"
+                ReportedState.UP if is_alive else ReportedState.DOWN, reason, is_stopping=state == "stopping"
             )
-        if found and lives:
-            return ManagerReply(ReportedState.UNKNOWN, "podman clears up behind it", is_ending=True)
-        code = found["State"].get("ExitCode") if found else 0
+        if info and is_alive:
+            return ManagerReply(ReportedState.UNKNOWN, "podman clears up behind it", is_stopping=True)
+        code = info["State"].get("ExitCode") if info else 0
         return ManagerReply(ReportedState.DOWN, f"it is {state} ({code})" if code else "")
 
-    def processes(self) -> Tuple[Process, ...]:
+    def processes(self) -> tuple[Process, ...]:
         """Return the container's processes, including its monitor process."""
         ids = self._ids()
-        return tuple(found.process for found in EngineProcesses("", "", ids).find()) if ids else ()
+        return tuple(entry.process for entry in EngineProcesses("", "", ids).find()) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
         """Start the container; create it first if it is missing, outdated or unusable, or with `rm`."""
-        found = self.look()
-        why = "rm = true" if self._is_brief else ""
-        if found and _state(found) not in _CAN_START:
-            why = f"podman calls it {_state(found)}"
+        info = self.inspect()
+        reason = "rm = true" if self._always_recreate else ""
+        if info and _state(info) not in _STARTABLE_STATES:
+            reason = f"podman calls it {_state(info)}"
             # if its monitor process was killed, the first removal fails and the second one succeeds
             self._context.run(["podman", "rm", "--force", self.name], ORDER_LIMIT_S)
-        elif found and _labels(found).get(LABEL, self._digest) != self._digest:
-            why = "its section has changed"
-        if why or not found:
-            if found:
-                self._context.info(f"{self.name} is replaced: {why}")
+        elif info and _labels(info).get(LABEL, self._digest) != self._digest:
+            reason = "its section has changed"
+        if reason or not info:
+            if info:
+                self._context.info(f"{self.name} is replaced: {reason}")
             label = f"--label={LABEL}={self._digest}"
-            kept = _kept_volumes(found, (*self._options, *self._words))
-            options, variables = without_values(self._options)
-            argv = ("podman", "create", "--replace", label, *kept, *options, *self._words)
-            must(self._context, argv, limit_s, environment=variables)
-            self.look()
-        self.note()
-        must(self._context, ("podman", "start", self.name), limit_s)
+            volumes = _kept_volumes(info, (*self._options, *self._args))
+            options, variables = split_env_values(self._options)
+            argv = ("podman", "create", "--replace", label, *volumes, *options, *self._args)
+            run_ok(self._context, argv, limit_s, environment=variables)
+            self.inspect()
+        self.record()
+        run_ok(self._context, ("podman", "start", self.name), limit_s)
 
     def order_stop(self) -> None:
         """Send the stop signal; with a restart policy use `podman stop`, which prevents a restart."""
-        found = self.look()
-        if _state(found) == "paused":  # a paused container would not get the signal
+        info = self.inspect()
+        if _state(info) == "paused":  # a paused container would not get the signal
             self._context.run(["podman", "unpause", self.name], ORDER_LIMIT_S)
-        signal = str(found.get("Config", {}).get("StopSignal") or "TERM")
-        words = ("stop", "--time", str(STOPPED_IN_S)) if self.restarts else ("kill", "--signal", signal)
-        told = self._context.run(["podman", *words, self.name], ORDER_LIMIT_S)
-        if told.status != 0:
-            raise NotDoneError(f"podman {words[0]} {self.name}: {' '.join(told.stderr.split())}")
+        signal = str(info.get("Config", {}).get("StopSignal") or "TERM")
+        args = ("stop", "--time", str(STOP_GRACE_S)) if self.restart_warning else ("kill", "--signal", signal)
+        result = self._context.run(["podman", *args, self.name], ORDER_LIMIT_S)
+        if result.status != 0:
+            raise ManagerError(f"podman {args[0]} {self.name}: {' '.join(result.stderr.split())}")
 
-    def note(self) -> None:
+    def record(self) -> None:
         """Record the container's id, so that its processes can be found without podman."""
         if self._id:
-            self._notes.mkdir(parents=True, exist_ok=True)
-            (self._notes / self._id).write_text(self.name)
+            self._records.mkdir(parents=True, exist_ok=True)
+            (self._records / self._id).write_text(self.name)
 
     def forget(self) -> None:
         for each in self._ids():
-            forget_container(self._notes, each)
+            forget_container(self._records, each)
 
-    def _ids(self) -> FrozenSet[str]:
+    def _ids(self) -> frozenset[str]:
         """Return the container's id, and the earlier ids of its name since the node booted."""
-        found = {self._id} - {""}
-        for note in self._notes.glob("*"):
+        ids = {self._id} - {""}
+        for record in self._records.glob("*"):
             with contextlib.suppress(OSError):  # another action has just removed it
-                found |= {note.name} if note.read_text() == self.name else set()
-        return frozenset(found)
+                ids |= {record.name} if record.read_text() == self.name else set()
+        return frozenset(ids)
 
 
-_NETWORK = "Its network: host, none, or container#N to share another one's; by default podman's."
+_NETWORK_HELP = "Its network: host, none, or container#N to share another one's; by default podman's."
 # By keyword: podman's option, and the help text.
-_OPTIONS: Mapping[str, Tuple[str, str]] = {
+_OPTIONS: Mapping[str, tuple[str, str]] = {
     "hostname": ("hostname", "The host name in the container."),
     "entrypoint": ("entrypoint", "The program in the container; command has its arguments."),
-    "netns": ("network", _NETWORK),
+    "netns": ("network", _NETWORK_HELP),
     "userns": ("userns", "Its users: host for the node's."),
     "pidns": ("pid", "Its processes: host, or container#N to share another one's."),
     "ipcns": ("ipc", "Its shared memory: host, private, or container#N to share another one's."),
@@ -208,7 +208,7 @@ _SWITCH_OPTIONS: Mapping[str, str] = {
     "interactive": "Its standard input stays open.",
     "tty": "It has a terminal.",
 }
-_LISTS: Mapping[str, Tuple[str, str]] = {
+_LISTS: Mapping[str, tuple[str, str]] = {
     "volume_mounts": (
         "volume",
         "Directories of the node in the container: /srv/data:/data /etc/web:/conf:ro.",
@@ -228,7 +228,7 @@ class PodmanContainer(ExternallyManagedResource):
     type_name = "container.podman"
     types = ("podman",)
     sections = ("container",)
-    questions_s = 4 * ASK_LIMIT_S + 2.5
+    query_limit_s = 4 * QUERY_LIMIT_S + 2.5
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("podman",)),
         scoped(
@@ -277,7 +277,7 @@ class PodmanContainer(ExternallyManagedResource):
             scoped(
                 name,
                 text,
-                convert=variables if name == "environment" else places,
+                convert=variable_list if name == "environment" else mount_list,
                 default=(),
                 kind=Kind.COMMAND,
             )
@@ -298,22 +298,24 @@ class PodmanContainer(ExternallyManagedResource):
     )
 
     @functools.cached_property
-    def thing(self) -> Container:
-        words = (str(self.options["image"]), *self.options["command"])
-        return Container(
-            self.container_name, tuple(self._words()), words, bool(self.options["rm"]), self.context
+    def managed(self) -> ManagedContainer:
+        args = (str(self.options["image"]), *self.options["command"])
+        return ManagedContainer(
+            self.container_name, tuple(self._create_options()), args, bool(self.options["rm"]), self.context
         )
 
     @property
     def container_name(self) -> str:
         return str(self.options["name"] or f"{self.context.svcname}.{self.rid.replace('#', '.')}")
 
-    def _words(self) -> Iterator[str]:
+    def _create_options(self) -> Iterator[str]:
         """Yield the options for `podman create`; of a repeated option the last one counts."""
         options = self.options
         yield from options["run_args"]
         yield from (
-            f"--{option}={self._of(options[key])}" for key, (option, _) in _OPTIONS.items() if options[key]
+            f"--{option}={self._resolve(options[key])}"
+            for key, (option, _) in _OPTIONS.items()
+            if options[key]
         )
         yield from (
             f"--{key}={str(options[key]).lower()}" for key in _SWITCH_OPTIONS if options[key] is not None
@@ -326,7 +328,7 @@ class PodmanContainer(ExternallyManagedResource):
         yield "--restart=no"
         yield f"--name={self.container_name}"
 
-    def _of(self, value: str) -> str:
+    def _resolve(self, value: str) -> str:
         """Replace the id of another podman resource by `container:NAME`; keep any other value."""
         for other in self.context.service_resources():
             if other.rid == value and isinstance(other, PodmanContainer):
@@ -335,59 +337,59 @@ class PodmanContainer(ExternallyManagedResource):
 
     def prepare(self) -> None:
         """Adopt a container that runs already; refuse one that podman itself would restart."""
-        self.thing.look()
-        self.thing.note()
-        if self.thing.restarts:
-            raise CannotStartError(self.thing.restarts)
+        self.managed.inspect()
+        self.managed.record()
+        if self.managed.restart_warning:
+            raise CannotStartError(self.managed.restart_warning)
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.CONTAINER, f"podman:{self.container_name}"),)
 
-    def ended(self) -> None:
-        self.thing.forget()
+    def after_stop(self) -> None:
+        self.managed.forget()
 
-    def dangers(self) -> Tuple[str, ...]:
-        return (self.thing.restarts,) if self.thing.restarts else ()
+    def dangers(self) -> tuple[str, ...]:
+        return (self.managed.restart_warning,) if self.managed.restart_warning else ()
 
     def lacks(self) -> str:
         return "" if shutil.which("podman") else "podman is not on this node: apt install podman"
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         if self.lacks():
             return (Concern(self.lacks(), prevents=True),)
         image = str(self.options["image"])
         try:
-            self.thing.look()
-            is_here = self.context.run(["podman", "image", "exists", image], ASK_LIMIT_S).status == 0
+            self.managed.inspect()
+            has_image = self.context.run(["podman", "image", "exists", image], QUERY_LIMIT_S).status == 0
         except ActionError as error:
             return (Concern(str(error)),)
-        found = [*(Concern(text, prevents=True) for text in self.dangers()), *self._check_concerns()]
-        if not is_here:
-            found.append(Concern(f"image {image} is not on this node: podman pull {image}", "image"))
-        return tuple(found)
+        concerns = [*(Concern(text, prevents=True) for text in self.dangers()), *self._check_concerns()]
+        if not has_image:
+            concerns.append(Concern(f"image {image} is not on this node: podman pull {image}", "image"))
+        return tuple(concerns)
 
 
-def _restarts(found: Mapping[str, Any]) -> str:
+def _restart_warning(info: Mapping[str, Any]) -> str:
     """Return a message with the remedy if the container has a restart policy, otherwise ""."""
-    policy = found.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
+    policy = info.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
     if policy == "no":
         return ""
-    name = found.get("Name")
+    name = info.get("Name")
     remedy = f"podman update --restart=no {name}, or before podman 5.1: podman rm --force {name}"
     return f"podman itself starts {name} again (--restart={policy}): {remedy}"
 
 
-def _state(found: Mapping[str, Any]) -> str:
-    return str(found["State"]["Status"]) if found else ""
+def _state(info: Mapping[str, Any]) -> str:
+    return str(info["State"]["Status"]) if info else ""
 
 
-def _labels(found: Mapping[str, Any]) -> Mapping[str, str]:
-    return found.get("Config", {}).get("Labels") or {}
+def _labels(info: Mapping[str, Any]) -> Mapping[str, str]:
+    return info.get("Config", {}).get("Labels") or {}
 
 
-def _kept_volumes(found: Mapping[str, Any], words: Sequence[str]) -> Iterator[str]:
+def _kept_volumes(info: Mapping[str, Any], args: Sequence[str]) -> Iterator[str]:
     """Yield `--volume` options that keep the container's anonymous volumes, which may hold data."""
-    for each in found.get("Mounts") or ():
-        place = str(each.get("Destination"))
-        if _NAMELESS.fullmatch(str(each.get("Name"))) and not any(place in word for word in words):
-            yield f"--volume={each['Name']}:{place}"
+    for each in info.get("Mounts") or ():
+        path = str(each.get("Destination"))
+        if _ANONYMOUS_VOLUME.fullmatch(str(each.get("Name"))) and not any(path in arg for arg in args):
+            yield f"--volume={each['Name']}:{path}"

@@ -6,14 +6,14 @@ true of its other commands, or of /proc/drbd.
 
 from __future__ import annotations
 
-from typing import Dict, List, Mapping, NamedTuple, Optional, Tuple
+from typing import Mapping, NamedTuple, Optional
 
-LOOK_TIMEOUT_S = 10.0
-WHOLE, OLD, UNTOLD = "UpToDate", "Outdated", "DUnknown"
-ALONE = "StandAlone"  # DRBD stays disconnected until an operator reconnects it
+QUERY_TIMEOUT_S = 10.0
+UP_TO_DATE, OUTDATED, DISK_UNKNOWN = "UpToDate", "Outdated", "DUnknown"
+STANDALONE = "StandAlone"  # DRBD stays disconnected until an operator reconnects it
 CONNECTED = "Connected"
-_OF_DISK: Mapping[str, str] = {
-    OLD: "its data here are old",
+_DISK_PROBLEMS: Mapping[str, str] = {
+    OUTDATED: "its data here are old",
     "Consistent": "its data here may be old: the other node was not seen since the boot",
     "Inconsistent": "its data here are not whole yet",
     "Diskless": "the disk below it has failed here, or is detached",
@@ -32,16 +32,16 @@ class Volume(NamedTuple):
     disk: str
     peer_disk: str
     replication: str = ""
-    missing: Optional[float] = None
+    unsynced: Optional[float] = None
 
 
-class Seen(NamedTuple):
+class DrbdStatus(NamedTuple):
     """A resource, as the kernel has it; `connection` is "" where none is configured."""
 
     name: str
     role: str
     connection: str
-    volumes: Tuple[Volume, ...]
+    volumes: tuple[Volume, ...]
 
     @property
     def is_primary(self) -> bool:
@@ -55,40 +55,40 @@ class Seen(NamedTuple):
     @property
     def is_cut(self) -> bool:
         """Whether the local copy is up to date, the connection is lost, and the peer's disk unknown."""
-        return self._is_whole_alone and any(volume.peer_disk == UNTOLD for volume in self.volumes)
+        return self._is_valid_offline and any(volume.peer_disk == DISK_UNKNOWN for volume in self.volumes)
 
     @property
     def is_behind(self) -> bool:
         """Whether the local copy is complete, but disconnected and secondary: it may miss writes."""
-        return self._is_whole_alone and not self.is_primary
+        return self._is_valid_offline and not self.is_primary
 
     @property
-    def _is_whole_alone(self) -> bool:
-        is_whole = bool(self.volumes) and all(volume.disk == WHOLE for volume in self.volumes)
-        return is_whole and not self.is_connected
+    def _is_valid_offline(self) -> bool:
+        is_up_to_date = bool(self.volumes) and all(volume.disk == UP_TO_DATE for volume in self.volumes)
+        return is_up_to_date and not self.is_connected
 
     @property
     def is_split(self) -> bool:
         """Whether the connection is StandAlone, so that only an operator can reconnect it."""
-        return self.connection == ALONE
+        return self.connection == STANDALONE
 
     @property
-    def copying(self) -> str:
+    def resync_text(self) -> str:
         """A message on the progress of a resync, in steps of 10 %; "" if none is under way."""
-        under_way = [volume for volume in self.volumes if "Sync" in volume.replication]
-        missing = max((volume.missing for volume in under_way if volume.missing is not None), default=None)
-        if not under_way:
+        syncing = [volume for volume in self.volumes if "Sync" in volume.replication]
+        unsynced = max((volume.unsynced for volume in syncing if volume.unsynced is not None), default=None)
+        if not syncing:
             return ""
-        is_paused = any(volume.replication.startswith("Paused") for volume in under_way)
-        done = "a copy is under way" if missing is None else f"{10 * int(10 * (1 - missing))} % are copied"
-        return f"{done}, and it is paused: drbdadm resume-sync {self.name}" if is_paused else done
+        is_paused = any(volume.replication.startswith("Paused") for volume in syncing)
+        text = "a copy is under way" if unsynced is None else f"{10 * int(10 * (1 - unsynced))} % are copied"
+        return f"{text}, and it is paused: drbdadm resume-sync {self.name}" if is_paused else text
 
     def lacks(self) -> str:
         """Return why the service cannot start from this node's copy; "" if it can."""
         for volume in self.volumes:
-            if volume.disk != WHOLE:
-                why = _OF_DISK.get(volume.disk, f"its disk here is {volume.disk}")
-                return f"{why} ({self.copying})" if self.copying else why
+            if volume.disk != UP_TO_DATE:
+                problem = _DISK_PROBLEMS.get(volume.disk, f"its disk here is {volume.disk}")
+                return f"{problem} ({self.resync_text})" if self.resync_text else problem
         if not self.volumes:
             return "it has no disk here"
         if self.is_split:
@@ -96,34 +96,34 @@ class Seen(NamedTuple):
         return ""
 
 
-def _share(part: str, whole: str) -> Optional[float]:
-    known = part.isdecimal() and whole.isdecimal() and int(whole) > 0
-    return int(part) / int(whole) if known else None
+def _fraction(part: str, total: str) -> Optional[float]:
+    is_valid = part.isdecimal() and total.isdecimal() and int(total) > 0
+    return int(part) / int(total) if is_valid else None
 
 
-def parse(text: str) -> Optional[Seen]:
+def parse(text: str) -> Optional[DrbdStatus]:
     """Parse the output of `drbdsetup events2` for one resource; None if it shows no resource."""
-    found: Dict[str, List[Dict[str, str]]] = {}
+    objects: dict[str, list[dict[str, str]]] = {}
     for line in text.splitlines():
-        words = line.split()
-        if len(words) > 2 and words[0] == "exists":
-            pairs = (word.partition(":") for word in words[2:])
-            found.setdefault(words[1], []).append({name: value for name, _, value in pairs})
-    if "resource" not in found:
+        fields = line.split()
+        if len(fields) > 2 and fields[0] == "exists":
+            pairs = (word.partition(":") for word in fields[2:])
+            objects.setdefault(fields[1], []).append({name: value for name, _, value in pairs})
+    if "resource" not in objects:
         return None
-    theirs = {each.get("volume", ""): each for each in found.get("peer-device", [])}
+    peer_devices = {each.get("volume", ""): each for each in objects.get("peer-device", [])}
     volumes = []
-    for device in found.get("device", []):
-        other = theirs.get(device.get("volume", ""), {})
+    for device in objects.get("device", []):
+        peer = peer_devices.get(device.get("volume", ""), {})
         volumes.append(
             Volume(
                 device.get("disk", "unknown"),
-                other.get("peer-disk", UNTOLD),
-                other.get("replication", ""),
-                _share(other.get("out-of-sync", ""), device.get("size", "")),
+                peer.get("peer-disk", DISK_UNKNOWN),
+                peer.get("replication", ""),
+                _fraction(peer.get("out-of-sync", ""), device.get("size", "")),
             )
         )
-    connections = [each.get("connection", "") for each in found.get("connection", [])]
-    resource = found["resource"][0]
+    connections = [each.get("connection", "") for each in objects.get("connection", [])]
+    resource = objects["resource"][0]
     connection = connections[0] if connections else ""
-    return Seen(resource.get("name", ""), resource.get("role", ""), connection, tuple(volumes))
+    return DrbdStatus(resource.get("name", ""), resource.get("role", ""), connection, tuple(volumes))

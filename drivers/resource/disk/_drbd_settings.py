@@ -7,9 +7,9 @@ some defaults lose data: drbd.conf(5).
 from __future__ import annotations
 
 import re
-from typing import Collection, Iterator, Mapping, Sequence, Tuple
+from typing import Collection, Iterator, Mapping, Sequence
 
-from opensvc_hb.linux.systemd_unit import units_in
+from opensvc_hb.linux.systemd_unit import parse_units
 
 HANDLER = "hbmgr replica"
 _DEFAULTS: Mapping[str, str] = {
@@ -26,63 +26,63 @@ _DEFAULTS: Mapping[str, str] = {
 _HOST = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
 
 
-def settings_of(dump: str) -> Mapping[str, str]:
+def parse_dump(dump: str) -> Mapping[str, str]:
     """Parse `drbdadm dump` for the settings that matter; a setting without a value is `yes`."""
-    found = dict(_DEFAULTS)
+    settings = dict(_DEFAULTS)
     for name in _DEFAULTS:
-        said = re.search(rf"^\s*{re.escape(name)}(?:\s+\"?([^;\"]*)\"?)?\s*;", dump, re.MULTILINE)
-        if said is not None:
-            found[name] = (said.group(1) or "yes").strip()
-    return found
+        match = re.search(rf"^\s*{re.escape(name)}(?:\s+\"?([^;\"]*)\"?)?\s*;", dump, re.MULTILINE)
+        if match is not None:
+            settings[name] = (match.group(1) or "yes").strip()
+    return settings
 
 
-def question(name: str) -> Sequence[str]:
+def units_argv(name: str) -> Sequence[str]:
     units = ("drbd.service", f"drbd@{name}.target", f"drbd-promote@{name}.service")
     return ["systemctl", "show", "--property=Id,UnitFileState,WantedBy,RequiredBy", "--", *units]
 
 
-def at_boot(name: str, shown: str) -> Iterator[Tuple[str, bool]]:
+def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
     """Yield problems with DRBD's units at boot or shutdown, each with whether it prevents a start."""
-    found = units_in(shown)
-    together, own, promoting = "drbd.service", f"drbd@{name}.target", f"drbd-promote@{name}.service"
-    enabled = [unit for unit in found if found[unit].get("UnitFileState", "").startswith("enabled")]
-    if together in enabled:
-        what = "a boot waits until the other node is there, and a halt takes the disk away from the service"
-        yield f"{together} is enabled: {what}: systemctl disable {together}; systemctl enable {own}", False
-    elif found.get(own, {}).get("UnitFileState") and own not in enabled:
-        yield f"after a boot the copies are apart until the daemon runs: systemctl enable {own}", False
-    told = found.get(promoting, {})
-    by = f"{told.get('WantedBy', '')} {told.get('RequiredBy', '')}".split()
-    if by:
-        what = "a boot makes this node the primary, even if another node has the service"
-        yield f"{by[0]} starts {promoting}: {what}: systemctl disable {promoting}", True
+    units = parse_units(output)
+    all_unit, target, promote_unit = "drbd.service", f"drbd@{name}.target", f"drbd-promote@{name}.service"
+    enabled = [unit for unit in units if units[unit].get("UnitFileState", "").startswith("enabled")]
+    if all_unit in enabled:
+        risk = "a boot waits until the other node is there, and a halt takes the disk away from the service"
+        yield f"{all_unit} is enabled: {risk}: systemctl disable {all_unit}; systemctl enable {target}", False
+    elif units.get(target, {}).get("UnitFileState") and target not in enabled:
+        yield f"after a boot the copies are apart until the daemon runs: systemctl enable {target}", False
+    properties = units.get(promote_unit, {})
+    wanted_by = f"{properties.get('WantedBy', '')} {properties.get('RequiredBy', '')}".split()
+    if wanted_by:
+        risk = "a boot makes this node the primary, even if another node has the service"
+        yield f"{wanted_by[0]} starts {promote_unit}: {risk}: systemctl disable {promote_unit}", True
 
 
-def objections(name: str, dump: str, nodes: Collection[str]) -> Iterator[Tuple[str, bool]]:
+def config_problems(name: str, dump: str, nodes: Collection[str]) -> Iterator[tuple[str, bool]]:
     """Yield the bad settings in `drbdadm dump`, each with whether it prevents a start."""
-    said, where = settings_of(dump), f"/etc/drbd.d/{name}.res"
-    if said["protocol"] != "C":
-        yield f"{where}: protocol {said['protocol']} loses what was written last: net {{ protocol C; }}", True
-    if said["fencing"] != "resource-and-stonith":
-        what = f"fencing {said['fencing']} lets both nodes write when they lose each other"
-        yield f"{where}: {what}: fencing resource-and-stonith; in disk, with DRBD 9 in net", True
-    if HANDLER not in said["fence-peer"]:
-        what = "nobody tells DRBD whether the other node is gone, so that writes wait for ever"
-        yield f'{where}: {what}: handlers {{ fence-peer "/usr/bin/hbmgr replica fence-peer"; }}', True
+    conf, where = parse_dump(dump), f"/etc/drbd.d/{name}.res"
+    if conf["protocol"] != "C":
+        yield f"{where}: protocol {conf['protocol']} loses what was written last: net {{ protocol C; }}", True
+    if conf["fencing"] != "resource-and-stonith":
+        problem = f"fencing {conf['fencing']} lets both nodes write when they lose each other"
+        yield f"{where}: {problem}: fencing resource-and-stonith; in disk, with DRBD 9 in net", True
+    if HANDLER not in conf["fence-peer"]:
+        problem = "nobody tells DRBD whether the other node is gone, so that writes wait for ever"
+        yield f'{where}: {problem}: handlers {{ fence-peer "/usr/bin/hbmgr replica fence-peer"; }}', True
     for key in ("after-sb-0pri", "after-sb-1pri", "after-sb-2pri"):
-        if said[key] != "disconnect":
-            yield f"{where}: {key} {said[key]} may throw away what one node has: leave it out", True
-    if said["allow-two-primaries"] != "no":
+        if conf[key] != "disconnect":
+            yield f"{where}: {key} {conf[key]} may throw away what one node has: leave it out", True
+    if conf["allow-two-primaries"] != "no":
         yield f"{where}: allow-two-primaries lets both nodes write: leave it out", True
     hosts = _HOST.findall(dump)
-    strange = [host for host in hosts if host.lower() not in nodes]
-    if strange:
-        yield f"{where}: {' and '.join(strange)} is no node of the service ({', '.join(nodes)})", False
-    if said["auto-promote"] == "yes":
+    unknown_hosts = [host for host in hosts if host.lower() not in nodes]
+    if unknown_hosts:
+        yield f"{where}: {' and '.join(unknown_hosts)} is no node of the service ({', '.join(nodes)})", False
+    if conf["auto-promote"] == "yes":
         yield (
             f"{where}: opening the device is enough to get it (auto-promote): options {{ auto-promote no; }}",
             False,
         )
-    if said["ping-int"].isdecimal() and int(said["ping-int"]) > 1:
-        what = "writes wait for ten seconds when the other node dies, and for one with"
-        yield f"{where}: {what} net {{ ping-int 1; timeout 9; }}", False
+    if conf["ping-int"].isdecimal() and int(conf["ping-int"]) > 1:
+        problem = "writes wait for ten seconds when the other node dies, and for one with"
+        yield f"{where}: {problem} net {{ ping-int 1; timeout 9; }}", False

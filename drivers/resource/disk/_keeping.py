@@ -7,85 +7,85 @@ takeover. Neither is a key that may be this node's own, from before `prkey` was 
 
 from __future__ import annotations
 
-from typing import Callable, Dict, Iterable, Mapping, NamedTuple, Sequence
+from typing import Callable, Iterable, Mapping, NamedTuple, Sequence
 
-from ._reserved_in import Shown
+from ._reserved_in import DiskState
 from ._scsi_disks import ScsiDisk
 
 # How many changes this node itself may make between two polls, on each path: a status, and the release.
 OWN_CHANGES = 3
 
-Ask = Callable[[str], Shown]
+Read = Callable[[str], DiskState]
 
 
-class Kept(NamedTuple):
+class Poll(NamedTuple):
     """The result of a poll: whether another node has taken a disk, and the problem, "" for none."""
 
     is_taken: bool
-    what: str
+    problem: str
 
 
-class Keeping:
+class ReservationPoller:
     """The disks of one resource."""
 
     def __init__(
-        self, key: int, others: Mapping[int, str], owner: Callable[[int], str], was_had: bool, ask: Ask
+        self, key: int, others: Mapping[int, str], owner: Callable[[int], str], was_held: bool, read: Read
     ) -> None:
         self._key = key
         self._others = others  # the names of other nodes by their keys, where known
         self._owner = owner
         # True if we had reserved the disks before the first poll; otherwise another node's disk was never
         # ours
-        self._was_had = was_had
-        self._ask = ask
-        self._generations: Dict[str, int] = {}  # by disk, at the last poll that found our key
+        self._was_reserved = was_held
+        self._read = read
+        self._generations: dict[str, int] = {}  # by disk, at the last poll that found our key
         self._has_seen_key = False
 
     def forget_names(self) -> None:
         """Forget what is known by disk name, because names may change with a new login."""
         self._generations.clear()
 
-    def look(self, disks: Sequence[ScsiDisk]) -> Kept:
+    def poll(self, disks: Sequence[ScsiDisk]) -> Poll:
         """Poll each disk by its first answering path; return the worst finding."""
-        return _worst(self._look_at(disk, self._judge) for disk in disks)
+        return _worst(self._poll(disk, self._check_ours) for disk in disks)
 
-    def look_for_others(self, disks: Sequence[ScsiDisk]) -> Kept:
-        return _worst(self._look_at(disk, self._others_on) for disk in disks)
+    def poll_other_holders(self, disks: Sequence[ScsiDisk]) -> Poll:
+        return _worst(self._poll(disk, self._check_others) for disk in disks)
 
-    def _others_on(self, disk: ScsiDisk, shown: Shown) -> Kept:
-        others = [key for key in (*shown.keys, shown.holder) if key not in (None, self._key)]
-        return Kept(bool(others), f"{disk.device} is another node's" if others else "")
+    def _check_others(self, disk: ScsiDisk, info: DiskState) -> Poll:
+        others = [key for key in (*info.keys, info.holder) if key not in (None, self._key)]
+        return Poll(bool(others), f"{disk.device} is another node's" if others else "")
 
-    def _look_at(self, disk: ScsiDisk, judge: Callable[[ScsiDisk, Shown], Kept]) -> Kept:
+    def _poll(self, disk: ScsiDisk, check: Callable[[ScsiDisk, DiskState], Poll]) -> Poll:
         problems = []
         for path in disk.paths:
             try:
-                return judge(disk, self._ask(path))
+                return check(disk, self._read(path))
             except OSError as error:
                 problems.append(f"{path} does not answer: {error.strerror or error}")
-        return Kept(False, "; ".join(problems) or f"{disk.device} has no path")
+        return Poll(False, "; ".join(problems) or f"{disk.device} has no path")
 
-    def _judge(self, disk: ScsiDisk, shown: Shown) -> Kept:
-        before = self._generations.get(disk.name)
-        if self._key in shown.keys:
-            self._generations[disk.name] = shown.generation
+    def _check_ours(self, disk: ScsiDisk, info: DiskState) -> Poll:
+        previous = self._generations.get(disk.name)
+        if self._key in info.keys:
+            self._generations[disk.name] = info.generation
             self._has_seen_key = True
-            if shown.holder == self._key:
-                return Kept(False, "")
-            holder = "nobody" if shown.holder is None else self._owner(shown.holder)
-            return Kept(False, f"{disk.device} is reserved by {holder}")
-        if before is None and not self._was_had:
-            return Kept(False, "")
-        if shown.holder is not None:
-            had_it = before is not None or (self._was_had and self._has_seen_key)
-            is_taken = had_it or shown.holder in self._others
-            return Kept(is_taken, f"{disk.device} is reserved by {self._owner(shown.holder)}")
-        if before is not None and shown.generation > before + OWN_CHANGES * len(disk.paths):
-            return Kept(True, f"{disk.device} was another node's meanwhile")
-        return Kept(
+            if info.holder == self._key:
+                return Poll(False, "")
+            holder = "nobody" if info.holder is None else self._owner(info.holder)
+            return Poll(False, f"{disk.device} is reserved by {holder}")
+        if previous is None and not self._was_reserved:
+            return Poll(False, "")
+        if info.holder is not None:
+            was_ours = previous is not None or (self._was_reserved and self._has_seen_key)
+            is_taken = was_ours or info.holder in self._others
+            return Poll(is_taken, f"{disk.device} is reserved by {self._owner(info.holder)}")
+        if previous is not None and info.generation > previous + OWN_CHANGES * len(disk.paths):
+            return Poll(True, f"{disk.device} was another node's meanwhile")
+        return Poll(
             False, f"{disk.device} has no reservation of this node any more: stop and start the service"
         )
 
 
-def _worst(found: Iterable[Kept]) -> Kept:
-    return max(found, key=lambda kept: (kept.is_taken, bool(kept.what)), default=Kept(False, ""))
+def _worst(results: Iterable[Poll]) -> Poll:
+    return max(results, key=lambda res: (res.is_taken, bool(res.problem)), default=Poll(False, ""))

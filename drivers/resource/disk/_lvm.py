@@ -12,7 +12,7 @@ import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Dict, List, Mapping, Optional, Sequence, Tuple
+from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
 from opensvc_hb.linux.holdings import volume_group as group_with
@@ -52,15 +52,15 @@ class VolumeGroup:
     """A volume group as LVM reports it."""
 
     name: str
-    tags: Tuple[str, ...]  # without the `@`, as LVM stores them
+    tags: tuple[str, ...]  # without the `@`, as LVM stores them
     missing_count: int  # the number of missing physical volumes
     is_exported: bool
-    activates_itself: bool  # its autoactivation property: activated at boot, or when its disks appear
-    has_property: bool  # this LVM has the autoactivation property (since 2.03.12)
-    volumes: Tuple[LogicalVolume, ...]
+    autoactivates: bool  # its autoactivation property: activated at boot, or when its disks appear
+    has_auto_flag: bool  # this LVM has the autoactivation property (since 2.03.12)
+    volumes: tuple[LogicalVolume, ...]
 
     @property
-    def active(self) -> Tuple[LogicalVolume, ...]:
+    def active(self) -> tuple[LogicalVolume, ...]:
         return tuple(volume for volume in self.volumes if volume.is_active)
 
     @property
@@ -69,7 +69,7 @@ class VolumeGroup:
         return not self.is_exported and (not self.volumes or bool(self.active))
 
 
-def parse_report(text: str, kind: str) -> Tuple[Row, ...]:
+def parse_report(text: str, kind: str) -> tuple[Row, ...]:
     """Return the rows of one kind (`vg`, `lv`, `pv`) of a JSON report; raises ValueError."""
     try:
         report: Any = json.loads(text)
@@ -88,13 +88,13 @@ def volume_group(context: ResourceContext, name: str) -> Optional[VolumeGroup]:
     if len(groups) > 1:
         raise ActionError(f"{len(groups)} volume groups have the name {name}: rename all but one (vgrename)")
     if groups[0].get("vg_exported"):
-        return group_of(groups[0], ())  # LVM reports no volume of such a group
+        return parse_group(groups[0], ())  # LVM reports no volume of such a group
     fields = "lv_name,lv_path,lv_active,lv_attr"
     rows = _report(context, "lvs", ["-o", fields, name], "lv")
-    return group_of(groups[0], rows)
+    return parse_group(groups[0], rows)
 
 
-def group_of(group: Row, volumes: Sequence[Row]) -> VolumeGroup:
+def parse_group(group: Row, volumes: Sequence[Row]) -> VolumeGroup:
     """Build a volume group from its row of `vgs -o vg_all` and its rows of `lvs`."""
     missing = group.get("vg_missing_pv_count", "0")
     return VolumeGroup(
@@ -103,30 +103,30 @@ def group_of(group: Row, volumes: Sequence[Row]) -> VolumeGroup:
         missing_count=int(missing) if missing.isdecimal() else 0,
         is_exported=bool(group.get("vg_exported")),
         # an LVM that has no such property activates every group
-        activates_itself=group.get("vg_autoactivation", "enabled") == "enabled",
-        has_property="vg_autoactivation" in group,
+        autoactivates=group.get("vg_autoactivation", "enabled") == "enabled",
+        has_auto_flag="vg_autoactivation" in group,
         volumes=tuple(
             LogicalVolume(row.get("lv_name", ""), row.get("lv_path", ""), _is_active(row)) for row in volumes
         ),
     )
 
 
-def disks_of_group(context: ResourceContext, name: str, more_settings: str = "") -> Tuple[str, ...]:
+def disks_of_group(context: ResourceContext, name: str, extra_settings: str = "") -> tuple[str, ...]:
     """Return the disks of a group, active or not, that this node sees; raises ActionError."""
-    rows = _report(context, "pvs", ["-o", "pv_name", "-S", f"vg_name={name}"], "pv", more_settings)
+    rows = _report(context, "pvs", ["-o", "pv_name", "-S", f"vg_name={name}"], "pv", extra_settings)
     return tuple(sorted({row.get("pv_name", "") for row in rows} - {"", MISSING_DISK}))
 
 
-def hidden_disks(context: ResourceContext, name: str) -> Tuple[str, ...]:
+def hidden_disks(context: ResourceContext, name: str) -> tuple[str, ...]:
     """Return the disks of a group that LVM ignores because they are not in its devices file."""
     try:
-        seen = disks_of_group(context, name)
-        return tuple(disk for disk in disks_of_group(context, name, ALL_DEVICES) if disk not in seen)
+        visible = disks_of_group(context, name)
+        return tuple(disk for disk in disks_of_group(context, name, ALL_DEVICES) if disk not in visible)
     except ActionError:
         return ()  # only a hint; the previous query has reported the error
 
 
-def scanned_disks(context: ResourceContext) -> Tuple[str, ...]:
+def scanned_disks(context: ResourceContext) -> tuple[str, ...]:
     return tuple(row.get("pv_name", "") for row in _report(context, "pvs", ["-a", "-o", "pv_name"], "pv"))
 
 
@@ -136,13 +136,13 @@ def volume_of(mapped: str) -> str:
     return "/".join(part.replace("--", "-") for part in parts[:2])
 
 
-def active_devices(name: str, sys_path: Path) -> Tuple[str, ...]:
+def active_devices(name: str, sys_path: Path) -> tuple[str, ...]:
     """Return the device-mapper names of a group's active volumes by sysfs, without LVM or a disk."""
     devices = sorted((sys_path / "block").glob("dm-*"))
     return tuple(text_of(device / "dm/name") for device in devices if group_with(device) == name)
 
 
-def lvm_settings(context: ResourceContext) -> Dict[str, str]:
+def lvm_settings(context: ResourceContext) -> dict[str, str]:
     """Return LVM's settings by name: `event_activation` is "1", a list is `["a", "b"]`."""
     argv = ["lvmconfig", "--config", REPORT_SETTINGS, "--type", "full", "activation", "global"]
     result = context.run(argv, REPORT_TIMEOUT_S)
@@ -151,74 +151,74 @@ def lvm_settings(context: ResourceContext) -> Dict[str, str]:
     return parse_settings(result.stdout)
 
 
-def parse_settings(text: str) -> Dict[str, str]:
-    found = (line.strip().partition("=") for line in text.splitlines())
-    return {name: value for name, sign, value in found if sign}
+def parse_settings(text: str) -> dict[str, str]:
+    pairs = (line.strip().partition("=") for line in text.splitlines())
+    return {name: value for name, separator, value in pairs if separator}
 
 
-def boot_activation(group: VolumeGroup, settings: Mapping[str, str], node: str, has_generator: bool) -> str:
+def boot_warning(group: VolumeGroup, settings: Mapping[str, str], node: str, has_generator: bool) -> str:
     """Return a warning if the system would activate a group itself, at boot or when its disks appear.
 
     Lists in lvm.conf hold `group`, `group/volume`, `@tag`, and `@*` for this host's tags. Activation by this
     node's own tag is harmless, because a takeover replaces the tag.
     """
     by_events = settings.get("event_activation", "1") != "0"
-    if not group.activates_itself or not (by_events or has_generator):
+    if not group.autoactivates or not (by_events or has_generator):
         return ""
     foreign_tags = {tag for tag in group.tags if tag != node}
     for name in ("volume_list", "auto_activation_volume_list"):
-        words = listed(settings, name)
-        if words is None:
+        items = list_setting(settings, name)
+        if items is None:
             continue
-        by_name = any(word.partition("/")[0] == group.name for word in words)
-        if not by_name and not any(word.startswith("@") and word[1:] in foreign_tags for word in words):
+        by_name = any(item.partition("/")[0] == group.name for item in items)
+        if not by_name and not any(item.startswith("@") and item[1:] in foreign_tags for item in items):
             return ""
-    by_property = f"run vgchange --setautoactivation n {group.name}, or " if group.has_property else ""
+    by_property = f"run vgchange --setautoactivation n {group.name}, or " if group.has_auto_flag else ""
     return (
         f"the system would activate {group.name} by itself: {by_property}leave it out of "
         "auto_activation_volume_list in lvm.conf"
     )
 
 
-def refused_activation(group: VolumeGroup, settings: Mapping[str, str], node: str) -> str:
+def volume_list_warning(group: VolumeGroup, settings: Mapping[str, str], node: str) -> str:
     """Return a warning if `volume_list` forbids activating the group here; `@*` means this node's tag."""
-    words = listed(settings, "volume_list")
-    if words is None or {f"@{node}", "@*"}.intersection(words):
+    items = list_setting(settings, "volume_list")
+    if items is None or {f"@{node}", "@*"}.intersection(items):
         return ""
-    if any(word.partition("/")[0] == group.name for word in words):
+    if any(item.partition("/")[0] == group.name for item in items):
         return ""
     return f'volume_list in lvm.conf lets no volume of {group.name} be activated here: add "@{node}" to it'
 
 
-def listed(settings: Mapping[str, str], name: str) -> Optional[Tuple[str, ...]]:
+def list_setting(settings: Mapping[str, str], name: str) -> Optional[tuple[str, ...]]:
     """Return the items of a list setting; None if it is not set."""
     text = settings.get(name)
     return None if text is None else tuple(re.findall(r'"((?:[^"\\]|\\.)*)"', text))
 
 
 def _report(
-    context: ResourceContext, tool: str, words: Sequence[str], kind: str, more_settings: str = ""
-) -> Tuple[Row, ...]:
-    settings = f"{REPORT_SETTINGS} {more_settings}".rstrip()
-    argv = [tool, "--config", settings, "--reportformat", "json", *words]
+    context: ResourceContext, tool: str, args: Sequence[str], kind: str, extra_settings: str = ""
+) -> tuple[Row, ...]:
+    settings = f"{REPORT_SETTINGS} {extra_settings}".rstrip()
+    argv = [tool, "--config", settings, "--reportformat", "json", *args]
     result = context.run(argv, REPORT_TIMEOUT_S)
     try:
         rows = parse_report(result.stdout, kind)
     except ValueError as error:
         raise ActionError(_reason(result) if result.status else f"{tool}: {error}") from None
-    if result.status != 0 and not (result.status == ABSENT_STATUS and _says_absent(result, rows)):
+    if result.status != 0 and not (result.status == ABSENT_STATUS and _reports_not_found(result, rows)):
         raise ActionError(_reason(result))
     return rows
 
 
-def _says_absent(result: CommandResult, rows: Sequence[Row]) -> bool:
+def _reports_not_found(result: CommandResult, rows: Sequence[Row]) -> bool:
     """Tell whether LVM's answer says that a volume group is missing, and nothing else."""
     return not rows and re.search(r'Volume group ".*" not found', result.stderr) is not None
 
 
 def _reason(result: CommandResult) -> str:
     stripped = (line.strip() for line in result.stderr.splitlines())
-    lines: List[str] = [line for line in dict.fromkeys(stripped) if line]
+    lines: list[str] = [line for line in dict.fromkeys(stripped) if line]
     errors = [line for line in lines if not line.startswith("WARNING:")] or lines
     text = " ".join(errors) or f"exit status {result.status}"
     # a group with a system ID is tied to one host, and cannot move
@@ -228,6 +228,6 @@ def _reason(result: CommandResult) -> str:
 
 def _is_active(row: Row) -> bool:
     """Tell whether a volume is active, by `lv_active` or, if that is "unknown", by its attributes."""
-    told = row.get("lv_active", "")
+    active = row.get("lv_active", "")
     attributes = row.get("lv_attr", "")
-    return told.startswith("active") or (len(attributes) > 4 and attributes[4] not in "-hX")
+    return active.startswith("active") or (len(attributes) > 4 and attributes[4] not in "-hX")

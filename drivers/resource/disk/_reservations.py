@@ -16,11 +16,11 @@ from __future__ import annotations
 import hashlib
 import re
 from dataclasses import dataclass, replace
-from typing import List, Mapping, Optional, Tuple
+from typing import Mapping, Optional
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
 
-from .._commands import attempt
+from .._commands import run_logged
 from ._scsi_disks import ScsiDisk
 
 COMMAND_TIMEOUT_S = 10.0
@@ -49,7 +49,7 @@ class PathView:
     """What one path says of its disk."""
 
     path: str
-    keys: Tuple[int, ...] = ()  # one for each registered path of each node
+    keys: tuple[int, ...] = ()  # one for each registered path of each node
     holder: Optional[int] = None  # the key of the reservation; None when there is none
     is_our_type: bool = False  # whether the reservation is of the type that we use
     is_registered: bool = False  # whether this node is registered through this path's current port
@@ -61,14 +61,14 @@ class DiskView:
     """What all paths of a disk report; keys and holder are taken from the first path that answers."""
 
     disk: ScsiDisk
-    paths: Tuple[PathView, ...]
+    paths: tuple[PathView, ...]
 
     @property
-    def answering(self) -> Tuple[PathView, ...]:
+    def answering(self) -> tuple[PathView, ...]:
         return tuple(path for path in self.paths if not path.problem)
 
     @property
-    def unregistered(self) -> Tuple[PathView, ...]:
+    def unregistered(self) -> tuple[PathView, ...]:
         """The paths that answer, and on which this node is not registered."""
         return tuple(path for path in self.answering if not path.is_registered)
 
@@ -81,7 +81,7 @@ class DiskView:
         return any(path.is_registered for path in self.paths)
 
     @property
-    def keys(self) -> Tuple[int, ...]:
+    def keys(self) -> tuple[int, ...]:
         return self.answering[0].keys if self.answering else ()
 
     @property
@@ -94,34 +94,34 @@ class DiskView:
             path.holder == key and path.is_our_type for path in self.answering
         )
 
-    def is_ours_alone(self, key: int) -> bool:
+    def is_exclusive(self, key: int) -> bool:
         """Tell whether this node can write on every path, and no other node can."""
-        return self.is_held_by(key) and self.is_registered and not self.others(key)
+        return self.is_held_by(key) and self.is_registered and not self.other_keys(key)
 
-    def others(self, key: int) -> Tuple[int, ...]:
+    def other_keys(self, key: int) -> tuple[int, ...]:
         """Return every other key that is registered or holds the disk, the holder first."""
         known = [self.holder] if self.holder is not None else []
         return tuple(dict.fromkeys(other for other in (*known, *self.keys) if other != key))
 
 
-def parse_keys(text: str) -> Tuple[int, ...]:
+def parse_keys(text: str) -> tuple[int, ...]:
     """Return the keys in the output of `sg_persist --in --read-keys`."""
-    found = (re.fullmatch(r"\s*0x([0-9a-fA-F]{1,16})\s*", line) for line in text.splitlines())
-    return tuple(int(match.group(1), 16) for match in found if match)
+    matches = (re.fullmatch(r"\s*0x([0-9a-fA-F]{1,16})\s*", line) for line in text.splitlines())
+    return tuple(int(match.group(1), 16) for match in matches if match)
 
 
 def parse_generation(text: str) -> Optional[str]:
     """Return the generation in sg_persist's output; it changes with every registration."""
-    found = re.search(r"\bPR generation\s*=\s*(\w+)", text)
-    return found.group(1) if found else None
+    match = re.search(r"\bPR generation\s*=\s*(\w+)", text)
+    return match.group(1) if match else None
 
 
-def parse_reservation(text: str) -> Tuple[Optional[int], bool]:
+def parse_reservation(text: str) -> tuple[Optional[int], bool]:
     """Return the holder's key in sg_persist's output, or None, and whether the reservation type is ours."""
-    found = re.search(r"\bKey\s*=\s*0x([0-9a-fA-F]{1,16})\b", text)
-    if found is None:
+    match = re.search(r"\bKey\s*=\s*0x([0-9a-fA-F]{1,16})\b", text)
+    if match is None:
         return None, False
-    return int(found.group(1), 16), OUR_TYPE_TEXT in " ".join(text.lower().split())
+    return int(match.group(1), 16), OUR_TYPE_TEXT in " ".join(text.lower().split())
 
 
 def knows_our_type(text: str) -> bool:
@@ -145,18 +145,18 @@ class Reservations:
     def view(self, disk: ScsiDisk) -> DiskView:
         return DiskView(disk, tuple(map(self._view_of, disk.paths)))
 
-    def objection(self, disk: ScsiDisk) -> str:
+    def obstacle(self, disk: ScsiDisk) -> str:
         """Return why a disk cannot be reserved, or ""; one answering path is enough."""
         view = self.view(disk)
         if not view.answering:
             return "; ".join(path.problem for path in view.paths) or f"{disk.device} has no path"
         argv = ["sg_persist", "--no-inquiry", "--readonly", "--in", "--report-capabilities"]
-        result = self._asked([*argv, view.answering[0].path])
+        result = self._run_retry([*argv, view.answering[0].path])
         if result.status == 0 and not knows_our_type(result.stdout):
             return f"{disk.device} does not know reservations of the kind {OUR_TYPE_TEXT}"
         return ""  # an older disk may not report its capabilities
 
-    def take(self, disk: ScsiDisk, before: DiskView, register: bool) -> None:
+    def acquire(self, disk: ScsiDisk, before: DiskView, register: bool) -> None:
         """Register, then reserve or preempt; raises ActionError unless only this node can then write.
 
         With `register` False an existing registration is required: if another node has removed ours, a new
@@ -170,16 +170,16 @@ class Reservations:
                     disk, "--reserve", f"--param-rk={key_text(self.key)}", f"--prout-type={OUR_TYPE}"
                 )
             elif before.holder == self.key and not (before.is_registered and before.is_held_by(self.key)):
-                self._take_from_former_ports(disk)
-            for other in before.others(self.key):
+                self._preempt_former_ports(disk)
+            for other in before.other_keys(self.key):
                 self.context.warning(f"{disk.device} is taken from {self.owner(other)}")
                 self._preempt(disk, other, self.abort)
-            self._must_be_ours_alone(self.view(disk))
+            self._require_exclusive(self.view(disk))
         except ActionError:
-            self.withdraw(disk)
+            self.try_release(disk)
             raise
 
-    def give_back(self, disk: ScsiDisk, before: DiskView) -> None:
+    def release(self, disk: ScsiDisk, before: DiskView) -> None:
         """Release the reservation, and unregister this node's current ports."""
         if not before.has_registration:
             return
@@ -199,25 +199,25 @@ class Reservations:
         self.context.info(f"{disk.device}: removing what a former connection of this node left")
         self._register(disk)
         try:
-            self._take_from_former_ports(disk)
+            self._preempt_former_ports(disk)
         except ActionError:
-            self.withdraw(disk)
+            self.try_release(disk)
             raise
-        self.give_back(disk, self.view(disk))
+        self.release(disk, self.view(disk))
 
     def _register(self, disk: ScsiDisk) -> None:
         self._change(disk, "--register-ignore", f"--param-sark={key_text(self.key)}")
 
-    def _take_from_former_ports(self, disk: ScsiDisk) -> None:
+    def _preempt_former_ports(self, disk: ScsiDisk) -> None:
         """Preempt our own key to drop former ports; with multipath, register the other paths again."""
         self._preempt(disk, self.key, abort=False)
         if disk.is_multipath:
             self._register(disk)
 
-    def _must_be_ours_alone(self, view: DiskView) -> None:
-        if view.is_ours_alone(self.key):
+    def _require_exclusive(self, view: DiskView) -> None:
+        if view.is_exclusive(self.key):
             return
-        others = ", ".join(self.owner(other) for other in view.others(self.key))
+        others = ", ".join(self.owner(other) for other in view.other_keys(self.key))
         reasons = [f"also for {others}"] if others else []
         reasons += [f"{path.path} is not registered" for path in view.unregistered]
         reasons += [path.problem for path in view.paths if path.problem]
@@ -236,9 +236,9 @@ class Reservations:
             f"--prout-type={OUR_TYPE}",
         )
 
-    def withdraw(self, disk: ScsiDisk) -> None:
+    def try_release(self, disk: ScsiDisk) -> None:
         try:
-            self.give_back(disk, self.view(disk))
+            self.release(disk, self.view(disk))
         except ActionError as error:
             self.context.error(str(error))
 
@@ -247,7 +247,7 @@ class Reservations:
         tool = ["mpathpersist"] if disk.is_multipath else ["sg_persist", "--no-inquiry"]
         argv = [*tool, "--out", action, *parameters, disk.device]
         for _ in range(ATTENTION_COUNT):
-            result = attempt(self.context, argv, COMMAND_TIMEOUT_S)
+            result = run_logged(self.context, argv, COMMAND_TIMEOUT_S)
             if result.status != UNIT_ATTENTION:
                 break
         if result.status != 0:
@@ -256,16 +256,16 @@ class Reservations:
 
     def _view_of(self, path: str) -> PathView:
         try:
-            return self._with_registration(self._ask(path))
+            return self._with_registration(self._read_path(path))
         except ActionError as error:
             return PathView(path, problem=str(error))
 
-    def _ask(self, path: str) -> PathView:
+    def _read_path(self, path: str) -> PathView:
         for _ in range(ATTENTION_COUNT):
-            texts: List[str] = []
-            for question in ("--read-keys", "--read-reservation"):
+            texts: list[str] = []
+            for option in ("--read-keys", "--read-reservation"):
                 # read only: a device closed after writing makes udev probe it again
-                result = self._asked(["sg_persist", "--no-inquiry", "--readonly", "--in", question, path])
+                result = self._run_retry(["sg_persist", "--no-inquiry", "--readonly", "--in", option, path])
                 if result.status == UNIT_ATTENTION:
                     raise ActionError(f"{path} keeps answering Unit Attention")
                 if result.status != 0:
@@ -282,12 +282,12 @@ class Reservations:
         key = key_text(self.key)
         argv = ["sg_persist", "--no-inquiry", "--readonly", "--out", "--register"]
         argv += [f"--param-rk={key}", f"--param-sark={key}", view.path]
-        result = self._asked(argv)
+        result = self._run_retry(argv)
         if result.status not in (0, CONFLICT):
             raise ActionError(f"{view.path} does not answer: {_reason(result)}")
         return replace(view, is_registered=result.status == 0)
 
-    def _asked(self, argv: List[str]) -> CommandResult:
+    def _run_retry(self, argv: list[str]) -> CommandResult:
         for _ in range(ATTENTION_COUNT):
             result = self.context.run(argv, COMMAND_TIMEOUT_S)
             if result.status != UNIT_ATTENTION:

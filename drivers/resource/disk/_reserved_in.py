@@ -11,20 +11,20 @@ import fcntl
 import os
 import struct
 from dataclasses import dataclass
-from typing import Callable, Optional, Tuple
+from typing import Callable, Optional
 
 SG_IO = 0x2285
 FROM_DEVICE = -3
 OPERATION = 0x5E
 READ_KEYS, READ_RESERVATION = 0, 1
-ANSWER_BYTES = 8192
+REPLY_BYTES = 8192
 SENSE_BYTES = 64
 GOOD, CHECK_CONDITION = 0x00, 0x02
 UNIT_ATTENTION = 6
 TRIES = 5  # a disk reports each unit attention once, and two replies may be of different generations
 LIMIT_S = 5.0
 
-Ask = Callable[[str, int], bytes]  # (device, service action) to the reply; raises OSError
+ReserveIn = Callable[[str, int], bytes]  # (device, service action) to the reply; raises OSError
 
 
 class SgIo(ctypes.Structure):
@@ -57,40 +57,40 @@ class SgIo(ctypes.Structure):
 
 
 @dataclass(frozen=True)
-class Shown:
+class DiskState:
     """What a disk shows: `generation` counts the changes since it was switched on."""
 
     generation: int
-    keys: Tuple[int, ...]
+    keys: tuple[int, ...]
     holder: Optional[int]
 
 
-def ask(device: str, question: int) -> bytes:
-    answer = ctypes.create_string_buffer(ANSWER_BYTES)
+def reserve_in(device: str, service_action: int) -> bytes:
+    reply = ctypes.create_string_buffer(REPLY_BYTES)
     sense = ctypes.create_string_buffer(SENSE_BYTES)
-    words = struct.pack(">BB5xHB", OPERATION, question, ANSWER_BYTES, 0)
-    command = ctypes.create_string_buffer(words, len(words))
-    place = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    cdb = struct.pack(">BB5xHB", OPERATION, service_action, REPLY_BYTES, 0)
+    command = ctypes.create_string_buffer(cdb, len(cdb))
+    descriptor = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         for _ in range(TRIES):
             header = SgIo(
                 interface_id=ord("S"),
                 direction=FROM_DEVICE,
-                command_bytes=len(words),
+                command_bytes=len(cdb),
                 sense_bytes=SENSE_BYTES,
-                answer_bytes=ANSWER_BYTES,
-                answer=ctypes.addressof(answer),
+                answer_bytes=REPLY_BYTES,
+                answer=ctypes.addressof(reply),
                 command=ctypes.addressof(command),
                 sense=ctypes.addressof(sense),
                 limit_ms=int(LIMIT_S * 1000),
             )
-            fcntl.ioctl(place, SG_IO, header)
+            fcntl.ioctl(descriptor, SG_IO, header)
             if header.status == GOOD and not header.host_status:
-                return answer.raw
+                return reply.raw
             if header.status != CHECK_CONDITION or _sense_key(sense.raw) != UNIT_ATTENTION:
                 break
     finally:
-        os.close(place)
+        os.close(descriptor)
     raise OSError(f"status {header.status:#x}, host {header.host_status:#x}")
 
 
@@ -98,16 +98,16 @@ def _sense_key(sense: bytes) -> int:
     return (sense[1] if sense[0] & 0x7F >= 0x72 else sense[2]) & 0x0F
 
 
-def shown_by(device: str, ask: Ask = ask) -> Shown:
+def read_reservation(device: str, send: ReserveIn = reserve_in) -> DiskState:
     """Read a disk's keys and holder, both of the same generation; raises OSError."""
     for _ in range(TRIES):
-        listed, reserved = ask(device, READ_KEYS), ask(device, READ_RESERVATION)
-        generation, keys_bytes = struct.unpack_from(">II", listed)
-        later, reservation_bytes = struct.unpack_from(">II", reserved)
-        if later != generation:
+        keys_reply, holder_reply = send(device, READ_KEYS), send(device, READ_RESERVATION)
+        generation, keys_bytes = struct.unpack_from(">II", keys_reply)
+        second_generation, reservation_bytes = struct.unpack_from(">II", holder_reply)
+        if second_generation != generation:
             continue
-        count = min(keys_bytes, len(listed) - 8) // 8
-        keys = struct.unpack_from(f">{count}Q", listed, 8)
-        holder = struct.unpack_from(">Q", reserved, 8)[0] if reservation_bytes >= 8 else None
-        return Shown(generation, keys, holder)
+        count = min(keys_bytes, len(keys_reply) - 8) // 8
+        keys = struct.unpack_from(f">{count}Q", keys_reply, 8)
+        holder = struct.unpack_from(">Q", holder_reply, 8)[0] if reservation_bytes >= 8 else None
+        return DiskState(generation, keys, holder)
     raise OSError("its registrations change all the time")

@@ -10,11 +10,11 @@ import errno
 import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterable, Iterator, List, Set, Tuple
+from typing import Callable, Iterable, Iterator
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
-MULTIPATH = "mpath-"  # the prefix of a multipath device's uuid
+MULTIPATH_PREFIX = "mpath-"  # the prefix of a multipath device's uuid
 
 
 @dataclass(frozen=True)
@@ -23,7 +23,7 @@ class ScsiDisk:
 
     device: str  # its device node, such as /dev/sda or /dev/mapper/mpatha
     name: str  # its kernel name: sda, dm-3
-    paths: Tuple[str, ...]  # the device nodes of its paths; for a plain disk only its own
+    paths: tuple[str, ...]  # the device nodes of its paths; for a plain disk only its own
     is_multipath: bool = False
 
 
@@ -31,40 +31,40 @@ class ScsiDisk:
 class FoundDisks:
     """What is below some devices: disks by device, and what takes no reservation (`vda (virtio)`)."""
 
-    disks: Tuple[ScsiDisk, ...]
-    others: Tuple[str, ...]
+    disks: tuple[ScsiDisk, ...]
+    unsupported: tuple[str, ...]
 
 
 def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
-    disks: Set[ScsiDisk] = set()
-    others: Set[str] = set()
-    waiting = [os.path.basename(os.path.realpath(device)) for device in devices]  # noqa: PTH119 - a name
-    for name, folder in _each_once(waiting, sys_path):
+    disks: set[ScsiDisk] = set()
+    unsupported: set[str] = set()
+    pending = [os.path.basename(os.path.realpath(device)) for device in devices]  # noqa: PTH119 - a name
+    for name, folder in _visit_devices(pending, sys_path):
         uuid = text_of(folder / "dm/uuid")
         if (folder / "partition").exists():
-            waiting.append(folder.parent.name)
-        elif uuid.startswith(MULTIPATH):
+            pending.append(folder.parent.name)
+        elif uuid.startswith(MULTIPATH_PREFIX):
             paths = tuple(f"/dev/{slave}" for slave in sorted(names_in(folder / "slaves")))
             disks.add(ScsiDisk(f"/dev/mapper/{text_of(folder / 'dm/name')}", name, paths, is_multipath=True))
         elif names_in(folder / "slaves"):
-            waiting.extend(names_in(folder / "slaves"))
+            pending.extend(names_in(folder / "slaves"))
         elif (bus := _bus(folder)) == "scsi":
             disks.add(ScsiDisk(f"/dev/{name}", name, (f"/dev/{name}",)))
         else:
-            others.add(f"/dev/{name} ({bus})" if bus else f"/dev/{name}")
-    return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(others)))
+            unsupported.add(f"/dev/{name} ({bus})" if bus else f"/dev/{name}")
+    return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(unsupported)))
 
 
-def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> Tuple[str, ...]:
+def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> tuple[str, ...]:
     """Return the topmost devices above a disk that are in use, by a mount or an exclusive open."""
-    waiting = [disk.name]
-    found: List[str] = []
-    for name, folder in _each_once(waiting, sys_path):
+    pending = [disk.name]
+    claimed: list[str] = []
+    for name, folder in _visit_devices(pending, sys_path):
         above = [*names_in(folder / "holders"), *_partitions(folder)]
-        waiting.extend(above)
+        pending.extend(above)
         if not above and is_claimed(f"/dev/{name}"):
-            found.append(text_of(folder / "dm/name") or name)
-    return tuple(sorted(found))
+            claimed.append(text_of(folder / "dm/name") or name)
+    return tuple(sorted(claimed))
 
 
 def is_claimed(device: str) -> bool:
@@ -76,11 +76,11 @@ def is_claimed(device: str) -> bool:
     return False
 
 
-def _each_once(waiting: List[str], sys_path: Path) -> Iterator[Tuple[str, Path]]:
+def _visit_devices(pending: list[str], sys_path: Path) -> Iterator[tuple[str, Path]]:
     """Yield the name and the sysfs folder of each waiting device that exists; the caller may add more."""
-    seen: Set[str] = set()
-    while waiting:
-        name = waiting.pop()
+    seen: set[str] = set()
+    while pending:
+        name = pending.pop()
         link = sys_path / "class/block" / name
         if name and name not in seen and link.exists():
             seen.add(name)
@@ -93,5 +93,5 @@ def _bus(folder: Path) -> str:
     return subsystem.resolve().name if subsystem.exists() else ""
 
 
-def _partitions(folder: Path) -> List[str]:
+def _partitions(folder: Path) -> list[str]:
     return sorted(path.parent.name for path in folder.glob("*/partition"))

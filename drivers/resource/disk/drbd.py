@@ -12,7 +12,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import ClassVar, Iterator, Optional, Tuple
+from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -25,12 +25,12 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.holdings import primaries
+from opensvc_hb.linux.holdings import drbd_primaries
 
-from .._commands import attempt
-from .._needs import installed
-from ._drbd import LOOK_TIMEOUT_S, WHOLE, Seen, parse
-from ._drbd_settings import at_boot, objections, question
+from .._commands import run_logged
+from .._needs import is_installed
+from ._drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
+from ._drbd_settings import config_problems, unit_problems, units_argv
 from ._lvm import scanned_disks
 
 CHANGE_TIMEOUT_S = 60.0
@@ -39,9 +39,9 @@ CHANGE_TIMEOUT_S = 60.0
 CONNECT_S = 5.0
 PROMOTE_S = 30.0
 TAKE_UP_AGAIN_S = 30.0  # retry interval, for a boot in which the backing disk came late or was slow
-DEMOTE_COUNT = 5
+DEMOTE_ATTEMPTS = 5
 NO_DATA = 17  # `drbdadm primary` found no up-to-date copy: a retry is useless
-_OF_THE_MAKING = ("disk", "addr", "port", "network", "max_peers")
+_PROVISION_KEYS = ("disk", "addr", "port", "network", "max_peers")
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
 
@@ -69,13 +69,13 @@ class DiskDrbd(Resource):
             kind=Kind.WORD,
         ),
         scoped("scsireserv", "Not used: each node has its own disk.", aliases=("scsi_reserve",)),
-        *(scoped(name, "Not used here; the agents create the resource with it.") for name in _OF_THE_MAKING),
+        *(scoped(name, "Not used here; the agents create the resource with it.") for name in _PROVISION_KEYS),
     )
 
     # The pause between attempts to become primary; twice as long between attempts to become secondary.
     retry_s: ClassVar[float] = 0.5
     top: ClassVar[str] = "/"  # the root of /sys and /dev
-    _again_at: float = 0.0  # when `take_up` may try again
+    _retry_at: float = 0.0  # when `take_up` may try again
 
     @property
     def name(self) -> str:
@@ -85,87 +85,87 @@ class DiskDrbd(Resource):
     def label(self) -> str:
         return f"drbd {self.name}"
 
-    def look(self) -> Optional[Seen]:
+    def look(self) -> Optional[DrbdStatus]:
         """Return the resource's state in the kernel; raises ActionError if DRBD is missing or hangs."""
         argv = ["drbdsetup", "events2", "--now", "--statistics", self.name]
-        return parse(self.context.run(argv, LOOK_TIMEOUT_S).stdout)
+        return parse(self.context.run(argv, QUERY_TIMEOUT_S).stdout)
 
     def status(self) -> Status:
         try:
-            seen = self.look()
+            state = self.look()
         except ActionError as error:
             self.say(str(error))
             return Status.WARN
-        if seen is None:
+        if state is None:
             self.say(self.absent)
             return Status.DOWN
-        ails = seen.lacks() or seen.copying
-        if not ails and not seen.is_connected:
-            ails = "not replicated: the other node is not connected"
-            ails += (
-                ", and writes wait until it is known to be gone" if seen.is_primary and seen.is_cut else ""
+        problem = state.lacks() or state.resync_text
+        if not problem and not state.is_connected:
+            problem = "not replicated: the other node is not connected"
+            problem += (
+                ", and writes wait until it is known to be gone" if state.is_primary and state.is_cut else ""
             )
-        if ails:
-            self.say(ails)
-        if not seen.is_primary:
+        if problem:
+            self.say(problem)
+        if not state.is_primary:
             return Status.DOWN
-        return Status.WARN if ails else Status.UP
+        return Status.WARN if problem else Status.UP
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.REPLICATED_DISK, self.name),)
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         """Return the disk's name while it is primary; this works even while writes are suspended."""
-        found = primaries(f"{self.top}sys", f"{self.top}dev")
-        return (f"replicated disk {self.name}",) if found is None or self.name in found else ()
+        names = drbd_primaries(f"{self.top}sys", f"{self.top}dev")
+        return (f"replicated disk {self.name}",) if names is None or self.name in names else ()
 
-    def files_to_push(self) -> Tuple[str, ...]:
+    def files_to_push(self) -> tuple[str, ...]:
         return (f"/etc/drbd.d/{self.name}.res",)
 
-    def concerns(self) -> Tuple[str, ...]:
-        if not installed("drbdadm"):
+    def concerns(self) -> tuple[str, ...]:
+        if not is_installed("drbdadm"):
             return (Concern("drbdadm is not installed: install drbd-utils", "type", prevents=True),)
-        dump = self.context.run(["drbdadm", "dump", self.name], LOOK_TIMEOUT_S)
+        dump = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
         if dump.status != 0:
             return (Concern(" ".join(dump.stderr.split()) or "drbdadm dump fails", "res", prevents=True),)
-        found = [Concern(text, "res", prevents) for text, prevents in self._objections(dump.stdout)]
+        concerns = [Concern(text, "res", prevents) for text, prevents in self._config_problems(dump.stdout)]
         if self.look() is None:
-            found.append(
+            concerns.append(
                 Concern(f"{self.absent}; at each boot: systemctl enable drbd@{self.name}.target", "res", True)
             )
-        return tuple(found)
+        return tuple(concerns)
 
-    def _objections(self, dump: str) -> Iterator[Tuple[str, bool]]:
-        shown = self.context.run(question(self.name), LOOK_TIMEOUT_S).stdout
-        yield from objections(self.name, dump, self.context.nodes)
-        yield from at_boot(self.name, shown)
-        yield from self._seen_by_lvm()
+    def _config_problems(self, dump: str) -> Iterator[tuple[str, bool]]:
+        output = self.context.run(units_argv(self.name), QUERY_TIMEOUT_S).stdout
+        yield from config_problems(self.name, dump, self.context.nodes)
+        yield from unit_problems(self.name, output)
+        yield from self._lvm_problems()
 
-    def _seen_by_lvm(self) -> Iterator[Tuple[str, bool]]:
+    def _lvm_problems(self) -> Iterator[tuple[str, bool]]:
         """Yield an error if LVM scans the backing disk, where it would bypass DRBD."""
         if not any(other.type_name == "disk.vg" for other in self.context.service_resources()):
             return
-        below = self.context.run(["drbdadm", "sh-ll-dev", self.name], LOOK_TIMEOUT_S).stdout.split()
+        backing_disks = self.context.run(["drbdadm", "sh-ll-dev", self.name], QUERY_TIMEOUT_S).stdout.split()
         scanned = {os.path.realpath(disk) for disk in scanned_disks(self.context)}
-        for disk in below:
+        for disk in backing_disks:
             if os.path.realpath(disk) in scanned:
-                what = f"LVM finds the volume group on {disk}, too, and would write past DRBD"
-                yield f'{what}: in lvm.conf, devices {{ global_filter = [ "r|^{disk}$|" ] }}', True
+                problem = f"LVM finds the volume group on {disk}, too, and would write past DRBD"
+                yield f'{problem}: in lvm.conf, devices {{ global_filter = [ "r|^{disk}$|" ] }}', True
 
     def start(self) -> None:
         """Connect to the peer, then become primary as soon as DRBD allows it."""
-        attempt(self.context, ["drbdadm", "adjust", self.name], self.context.limit_s("start"))
-        self._wait_until_whole()
-        until = time.monotonic() + PROMOTE_S
+        run_logged(self.context, ["drbdadm", "adjust", self.name], self.context.limit_s("start"))
+        self._wait_until_usable()
+        deadline = time.monotonic() + PROMOTE_S
         while True:
-            said = attempt(self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start"))
-            if said.status == 0:
+            res = run_logged(self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start"))
+            if res.status == 0:
                 return
-            reason = " ".join(said.stderr.split())
-            if said.status == NO_DATA:
-                raise PersonNeededError(f"{self.name} does not become primary: {self._why_not() or reason}")
-            if time.monotonic() >= until:
-                raise ActionError(f"{self.name} does not become primary: {reason or f'status {said.status}'}")
+            reason = " ".join(res.stderr.split())
+            if res.status == NO_DATA:
+                raise PersonNeededError(f"{self.name} does not become primary: {self._obstacle() or reason}")
+            if time.monotonic() >= deadline:
+                raise ActionError(f"{self.name} does not become primary: {reason or f'status {res.status}'}")
             time.sleep(self.retry_s)  # DRBD refuses while it changes another state
 
     def stop(self) -> None:
@@ -173,23 +173,23 @@ class DiskDrbd(Resource):
         if not self.held():
             self.context.info(f"{self.name} is already secondary")
             return
-        for left in reversed(range(DEMOTE_COUNT)):
-            said = attempt(self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop"))
+        for remaining in reversed(range(DEMOTE_ATTEMPTS)):
+            res = run_logged(self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop"))
             if not self.held():
                 return
-            if left:
+            if remaining:
                 time.sleep(2 * self.retry_s)  # there is no event when the last user closes the device
-        raise ActionError(f"{self.name} stays primary: {' '.join(said.stderr.split())}")
+        raise ActionError(f"{self.name} stays primary: {' '.join(res.stderr.split())}")
 
     def take_up(self) -> None:
         """Bring the resource up if the boot did not; once it has been up, leave it to the operator."""
-        mark = Path(self.context.runtime) / f"{self.name}.drbd"
-        if mark.exists() or time.monotonic() < self._again_at:
+        flag = Path(self.context.runtime) / f"{self.name}.drbd"
+        if flag.exists() or time.monotonic() < self._retry_at:
             return
         if self.look() is not None:
-            mark.touch()
+            flag.touch()
             return
-        self._again_at = time.monotonic() + TAKE_UP_AGAIN_S
+        self._retry_at = time.monotonic() + TAKE_UP_AGAIN_S
         with contextlib.suppress(ActionError):  # the next query reports the problem, and its remedy
             self.context.run(["systemctl", "start", f"drbd@{self.name}.target"], CHANGE_TIMEOUT_S)
 
@@ -197,19 +197,19 @@ class DiskDrbd(Resource):
         """Mark this node's copy as outdated; DRBD refuses that for a primary or connected one."""
         self.context.run(["drbdadm", "outdate", self.name], CHANGE_TIMEOUT_S)
 
-    def _wait_until_whole(self) -> None:
-        until = time.monotonic() + CONNECT_S
-        while time.monotonic() < until:
-            seen = self.look()
-            if seen is None:
+    def _wait_until_usable(self) -> None:
+        deadline = time.monotonic() + CONNECT_S
+        while time.monotonic() < deadline:
+            state = self.look()
+            if state is None:
                 raise ActionError(self.absent)
-            if seen.is_connected or all(volume.disk == WHOLE for volume in seen.volumes):
+            if state.is_connected or all(volume.disk == UP_TO_DATE for volume in state.volumes):
                 return
             time.sleep(self.retry_s)
 
-    def _why_not(self) -> str:
-        seen = self.look()
-        return self.absent if seen is None else seen.lacks()
+    def _obstacle(self) -> str:
+        state = self.look()
+        return self.absent if state is None else state.lacks()
 
     @property
     def absent(self) -> str:

@@ -6,7 +6,7 @@ Up while some loop device is bound to the file, read from sysfs without opening 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import ClassVar, Tuple
+from typing import ClassVar
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -19,11 +19,11 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 
-from .._commands import must, still_held
-from .._loop_devices import devices_of, number_of
-from .._places import place_of, siblings_of
-from .._reserved import must_be_reserved
-from ..fs._unmounting import Unmounting
+from .._commands import run_ok, wait_for_release
+from .._loop_devices import loop_devices_of, loop_number
+from .._places import locate, other_mnts
+from .._reserved import require_reservation
+from ..fs._unmounting import Unmounter
 
 
 def image_file(text: str) -> str:
@@ -59,65 +59,65 @@ class DiskLoop(Resource):
         return self.file
 
     def status(self) -> Status:
-        return Status.UP if devices_of(self.file, self.sys_path) else Status.DOWN
+        return Status.UP if loop_devices_of(self.file, self.sys_path) else Status.DOWN
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.LOOP_FILE, self.file),)
 
-    def reservable_disks(self) -> Tuple[str, ...]:
+    def reservable_disks(self) -> tuple[str, ...]:
         """Return the file if it is a block device; a regular file is protected by its file system."""
         return (self.file,) if Path(self.file).is_block_device() else ()
 
     def start(self) -> None:
         self.activated = False
-        if devices_of(self.file, self.sys_path):
+        if loop_devices_of(self.file, self.sys_path):
             self.context.info(f"{self.file} is already up")
             return
         if not Path(self.file).exists():
             raise ActionError(f"file does not exist {self.file}")
-        must_be_reserved(self)
-        must(self.context, ["losetup", "-f", self.file], self.context.limit_s("start"))
-        devices = devices_of(self.file, self.sys_path)
+        require_reservation(self)
+        run_ok(self.context, ["losetup", "-f", self.file], self.context.limit_s("start"))
+        devices = loop_devices_of(self.file, self.sys_path)
         if not devices:
             raise ActionError(f"no loop device is bound to {self.file}, though losetup succeeded")
         self.activated = True
         self.context.info(f"{devices[0]} now loops to {self.file}")
 
-    def held(self) -> Tuple[str, ...]:
-        return tuple(f"{device} bound to {self.file}" for device in self._left())
+    def held(self) -> tuple[str, ...]:
+        return tuple(f"{device} bound to {self.file}" for device in self._still_bound())
 
-    def concerns(self) -> Tuple[str, ...]:
-        if Path(self.file).exists() or place_of(self.context, self.file).missing:
+    def concerns(self) -> tuple[str, ...]:
+        if Path(self.file).exists() or locate(self.context, self.file).unmounted:
             return ()
-        what = f"file {self.file} does not exist on this node: create it, or correct 'file'"
-        return (Concern(what, "file", prevents=True),)
+        problem = f"file {self.file} does not exist on this node: create it, or correct 'file'"
+        return (Concern(problem, "file", prevents=True),)
 
     def lacks(self) -> str:
         return next(iter(self.concerns()), "")
 
     def stop(self) -> None:
         """Unmount what is mounted from the loop devices, then release them."""
-        devices = devices_of(self.file, self.sys_path)
+        devices = loop_devices_of(self.file, self.sys_path)
         if not devices:
             self.context.info(f"{self.file} is already down")
             return
-        numbers = {number_of(device, self.sys_path): device for device in devices}
-        unmounting = Unmounting(self.context, self.proc_path)
-        table = unmounting.mounts()
+        numbers = {loop_number(device, self.sys_path): device for device in devices}
+        unmounter = Unmounter(self.context, self.proc_path)
+        table = unmounter.mounts()
         mounted = [mount for mount in table if mount.device in numbers]
-        siblings = siblings_of(self.context, self.rid, table)
+        siblings = other_mnts(self.context, self.rid, table)
         for mount in mounted:
             if mount.mount_point in siblings:
-                what = f"{numbers[mount.device]} is still in use on {mount.mount_point}"
-                raise ActionError(f"{what}: stop {siblings[mount.mount_point]} first")
+                problem = f"{numbers[mount.device]} is still in use on {mount.mount_point}"
+                raise ActionError(f"{problem}: stop {siblings[mount.mount_point]} first")
             self.context.warning(f"{numbers[mount.device]} is mounted on {mount.mount_point}")
-        unmounting.unmount(table, mounted, siblings)
+        unmounter.unmount(table, mounted, siblings)
         for device in devices:
-            must(self.context, ["losetup", "-d", device], self.context.limit_s("stop"))
+            run_ok(self.context, ["losetup", "-d", device], self.context.limit_s("stop"))
         # losetup succeeds on a device in use: the kernel releases it when its last user closes it
-        left = self._left()
+        left = self._still_bound()
         if left:
             raise ActionError(f"{', '.join(left)} is still in use")
 
-    def _left(self) -> Tuple[str, ...]:
-        return still_held(lambda: devices_of(self.file, self.sys_path))
+    def _still_bound(self) -> tuple[str, ...]:
+        return wait_for_release(lambda: loop_devices_of(self.file, self.sys_path))

@@ -12,7 +12,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import ClassVar, Tuple
+from typing import ClassVar
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -26,17 +26,17 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.kernel_files import text_of
 
-from .._commands import checked, must, until_free
-from .._needs import installed
-from .._reserved import must_be_reserved
+from .._commands import check_status, run_ok, run_retrying
+from .._needs import is_installed
+from .._reserved import require_reservation
 
-LOOK_TIMEOUT_S = 30.0
-STOP_COUNT = 5  # udev, or the last user, may still have the device open
+QUERY_TIMEOUT_S = 30.0
+ATTEMPTS = 5  # udev, or the last user, may still have the device open
 NAME_CHARS = 16  # how many characters of the UUID go into the array's name for mdadm
 _UUID = re.compile(r"[0-9a-f]{8}(:[0-9a-f]{8}){3}")
-_GONE = ("", "clear")
+_ABSENT_STATES = ("", "clear")
 # The states of a running array; it is `read-auto` until the first write.
-_RUNS = frozenset({"clean", "active", "active-idle", "write-pending", "read-auto"})
+_RUNNING_STATES = frozenset({"clean", "active", "active-idle", "write-pending", "read-auto"})
 
 
 def array_uuid(text: str) -> str:
@@ -71,7 +71,7 @@ class DiskMd(Resource):
 
     sys_path: ClassVar[Path] = Path("/sys")
     dev_path: ClassVar[Path] = Path("/dev")
-    configuration: ClassVar[Tuple[Path, ...]] = (Path("/etc/mdadm/mdadm.conf"), Path("/etc/mdadm.conf"))
+    configuration: ClassVar[tuple[Path, ...]] = (Path("/etc/mdadm/mdadm.conf"), Path("/etc/mdadm.conf"))
     retry_s: ClassVar[float] = 1.0  # the pause between attempts to stop the array, or to find its name
 
     @property
@@ -84,99 +84,99 @@ class DiskMd(Resource):
 
     def status(self) -> Status:
         """Return the array's status; a degraded array is up."""
-        name, state = self._found()
-        if state in _GONE:
+        name, state = self._name_and_state()
+        if state in _ABSENT_STATES:
             return Status.DOWN
-        if state not in _RUNS:
+        if state not in _RUNNING_STATES:
             self.say(f"{state}: see mdadm --detail /dev/{name}")
             return Status.WARN
-        if self._read(name, "degraded") not in ("", "0"):
-            self.say(f"lacks {self._read(name, 'degraded')} of its disks: see mdadm --detail /dev/{name}")
+        if self._sysfs(name, "degraded") not in ("", "0"):
+            self.say(f"lacks {self._sysfs(name, 'degraded')} of its disks: see mdadm --detail /dev/{name}")
         return Status.UP
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.ARRAY, self.uuid),)
 
-    def held(self) -> Tuple[str, ...]:
-        return () if self._found()[1] in _GONE else (f"array {self.uuid}",)
+    def held(self) -> tuple[str, ...]:
+        return () if self._name_and_state()[1] in _ABSENT_STATES else (f"array {self.uuid}",)
 
-    def concerns(self) -> Tuple[Concern, ...]:
+    def concerns(self) -> tuple[Concern, ...]:
         """Report if mdadm or the array's disks are missing, or if a boot would assemble the array."""
-        if not installed("mdadm"):
+        if not is_installed("mdadm"):
             return (Concern("mdadm is not installed: apt install mdadm", "type", prevents=True),)
-        found = []
-        if self._found()[1] in _GONE and not self.reservable_disks():
-            found.append(Concern(f"no disk here belongs to array {self.uuid}", "uuid", prevents=True))
+        concerns = []
+        if self._name_and_state()[1] in _ABSENT_STATES and not self.reservable_disks():
+            concerns.append(Concern(f"no disk here belongs to array {self.uuid}", "uuid", prevents=True))
         path, text = self._settings()
         lines = [line.split("#")[0].split() for line in text.lower().splitlines()]
-        names_it = [line for line in lines if line[:1] == ["array"] and f"uuid={self.uuid}" in line]
-        is_left_alone = any(line[:1] == ["auto"] and "-all" in line for line in lines) and not names_it
-        if not is_left_alone and not any("<ignore>" in line for line in names_it):
-            what = (
+        array_lines = [line for line in lines if line[:1] == ["array"] and f"uuid={self.uuid}" in line]
+        auto_is_off = any(line[:1] == ["auto"] and "-all" in line for line in lines) and not array_lines
+        if not auto_is_off and not any("<ignore>" in line for line in array_lines):
+            problem = (
                 "a boot assembles it on this node, too, and both nodes write to its disks: add the line "
                 f"'ARRAY <ignore> UUID={self.uuid}' to {path}, then update-initramfs -u (dracut -f)"
             )
-            found.append(Concern(what, "uuid"))
-        return tuple(found)
+            concerns.append(Concern(problem, "uuid"))
+        return tuple(concerns)
 
-    def reservable_disks(self) -> Tuple[str, ...]:
+    def reservable_disks(self) -> tuple[str, ...]:
         """Return the array's device if it is assembled, otherwise its member disks."""
-        name, state = self._found()
-        if state not in _GONE:
+        name, state = self._name_and_state()
+        if state not in _ABSENT_STATES:
             return (f"/dev/{name}",)
-        listed = self.context.run(["mdadm", "--examine", "--scan", "--verbose"], LOOK_TIMEOUT_S).stdout
-        arrays = re.split(r"^(?=ARRAY )", listed, flags=re.MULTILINE)
-        own = next((text for text in arrays if f"uuid={self.uuid}" in text.lower().split()), "")
-        return tuple(device for names in re.findall(r"\sdevices=(\S+)", own) for device in names.split(","))
+        output = self.context.run(["mdadm", "--examine", "--scan", "--verbose"], QUERY_TIMEOUT_S).stdout
+        arrays = re.split(r"^(?=ARRAY )", output, flags=re.MULTILINE)
+        entry = next((text for text in arrays if f"uuid={self.uuid}" in text.lower().split()), "")
+        return tuple(device for names in re.findall(r"\sdevices=(\S+)", entry) for device in names.split(","))
 
     def start(self) -> None:
         self.activated = False
-        must_be_reserved(self)
-        if self._found()[1] in _RUNS:
-            self._link()
+        require_reservation(self)
+        if self._name_and_state()[1] in _RUNNING_STATES:
+            self._create_link()
             self.context.info(f"{self.label} is already up")
             return
         device = f"/dev/md/{self.uuid.replace(':', '')[:NAME_CHARS]}"
         argv = ["mdadm", "--assemble", device, f"--uuid={self.uuid}"]
-        must(self.context, argv, self.context.limit_s("start"))
-        for _ in range(STOP_COUNT):
-            self.activated = self._found()[1] not in _GONE
+        run_ok(self.context, argv, self.context.limit_s("start"))
+        for _ in range(ATTEMPTS):
+            self.activated = self._name_and_state()[1] not in _ABSENT_STATES
             if self.activated:
                 break
             time.sleep(self.retry_s)  # udev names it a moment later
-        if self._found()[1] not in _RUNS:
+        if self._name_and_state()[1] not in _RUNNING_STATES:
             raise ActionError(f"{self.label} does not run, though mdadm has assembled it")
-        self._link()
+        self._create_link()
 
     def stop(self) -> None:
-        name, state = self._found()
-        if state in _GONE:
+        name, state = self._name_and_state()
+        if state in _ABSENT_STATES:
             self.context.info(f"{self.label} is already down")
             return
         argv = ["mdadm", "--stop", f"/dev/{name}"]
-        checked(until_free(self.context, argv, self.context.limit_s("stop"), self.retry_s, STOP_COUNT))
-        if self._found()[1] not in _GONE:
+        check_status(run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s, ATTEMPTS))
+        if self._name_and_state()[1] not in _ABSENT_STATES:
             raise ActionError(f"{self.label} is still here, though mdadm has stopped it")
 
-    def _link(self) -> None:
+    def _create_link(self) -> None:
         """Create the link /dev/md/UUID, which the service's file uses."""
-        place = self.dev_path / "md" / self.uuid
-        if not os.path.lexists(place):
-            place.parent.mkdir(exist_ok=True)
-            place.symlink_to(f"../disk/by-id/md-uuid-{self.uuid}")
+        link = self.dev_path / "md" / self.uuid
+        if not os.path.lexists(link):
+            link.parent.mkdir(exist_ok=True)
+            link.symlink_to(f"../disk/by-id/md-uuid-{self.uuid}")
 
-    def _found(self) -> Tuple[str, str]:
+    def _name_and_state(self) -> tuple[str, str]:
         """Return the array's kernel name and state; both are "" if it is not here."""
         link = self.dev_path / f"disk/by-id/md-uuid-{self.uuid}"
         if not os.path.lexists(link):
             return "", ""
         name = os.path.basename(os.path.realpath(link))  # noqa: PTH119  # the text
-        return name, self._read(name, "array_state")
+        return name, self._sysfs(name, "array_state")
 
-    def _read(self, name: str, entry: str) -> str:
+    def _sysfs(self, name: str, entry: str) -> str:
         return text_of(self.sys_path / "block" / name / "md" / entry)
 
-    def _settings(self) -> Tuple[Path, str]:
+    def _settings(self) -> tuple[Path, str]:
         """Return the path and text of the first mdadm.conf that exists."""
         for path in self.configuration:
             if path.exists():

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import ClassVar, Tuple
+from typing import ClassVar
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -26,8 +26,8 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.processes import SYSTEM_PATH
 
-from .._commands import attempt, must, until_free
-from .._reserved import disks_of_arrays, must_be_reserved
+from .._commands import run_logged, run_ok, run_retrying
+from .._reserved import disks_of_arrays, require_reservation
 from . import _lvm as lvm
 
 _NAME_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-")
@@ -63,7 +63,7 @@ class DiskVg(Resource):
     sys_path: ClassVar[Path] = Path("/sys")
     retry_s: ClassVar[float] = 1.0  # the pause between attempts to deactivate
     tools_path: ClassVar[str] = SYSTEM_PATH
-    systemd_paths: ClassVar[Tuple[Path, ...]] = (Path("/usr/lib/systemd"), Path("/lib/systemd"))
+    systemd_paths: ClassVar[tuple[Path, ...]] = (Path("/usr/lib/systemd"), Path("/lib/systemd"))
 
     @property
     def name(self) -> str:
@@ -87,21 +87,21 @@ class DiskVg(Resource):
             self.say(str(error))
             return Status.WARN
         if group is None:
-            self.say(self._not_found())
+            self.say(self._not_found_text())
             return Status.DOWN
         status = Status.UP if group.is_up else Status.DOWN
         if group.missing_count:
-            self.say(self._lacks(group))
+            self.say(self._missing(group))
             status = Status.WARN if group.active else status
-        if group.active and self._foreign(group):
-            self.say(self._active_for_another(group))
+        if group.active and self._foreign_tags(group):
+            self.say(self._foreign_active_text(group))
             status = Status.WARN
-        reason = lvm.boot_activation(group, settings, self.tag, self._has_generator())
+        reason = lvm.boot_warning(group, settings, self.tag, self._has_generator())
         if reason:
             self.say(reason)
         return status
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         """Report what prevents a start, and any activation of the group outside the service."""
         try:
             group = lvm.volume_group(self.context, self.name)
@@ -109,54 +109,54 @@ class DiskVg(Resource):
         except ActionError as error:
             return (Concern(str(error), "vgname", prevents=True),)
         if group is None:
-            return (Concern(self._not_found(), "vgname", prevents=True),)
-        hindrances = (
-            self._lacks(group) if group.missing_count else "",
-            self._exported() if group.is_exported else "",
-            lvm.refused_activation(group, settings, self.tag),
+            return (Concern(self._not_found_text(), "vgname", prevents=True),)
+        obstacles = (
+            self._missing(group) if group.missing_count else "",
+            self._exported_text() if group.is_exported else "",
+            lvm.volume_list_warning(group, settings, self.tag),
         )
         advice = (
-            f"{self._active_for_another(group)}: run vgchange -a n {self.name}"
-            if group.active and self._foreign(group)
+            f"{self._foreign_active_text(group)}: run vgchange -a n {self.name}"
+            if group.active and self._foreign_tags(group)
             else "",
-            lvm.boot_activation(group, settings, self.tag, self._has_generator()),
+            lvm.boot_warning(group, settings, self.tag, self._has_generator()),
             *self._unknown_tags(group),
         )
-        found = [Concern(text, "vgname", prevents=True) for text in hindrances if text]
-        return (*found, *(text for text in advice if text))
+        concerns = [Concern(text, "vgname", prevents=True) for text in obstacles if text]
+        return (*concerns, *(text for text in advice if text))
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.VOLUME_GROUP, self.name),)
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         """Return the group's active volumes from sysfs, which works even if LVM hangs."""
         active = lvm.active_devices(self.name, self.sys_path)
         return tuple(f"logical volume {name}" for name in dict.fromkeys(map(lvm.volume_of, active)))
 
-    def reservable_disks(self) -> Tuple[str, ...]:
+    def reservable_disks(self) -> tuple[str, ...]:
         return lvm.disks_of_group(self.context, self.name) or disks_of_arrays(self)
 
     def start(self) -> None:
         self.activated = False
-        must_be_reserved(self)
-        group = self._existing()
+        require_reservation(self)
+        group = self._require_group()
         if group.is_up and group.tags == (self.tag,):
             self.context.info(f"{self.name} is already up")
             return
         self._check(group)
-        if group.active and self._foreign(group):
+        if group.active and self._foreign_tags(group):
             # its volumes may have changed since they were activated here
             self.context.warning(
                 f"{self.name} is active here, though it is not this node's: deactivated first"
             )
             self._deactivate()
-        self._take(group)
+        self._take_tag(group)
         try:
             self._activate()
         except ActionError:
-            self._give_up()
+            self._roll_back()
             raise
-        self.activated = not group.active or bool(self._foreign(group))
+        self.activated = not group.active or bool(self._foreign_tags(group))
 
     def stop(self) -> None:
         group = lvm.volume_group(self.context, self.name)
@@ -169,23 +169,23 @@ class DiskVg(Resource):
         if group.active:
             self._remove_partitions(group)
             self._deactivate()
-            group = self._existing()
+            group = self._require_group()
         if group.active:
             names = ", ".join(volume.name for volume in group.active)
             raise ActionError(f"{self.name} is still active: {names}")
         if self.tag in group.tags:
             self._remove_tag()
 
-    def _existing(self) -> lvm.VolumeGroup:
+    def _require_group(self) -> lvm.VolumeGroup:
         group = lvm.volume_group(self.context, self.name)
         if group is None:
-            raise ActionError(self._not_found())
+            raise ActionError(self._not_found_text())
         return group
 
-    def _foreign(self, group: lvm.VolumeGroup) -> Tuple[str, ...]:
+    def _foreign_tags(self, group: lvm.VolumeGroup) -> tuple[str, ...]:
         return tuple(tag for tag in group.tags if tag != self.tag)
 
-    def _unknown_tags(self, group: lvm.VolumeGroup) -> Tuple[str, ...]:
+    def _unknown_tags(self, group: lvm.VolumeGroup) -> tuple[str, ...]:
         """Report tags that name no node: a takeover replaces them, but a manual start refuses."""
         known = {name.lower() for name in (self.tag, *self.context.nodes, *self.context.drpnodes)}
         return tuple(
@@ -195,21 +195,21 @@ class DiskVg(Resource):
             if tag.lower() not in known
         )
 
-    def _exported(self) -> str:
+    def _exported_text(self) -> str:
         return f"{self.name} is exported: run vgimport {self.name}"
 
-    def _active_for_another(self, group: lvm.VolumeGroup) -> str:
-        return f"active here, though it has the tag of {', '.join(self._foreign(group))}"
+    def _foreign_active_text(self, group: lvm.VolumeGroup) -> str:
+        return f"active here, though it has the tag of {', '.join(self._foreign_tags(group))}"
 
-    def _not_found(self) -> str:
-        return f"volume group {self.name} not found{self._hidden()}"
+    def _not_found_text(self) -> str:
+        return f"volume group {self.name} not found{self._hidden_disks_hint()}"
 
-    def _lacks(self, group: lvm.VolumeGroup) -> str:
+    def _missing(self, group: lvm.VolumeGroup) -> str:
         count = group.missing_count
         disks = "1 physical volume" if count == 1 else f"{count} physical volumes"
-        return f"{disks} of {self.name} missing{self._hidden()}"
+        return f"{disks} of {self.name} missing{self._hidden_disks_hint()}"
 
-    def _hidden(self) -> str:
+    def _hidden_disks_hint(self) -> str:
         """Return the remedy if LVM's devices file omits disks of the group, otherwise ""."""
         commands = [f"lvmdevices --adddev {disk}" for disk in lvm.hidden_disks(self.context, self.name)]
         return f": its disks are not in LVM's devices file: run {'; '.join(commands)}" if commands else ""
@@ -221,83 +221,83 @@ class DiskVg(Resource):
         """Refuse an incomplete or exported group; another node's tag needs `--cluster` or `--force`."""
         if group.missing_count:
             raise ActionError(
-                f"{self._lacks(group)}: bring the disk back, or see vgreduce --removemissing. Not activated"
+                f"{self._missing(group)}: bring the disk back, or see vgreduce --removemissing. Not activated"
             )
         if group.is_exported:
-            raise ActionError(self._exported())
-        foreign = self._foreign(group)
+            raise ActionError(self._exported_text())
+        foreign = self._foreign_tags(group)
         if foreign and not (self.context.cluster or self.context.force):
             raise ActionError(
                 f"{self.name} has the tag of {', '.join(foreign)}: it may be active there. "
                 "use --force to override this safety net"
             )
 
-    def _take(self, group: lvm.VolumeGroup) -> None:
+    def _take_tag(self, group: lvm.VolumeGroup) -> None:
         """Replace all tags of the group by ours in a single command, and verify the result."""
-        foreign = self._foreign(group)
+        foreign = self._foreign_tags(group)
         if foreign:
             self.context.warning(f"{self.name} had the tag of {', '.join(foreign)}: replaced")
         if group.tags != (self.tag,):
             removed = [word for tag in foreign for word in ("--deltag", f"@{tag}")]
             argv = ["vgchange", *removed, "--addtag", f"@{self.tag}", self.name]
-            must(self.context, argv, self.context.limit_s("start"))
-        self._must_be_ours(self._existing())
+            run_ok(self.context, argv, self.context.limit_s("start"))
+        self._require_our_tag(self._require_group())
 
-    def _must_be_ours(self, group: lvm.VolumeGroup) -> None:
+    def _require_our_tag(self, group: lvm.VolumeGroup) -> None:
         if group.tags == (self.tag,):
             return
         if self.tag in group.tags:
             self._remove_tag()
-        others = ", ".join(self._foreign(group)) or "nobody"
+        others = ", ".join(self._foreign_tags(group)) or "nobody"
         raise ActionError(
             f"{self.name} now has the tag of {others}: another node is taking it. Not activated"
         )
 
     def _activate(self) -> None:
         """Activate the group, and check the tag again: this node may have been stalled."""
-        must(self.context, ["vgchange", "-a", "y", self.name], self.context.limit_s("start"))
-        group = self._existing()
-        self._must_be_ours(group)
+        run_ok(self.context, ["vgchange", "-a", "y", self.name], self.context.limit_s("start"))
+        group = self._require_group()
+        self._require_our_tag(group)
         if not group.is_up:
             raise ActionError(f"{self.name}: no volume is active, though vgchange succeeded: see lvm.conf")
         inactive = [volume.name for volume in group.volumes if not volume.is_active]
         if inactive:
             self.context.warning(f"{self.name}: not active: {', '.join(inactive)}")
 
-    def _give_up(self) -> None:
+    def _roll_back(self) -> None:
         """After a failed start, try to deactivate the group and remove our tag."""
         try:
             self._deactivate()
-            if self.tag in self._existing().tags:
+            if self.tag in self._require_group().tags:
                 self._remove_tag()
         except ActionError as error:
             self.context.error(str(error))
 
     def _deactivate(self) -> None:
         argv = ["vgchange", "-a", "n", self.name]
-        result = until_free(self.context, argv, self.context.limit_s("stop"), self.retry_s)
+        result = run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s)
         if result.status != 0:
             raise ActionError(f"{self.name} cannot be deactivated: {' '.join(result.stderr.split())}")
 
     def _remove_orphans(self) -> None:
         """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
-        lost = f"{self.name} cannot be found on any disk, and is active"
+        problem = f"{self.name} cannot be found on any disk, and is active"
         left = lvm.active_devices(self.name, self.sys_path)
-        self.context.warning(f"{lost}: its volumes are removed from the kernel")
+        self.context.warning(f"{problem}: its volumes are removed from the kernel")
         while left:
-            answers = [
-                attempt(self.context, ["dmsetup", "remove", "--retry", name], self.context.limit_s("stop"))
+            results = [
+                run_logged(self.context, ["dmsetup", "remove", "--retry", name], self.context.limit_s("stop"))
                 for name in left
             ]
             before, left = left, lvm.active_devices(self.name, self.sys_path)
             if len(left) == len(before):  # a volume below another one is removed in the next round
-                why = " ".join(" ".join(answer.stderr.split()) for answer in answers)
-                raise ActionError(f"{lost}: {', '.join(left)}: {why}")
+                reason = " ".join(" ".join(result.stderr.split()) for result in results)
+                raise ActionError(f"{problem}: {', '.join(left)}: {reason}")
 
     def _remove_tag(self) -> None:
         """Remove our tag; if that fails, only a start by hand on another node is refused."""
         argv = ["vgchange", "--deltag", f"@{self.tag}", self.name]
-        result = attempt(self.context, argv, self.context.limit_s("stop"))
+        result = run_logged(self.context, argv, self.context.limit_s("stop"))
         if result.status != 0:
             self.context.warning(f"{self.name} keeps the tag of {self.tag}")
 
@@ -306,4 +306,4 @@ class DiskVg(Resource):
         if shutil.which("kpartx", path=self.tools_path) is None:
             return
         for volume in group.active:
-            attempt(self.context, ["kpartx", "-d", volume.path], self.context.limit_s("stop"))
+            run_logged(self.context, ["kpartx", "-d", volume.path], self.context.limit_s("stop"))

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import ClassVar, Tuple
+from typing import ClassVar
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -25,11 +25,11 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 
-from .._commands import attempt, checked, until_free
-from .._needs import installed
-from .._reserved import must_be_reserved
+from .._commands import check_status, run_logged, run_retrying
+from .._needs import is_installed
+from .._reserved import require_reservation
 
-LOOK_TIMEOUT_S = 30.0
+QUERY_TIMEOUT_S = 30.0
 ONLINE = "ONLINE"
 _NAME = re.compile(r"(?!(?:mirror|raidz|draid|spare|log$))[A-Za-z][A-Za-z0-9_.:-]*")
 
@@ -81,45 +81,45 @@ class DiskZpool(Resource):
             self.say(f"{state.lower()}: see zpool status {self.name}")
         return Status.UP if state in (ONLINE, "DEGRADED") else Status.WARN
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.POOL, self.name),)
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         return (f"pool {self.name}",) if self._state() else ()
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         """Report if ZFS or the pool is missing, or if multihost protection is off."""
-        if not installed("zpool"):
-            what = "zpool is not installed: install zfsutils-linux, and its kernel module"
-            return (Concern(what, "type", prevents=True),)
+        if not is_installed("zpool"):
+            problem = "zpool is not installed: install zfsutils-linux, and its kernel module"
+            return (Concern(problem, "type", prevents=True),)
         if not self._state():
-            listed = self.context.run(["zpool", "import"], LOOK_TIMEOUT_S).stdout
-            if not re.search(rf"^\s*pool: {re.escape(self.name)}$", listed, re.MULTILINE):
+            output = self.context.run(["zpool", "import"], QUERY_TIMEOUT_S).stdout
+            if not re.search(rf"^\s*pool: {re.escape(self.name)}$", output, re.MULTILINE):
                 return (Concern(f"pool {self.name} not found on any disk", "name", prevents=True),)
             return ()
-        asked = ["zpool", "get", "-H", "-o", "value", "multihost", self.name]
-        if self.context.run(asked, LOOK_TIMEOUT_S).stdout.strip() == "on":
+        argv = ["zpool", "get", "-H", "-o", "value", "multihost", self.name]
+        if self.context.run(argv, QUERY_TIMEOUT_S).stdout.strip() == "on":
             return ()
-        what = (
+        problem = (
             f"ZFS does not watch for another node that has the pool: run zgenhostid on each node, then "
             f"zpool set multihost=on {self.name}"
         )
-        return (Concern(what, "name"),)
+        return (Concern(problem, "name"),)
 
-    def reservable_disks(self) -> Tuple[str, ...]:
+    def reservable_disks(self) -> tuple[str, ...]:
         """Return the pool's disks, found by their label even if the pool is not imported."""
         argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", f"LABEL={self.name}"]
-        return tuple(self.context.run(argv, LOOK_TIMEOUT_S).stdout.split())
+        return tuple(self.context.run(argv, QUERY_TIMEOUT_S).stdout.split())
 
     def start(self) -> None:
         self.activated = False
-        must_be_reserved(self)
+        require_reservation(self)
         if self._state():
             self.context.info(f"{self.name} is already up")
             return
         forced = ["-f"] if self.context.cluster or self.context.force else []
         argv = ["zpool", "import", *forced, "-o", "cachefile=none", self.name]
-        result = attempt(self.context, argv, self.context.limit_s("start"))
+        result = run_logged(self.context, argv, self.context.limit_s("start"))
         self.activated = bool(self._state())
         if result.status != 0:
             reason = " ".join(result.stderr.split())
@@ -133,7 +133,7 @@ class DiskZpool(Resource):
             self.context.info(f"{self.name} is already down")
             return
         argv = ["zpool", "export", self.name]
-        checked(until_free(self.context, argv, self.context.limit_s("stop"), self.retry_s))
+        check_status(run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s))
         if self._state():
             raise ActionError(f"{self.name} is still here, though zpool export succeeded")
 

@@ -9,32 +9,32 @@ Source: fstab(5), systemd.mount(5), systemd.automount(5), systemd-fstab-generato
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Dict, Iterator, List, NamedTuple, Tuple
+from typing import Iterator, NamedTuple
 
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import unescaped
 
-ENABLED_IN = ("etc/systemd/system", "run/systemd/system")
+ENABLE_FOLDERS = ("etc/systemd/system", "run/systemd/system")
 # The unit directories, in order of precedence. The units that are generated from fstab are elsewhere.
-UNITS_IN = (*ENABLED_IN, "usr/local/lib/systemd/system", "usr/lib/systemd/system")
+UNIT_FOLDERS = (*ENABLE_FOLDERS, "usr/local/lib/systemd/system", "usr/lib/systemd/system")
 AUTOMOUNT = "x-systemd.automount"
 
 
 class SystemMount(NamedTuple):
     """What the system mounts without being asked by the service, at a line such as `/etc/fstab:12`."""
 
-    place: str
+    location: str
     source: str
     mount_point: str
     remedy: str
 
 
 def system_mounts(top: Path) -> Iterator[SystemMount]:
-    yield from _of_fstab(top / "etc/fstab")
-    yield from _of_units(top)
+    yield from _fstab_mounts(top / "etc/fstab")
+    yield from _unit_mounts(top)
 
 
-def _of_fstab(path: Path) -> Iterator[SystemMount]:
+def _fstab_mounts(path: Path) -> Iterator[SystemMount]:
     """Yield the fstab entries that the system mounts: those without `noauto`, and automounts."""
     for number, line in enumerate(text_of(path).splitlines(), 1):
         fields = line.split()
@@ -50,28 +50,28 @@ def _of_fstab(path: Path) -> Iterator[SystemMount]:
         )
 
 
-def _of_units(top: Path) -> Iterator[SystemMount]:
+def _unit_mounts(top: Path) -> Iterator[SystemMount]:
     """Yield mount units that start at boot, directly or by their automount."""
-    wanted: Dict[str, List[str]] = {}
-    for folder in ENABLED_IN:
+    enabled: dict[str, list[str]] = {}
+    for folder in ENABLE_FOLDERS:
         for kind in ("wants", "requires"):
             for link in sorted((top / folder).glob(f"*.{kind}/*.*mount")):
-                wanted.setdefault(link.stem, []).append(link.name)
-    for stem, names in wanted.items():
-        units = (top / folder / f"{stem}.mount" for folder in UNITS_IN)
+                enabled.setdefault(link.stem, []).append(link.name)
+    for stem, names in enabled.items():
+        units = (top / folder / f"{stem}.mount" for folder in UNIT_FOLDERS)
         path = next((unit for unit in units if unit.exists()), None)
         if path is None:
             continue
-        what, where = _value(path, "What"), _value(path, "Where")
-        if what[0] and where[0]:
+        source, target = _value(path, "What"), _value(path, "Where")
+        if source[0] and target[0]:
             remedy = f"systemctl disable {' '.join(dict.fromkeys(names))}"
-            yield SystemMount(f"{path}:{what[1]}", what[0], where[0], remedy)
+            yield SystemMount(f"{path}:{source[1]}", source[0], target[0], remedy)
 
 
-def _value(path: Path, name: str) -> Tuple[str, int]:
-    found = ("", 0)
+def _value(path: Path, name: str) -> tuple[str, int]:
+    setting = ("", 0)
     for number, line in enumerate(text_of(path).splitlines(), 1):
-        key, sign, value = line.partition("=")
-        if sign and key.strip() == name:
-            found = (value.strip(), number)
-    return found
+        key, separator, value = line.partition("=")
+        if separator and key.strip() == name:
+            setting = (value.strip(), number)
+    return setting

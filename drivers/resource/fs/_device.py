@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import time
 from pathlib import Path
-from typing import Callable, ClassVar, Dict, List, Optional, Sequence, Tuple
+from typing import Callable, ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, Fact, Status
 from opensvc_hb.linux.busy import THAW_WAIT_S, frozen
@@ -17,35 +17,35 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.processes import boottime
 
-from .._commands import attempt, still_held
-from .._disk_names import disk_name, disks_with, number_of
-from .._loop_devices import devices_of, is_backed_by
-from .._places import hidden_files, place_of, siblings_of
+from .._commands import run_logged, wait_for_release
+from .._disk_names import device_number, disk_name, disks_with
+from .._loop_devices import is_backed_by, loop_devices_of
+from .._places import hidden_files_warning, locate, other_mnts
 from .._reserved import disks_of_arrays
 from ..disk._scsi_disks import is_claimed
 from ._at_boot import system_mounts
-from ._file_system import ANSWER_TIMEOUT_S, FileSystem
+from ._file_system import PROBE_TIMEOUT_S, FileSystem
 
-KNOWN_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
-APPEAR_STEP_S = 0.05
-SILENCE_STEP_S = 0.1
+CACHE_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
+APPEAR_POLL_S = 0.05
+HANG_POLL_S = 0.1
 LOOP_MAJOR = "7:"
 # The errors of a mount point whose file system was shut down, or has lost its device for good.
-GONE = ("Input/output error", "No such device", "Transport endpoint is not connected")
+SHUTDOWN_ERRORS = ("Input/output error", "No such device", "Transport endpoint is not connected")
 
 
-def requests_of(folder: Path) -> Tuple[int, int]:
+def read_io_counters(folder: Path) -> tuple[int, int]:
     """Return how many requests a device has completed, and how many wait, from `stat` in its sysfs folder."""
     fields = [int(word) for word in text_of(folder / "stat").split()] + [0] * 16  # older kernels have fewer
-    return sum(fields[at] for at in (0, 4, 11, 15)), fields[8]
+    return sum(fields[i] for i in (0, 4, 11, 15)), fields[8]
 
 
 def mapper_name(device: str) -> str:
     """Convert /dev/GROUP/VOLUME to its path in /dev/mapper; return any other path unchanged."""
-    words = device.split("/")
-    if len(words) != 4 or words[:2] != ["", "dev"] or words[2] in ("mapper", "disk"):
+    parts = device.split("/")
+    if len(parts) != 4 or parts[:2] != ["", "dev"] or parts[2] in ("mapper", "disk"):
         return device
-    return f"/dev/mapper/{words[2].replace('-', '--')}-{words[3].replace('-', '--')}"
+    return f"/dev/mapper/{parts[2].replace('-', '--')}-{parts[3].replace('-', '--')}"
 
 
 class DeviceFileSystem(FileSystem):
@@ -54,19 +54,19 @@ class DeviceFileSystem(FileSystem):
     # How long udev may take to create the node of a device that the service has just brought up.
     appear_s: ClassVar[float] = 5.0
     # A disk with pending requests that completes none for this long counts as hung.
-    silence_s: ClassVar[float] = 5.0
+    hung_s: ClassVar[float] = 5.0
     # True if several disks with the same name are clones, and not parts of one file system.
     is_one_disk: ClassVar[bool] = True
-    # `is_given_up` detects that the kernel has shut the file system down; otherwise `stat` probes its root.
-    tells_shutdown: ClassVar[bool] = True
+    # `is_failed` detects that the kernel has shut the file system down; otherwise `stat` probes its root.
+    table_shows_shutdown: ClassVar[bool] = True
 
     # The cache of a label's devices: when it expires, and the devices.
-    _looked_up: Tuple[float, Tuple[str, ...]] = (0.0, ())
+    _cache: tuple[float, tuple[str, ...]] = (0.0, ())
 
-    def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         del table
         path = self.device_path()
-        number = number_of(path)
+        number = device_number(path)
         if path is None or number is None:
             # the device node is gone, but the mount may still exist
             return lambda mount: mount.source in (self.dev, mapper_name(self.dev))
@@ -79,71 +79,71 @@ class DeviceFileSystem(FileSystem):
 
         return is_own
 
-    def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
+    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of the device; for the node's root disk only those on our mount point."""
-        is_own = self.recognise(table)
+        is_own = self.own_mount_test(table)
         at_mnt = mounts_at(table, self.mnt)
-        here = tuple(mount for mount in at_mnt if is_own(mount) or self._lost_its_name(mount))
+        local = tuple(mount for mount in at_mnt if is_own(mount) or self._is_of_vanished_disk(mount))
         if any(mount.mount_point == "/" and is_own(mount) for mount in table):
-            return here  # the node runs from this disk, so no other node has it
+            return local  # the node runs from this disk, so no other node has it
         elsewhere = (mount for mount in table if is_own(mount) and mount not in at_mnt)
-        return (*(mount for mount in elsewhere if self.is_part(mount, here)), *here)
+        return (*(mount for mount in elsewhere if self.is_part(mount, local)), *local)
 
-    def is_part(self, mount: Mount, here: Sequence[Mount]) -> bool:
-        del mount, here
+    def is_part(self, mount: Mount, local: Sequence[Mount]) -> bool:
+        del mount, local
         return True
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         """Return every mount of the device, and the device itself while the kernel reports it as in use."""
         found = super().held()
-        return found or self._users()
+        return found or self._usage_messages()
 
     def stop(self) -> None:
         """Unmount the file system everywhere, and verify that the kernel has released the device.
 
         Another mount namespace or an open file can keep the device in use, and so block a takeover.
         """
-        before = mounts_at(self.mounts(), self.mnt)
+        old_mounts = mounts_at(self.mounts(), self.mnt)
         for mount in self.own_mounts(self.mounts())[-1:]:  # once it is unmounted, nobody could thaw it
-            why = frozen(mount, 1.0 if self.stop_by is None else THAW_WAIT_S)
-            if why and self.stop_by is not None:
-                raise ActionError(why)
-            if why:  # another node may soon have the disk
-                attempt(self.context, ["fsfreeze", "-u", mount.mount_point], ANSWER_TIMEOUT_S)
+            reason = frozen(mount, 1.0 if self.stop_by is None else THAW_WAIT_S)
+            if reason and self.stop_by is not None:
+                raise ActionError(reason)
+            if reason:  # another node may soon have the disk
+                run_logged(self.context, ["fsfreeze", "-u", mount.mount_point], PROBE_TIMEOUT_S)
         super().stop()
-        if self._claimed():
-            self._end_claims(before)
-        still_held(self._going_loops)  # or the image's file system could not be unmounted
+        if self._busy_devices():
+            self._release_device(old_mounts)
+        wait_for_release(self._autoclear_loops)  # or the image's file system could not be unmounted
 
-    def _going_loops(self) -> List[str]:
+    def _autoclear_loops(self) -> list[str]:
         """Return the image's loop devices that go with their last reader, such as udev."""
-        loops = devices_of(self.dev, self.sys_path) if number_of(self.dev) == "" else ()
+        loops = loop_devices_of(self.dev, self.sys_path) if device_number(self.dev) == "" else ()
         block = self.sys_path / "block"
         return [loop for loop in loops if text_of(block / Path(loop).name / "loop/autoclear") == "1"]
 
-    def _end_claims(self, before: Sequence[Mount]) -> None:
+    def _release_device(self, old_mounts: Sequence[Mount]) -> None:
         """Unmount the device in other namespaces and end its users; raise ActionError if any is left."""
-        is_own = self.recognise(())
-        unmounting = self.unmounting()
-        unmounting.unmount_elsewhere(lambda mount: is_own(mount) and self.is_part(mount, before))
-        for number, path in still_held(self._claimed).items():
-            unmounting.end_users(number, path)
-        users = self._users()
+        is_own = self.own_mount_test(())
+        unmounter = self.unmounter()
+        unmounter.unmount_elsewhere(lambda mount: is_own(mount) and self.is_part(mount, old_mounts))
+        for number, path in wait_for_release(self._busy_devices).items():
+            unmounter.kill_users(number, path)
+        users = self._usage_messages()
         if users:
             raise ActionError("; ".join(users))
 
-    def health(self, mount: Mount) -> Tuple[Status, str]:
+    def health(self, mount: Mount) -> tuple[Status, str]:
         """Also detect a hung device, and a shutdown that only `stat` reveals."""
-        silence = "" if mount.is_given_up else self._silence(mount)
-        status, why = (Status.WARN, silence) if silence else super().health(mount)
-        if why or self.tells_shutdown:
-            return status, why
+        hang = "" if mount.is_failed else self._hang_message(mount)
+        status, problem = (Status.WARN, hang) if hang else super().health(mount)
+        if problem or self.table_shows_shutdown:
+            return status, problem
         try:
-            answer = self.context.run(["stat", "-c", "%i", mount.mount_point], ANSWER_TIMEOUT_S)
+            result = self.context.run(["stat", "-c", "%i", mount.mount_point], PROBE_TIMEOUT_S)
         except ActionError:
-            return Status.WARN, f"{mount.mount_point} does not answer within {ANSWER_TIMEOUT_S:g} s"
-        reason = next((text for text in GONE if text in answer.stderr), "")
-        if answer.status == 0 or not reason:
+            return Status.WARN, f"{mount.mount_point} does not answer within {PROBE_TIMEOUT_S:g} s"
+        reason = next((text for text in SHUTDOWN_ERRORS if text in result.stderr), "")
+        if result.status == 0 or not reason:
             return Status.UP, ""
         return Status.DOWN, f"{reason}: shut down by the kernel, see its log"
 
@@ -151,34 +151,34 @@ class DeviceFileSystem(FileSystem):
         """Tell whether the device exists; wait for udev if the service has just brought it up."""
         deadline = boottime() + self.appear_s
         while True:
-            if number_of(self.device_path(anew=True)) is not None:
-                copies = self._copies()
-                if copies:
-                    raise ActionError(copies)
+            if device_number(self.device_path(refresh=True)) is not None:
+                clones = self._clone_warning()
+                if clones:
+                    raise ActionError(clones)
                 return True
-            if not self._is_brought_up() or boottime() >= deadline:
+            if not self._has_disk_resources() or boottime() >= deadline:
                 return False
-            time.sleep(APPEAR_STEP_S)
+            time.sleep(APPEAR_POLL_S)
 
-    def device_concerns(self) -> Tuple[str, ...]:
-        hidden = "" if mounts_at(self.mounts(), self.mnt) else hidden_files(self.mnt)
+    def device_concerns(self) -> tuple[str, ...]:
+        hidden = "" if mounts_at(self.mounts(), self.mnt) else hidden_files_warning(self.mnt)
         advice = (hidden,) if hidden else ()
-        if self._is_brought_up() or number_of(self.device_path()) is not None:
+        if self._has_disk_resources() or device_number(self.device_path()) is not None:
             return advice
-        if self.dev.startswith("/") and place_of(self.context, self.dev, self.proc_path).missing:
+        if self.dev.startswith("/") and locate(self.context, self.dev, self.proc_path).unmounted:
             return advice
-        what = f"device {self.dev} does not exist on this node: connect the disk, or correct 'dev'"
-        return (*advice, Concern(what, "dev", prevents=True))
+        problem = f"device {self.dev} does not exist on this node: connect the disk, or correct 'dev'"
+        return (*advice, Concern(problem, "dev", prevents=True))
 
     def facts(self) -> Sequence[Fact]:
         """Describe the device, or the disks of its volume group or pool; others appear only at a start."""
         below = [it for it in self.context.service_resources() if it.group == "disk" and it.rid[-2:] != "pr"]
         is_seen = all(it.type_name in ("disk.vg", "disk.zpool") for it in below)
         paths = [path for it in below or [self] if is_seen for path in it.reservable_disks()]
-        folders = [self.sys_path / "dev/block" / str(number_of(path)) for path in paths]
+        folders = [self.sys_path / "dev/block" / str(device_number(path)) for path in paths]
         if not paths:
             return ()
-        ids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], ANSWER_TIMEOUT_S).stdout
+        ids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
         is_blocked = "ro" not in self.mount_options and "1" in (text_of(it / "ro") for it in folders)
         facts = (
             ("UUID of", " ".join(sorted(ids.split())), "connect the same disk, or correct dev"),
@@ -187,33 +187,33 @@ class DeviceFileSystem(FileSystem):
         )
         return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in facts]
 
-    def dangers(self) -> Tuple[str, ...]:
+    def dangers(self) -> tuple[str, ...]:
         """Report system mounts of the disk or on our mount point, and a name that several disks have."""
-        lines = (mount for mount in system_mounts(self.machine_path) if len(self.context.nodes) > 1)
-        found = [
-            f"{mount.place} has this node mount {mount.source} on {mount.mount_point} by itself, "
+        boot_mounts = (mount for mount in system_mounts(self.machine_path) if len(self.context.nodes) > 1)
+        messages = [
+            f"{mount.location} has this node mount {mount.source} on {mount.mount_point} by itself, "
             f"also while another node has the service: {mount.remedy}"
-            for mount in lines
-            if self._is_place(mount.mount_point) or self._is_disk(mount.source)
+            for mount in boot_mounts
+            if self._is_our_mount_point(mount.mount_point) or self._is_our_disk(mount.source)
         ]
-        copies = self._copies()
-        return (*found, copies) if copies else tuple(found)
+        clones = self._clone_warning()
+        return (*messages, clones) if clones else tuple(messages)
 
-    def _is_place(self, path: str) -> bool:
+    def _is_our_mount_point(self, path: str) -> bool:
         mount_points = mount_points_of(self.proc_path, os.getpid())
-        places = (real_path(each, mount_points, on_root_only=True) for each in (path, self.mnt))
-        return len(set(places)) == 1
+        paths = (real_path(each, mount_points, on_root_only=True) for each in (path, self.mnt))
+        return len(set(paths)) == 1
 
-    def _is_disk(self, source: str) -> bool:
+    def _is_our_disk(self, source: str) -> bool:
         """Tell whether `source`, a path or a tag, names the same device as `dev`."""
-        name, own = disk_name(source), self.device_path()
+        name, own_path = disk_name(source), self.device_path()
         if mapper_name(source) == mapper_name(self.dev) or (name is not None and name == disk_name(self.dev)):
             return True
         path = source if name is None else name.link
-        number = number_of(path)
-        if number is None or own is None or number != number_of(own):
+        number = device_number(path)
+        if number is None or own_path is None or number != device_number(own_path):
             return False
-        return bool(number) or Path(path).samefile(own)
+        return bool(number) or Path(path).samefile(own_path)
 
     def ground(self) -> str:
         """Return the resolved mount point; "" for an image file, which may be on another mount."""
@@ -222,115 +222,115 @@ class DeviceFileSystem(FileSystem):
 
     def make_mount_point(self) -> None:
         super().make_mount_point()
-        hidden = hidden_files(self.mnt)
+        hidden = hidden_files_warning(self.mnt)
         if hidden:
             self.context.warning(hidden)
 
-    def reservable_disks(self) -> Tuple[str, ...]:
+    def reservable_disks(self) -> tuple[str, ...]:
         """Return the block device; the reservation finds the disks below it."""
-        if self._copies():
+        if self._clone_warning():
             return ()
         path = self.device_path()
         if path is None or not Path(path).exists():
             return disks_of_arrays(self)
         return (path,) if Path(path).is_block_device() else ()
 
-    def options_to_mount(self) -> Tuple[str, ...]:
-        words: List[str] = list(self.mount_options)
+    def options_to_mount(self) -> tuple[str, ...]:
+        options: list[str] = list(self.mount_options)
         path = self.device_path()
         is_image = path is not None and Path(path).is_file()
-        if is_image and not any(word == "loop" or word.startswith("loop=") for word in words):
-            words.append("loop")
-        return tuple(words)
+        if is_image and not any(option == "loop" or option.startswith("loop=") for option in options):
+            options.append("loop")
+        return tuple(options)
 
-    def _is_brought_up(self) -> bool:
+    def _has_disk_resources(self) -> bool:
         """Tell whether the service has disk resources, which may have to provide the device."""
         return any(other.group == "disk" for other in self.context.service_resources())
 
-    def _lost_its_name(self, mount: Mount) -> bool:
+    def _is_of_vanished_disk(self, mount: Mount) -> bool:
         """Tell whether a mount may belong to `dev` after the disk has vanished with its label."""
         is_alias = "=" in self.dev or self.dev.startswith("/dev/disk/")
         return (
             is_alias
             and mount.source.startswith("/dev/")
             and self.type_to_mount() in (mount.fs_type, "auto")
-            and number_of(self.device_path()) is None
+            and device_number(self.device_path()) is None
         )
 
-    def _claimed(self) -> Dict[str, str]:
+    def _busy_devices(self) -> dict[str, str]:
         """Return this file system's devices that are still in exclusive use, by device number."""
         path = self.device_path()
-        number = number_of(path)
+        number = device_number(path)
         if path is None or number is None:
             return {}
-        paths = devices_of(path, self.sys_path)
-        found = {number_of(loop) or "": loop for loop in paths}
+        paths = loop_devices_of(path, self.sys_path)
+        found = {device_number(loop) or "": loop for loop in paths}
         if number:
             found[number] = path
-        refused = {
+        busy = {
             number: path
             for number, path in found.items()
             if is_claimed(path) and not any((self.sys_path / "dev/block" / number / "holders").glob("*"))
         }
-        if not refused:
+        if not busy:
             return {}
         table = self.mounts()
-        is_own = self.recognise(table)
-        left = {mount.mount_point for mount in table if is_own(mount)}
+        is_own = self.own_mount_test(table)
+        mounted = {mount.mount_point for mount in table if is_own(mount)}
         # the node's own disk, or one that has other resources' subvolumes: theirs to stop
-        is_others = "/" in left or (left and left <= set(siblings_of(self.context, self.rid, table)))
-        return {} if is_others else refused
+        is_foreign = "/" in mounted or (mounted and mounted <= set(other_mnts(self.context, self.rid, table)))
+        return {} if is_foreign else busy
 
-    def _users(self) -> Tuple[str, ...]:
+    def _usage_messages(self) -> tuple[str, ...]:
         """Return a message for each device of the file system that is still in use, naming its users.
 
         Nodes that share a kernel see each other's loop devices.
         """
-        found = []
+        lines = []
         table = self.mounts()
-        is_own = self.recognise(table)
-        places = [mount.mount_point for mount in table if is_own(mount)]
-        for number, path in still_held(self._claimed).items():
-            users = self.unmounting().users_of(number)
-            if places:
-                found.append(f"{path} is still in use: mounted on {', '.join(places)}")
+        is_own = self.own_mount_test(table)
+        paths = [mount.mount_point for mount in table if is_own(mount)]
+        for number, path in wait_for_release(self._busy_devices).items():
+            users = self.unmounter().users_of(number)
+            if paths:
+                lines.append(f"{path} is still in use: mounted on {', '.join(paths)}")
             elif users:
-                found.append(f"{path} is still in use: held by {users}")
+                lines.append(f"{path} is still in use: held by {users}")
             elif path == self.device_path():
-                found.append(f"{path} is still in use: mounted where it cannot be seen from here, or claimed")
-        return tuple(found)
+                lines.append(f"{path} is still in use: mounted where it cannot be seen from here, or claimed")
+        return tuple(lines)
 
-    def _silence(self, mount: Mount) -> str:
-        """Return a message if the device has pending requests and completes none for `silence_s`."""
+    def _hang_message(self, mount: Mount) -> str:
+        """Return a message if the device has pending requests and completes none for `hung_s`."""
         folder = self.sys_path / "dev/block" / mount.device
-        done, waiting = requests_of(folder)
-        first, deadline = done, boottime() + self.silence_s
+        done, waiting = read_io_counters(folder)
+        first, deadline = done, boottime() + self.hung_s
         while waiting and done == first:
             if boottime() >= deadline:
-                return f"{mount.source} does not answer: {waiting} requests wait for {self.silence_s:g} s"
-            time.sleep(SILENCE_STEP_S)
-            done, waiting = requests_of(folder)
+                return f"{mount.source} does not answer: {waiting} requests wait for {self.hung_s:g} s"
+            time.sleep(HANG_POLL_S)
+            done, waiting = read_io_counters(folder)
         return ""
 
-    def device_path(self, anew: bool = False) -> Optional[str]:
-        """Return the device's path, None if no disk has the name; `anew` ignores the cache."""
+    def device_path(self, refresh: bool = False) -> Optional[str]:
+        """Return the device's path, None if no disk has the name; `refresh` ignores the cache."""
         if disk_name(self.dev) is None:
             return self.dev
-        return next(iter(self._disks(anew)), None)
+        return next(iter(self._disks(refresh)), None)
 
-    def _disks(self, anew: bool = False) -> Tuple[str, ...]:
+    def _disks(self, refresh: bool = False) -> tuple[str, ...]:
         """Return the devices that have the name in `dev`, the one that is mounted here first."""
         name, now = disk_name(self.dev), boottime()
-        if name is not None and (anew or now >= self._looked_up[0]):
+        if name is not None and (refresh or now >= self._cache[0]):
             try:
                 disks = disks_with(self.context, name, self.sys_path)
             except ActionError:  # one of the node's disks hangs
-                disks = (name.link,) if number_of(name.link) else ()
-            here = {mount.device for mount in mounts_at(self.mounts(), self.mnt)} if disks[1:] else set()
-            self._looked_up = (now + KNOWN_S, tuple(sorted(disks, key=lambda d: number_of(d) not in here)))
-        return self._looked_up[1]
+                disks = (name.link,) if device_number(name.link) else ()
+            local = {mount.device for mount in mounts_at(self.mounts(), self.mnt)} if disks[1:] else set()
+            self._cache = (now + CACHE_S, tuple(sorted(disks, key=lambda d: device_number(d) not in local)))
+        return self._cache[1]
 
-    def _copies(self) -> str:
+    def _clone_warning(self) -> str:
         """Return a message if several disks have the name in `dev` and nothing is mounted here."""
         disks = self._disks() if self.is_one_disk else ()
         if len(disks) < 2 or mounts_at(self.mounts(), self.mnt):

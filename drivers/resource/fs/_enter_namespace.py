@@ -21,10 +21,10 @@ FAILED = 32
 def enter(libc: ctypes.CDLL, pid: str, number: str) -> bool:
     """Enter a process's mount namespace; False if that fails or its number is no longer `number`."""
     try:
-        theirs = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
+        descriptor = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
     except OSError:
         return False
-    return str(os.fstat(theirs).st_ino) == number and bool(libc.setns(theirs, CLONE_NEWNS) == 0)
+    return str(os.fstat(descriptor).st_ino) == number and bool(libc.setns(descriptor, CLONE_NEWNS) == 0)
 
 
 def show(libc: ctypes.CDLL, pid: str, number: str) -> None:
@@ -42,16 +42,16 @@ def show(libc: ctypes.CDLL, pid: str, number: str) -> None:
     os._exit(0)
 
 
-def main(words: Sequence[str]) -> int:
+def main(args: Sequence[str]) -> int:
     libc = ctypes.CDLL(None, use_errno=True)
-    verb, pid, number = words[:3]
+    verb, pid, number = args[:3]
     if verb == "list":
-        for at in range(1, len(words), 2):
-            show(libc, words[at], words[at + 1])
+        for index in range(1, len(args), 2):
+            show(libc, args[index], args[index + 1])
         return 0
-    place = words[3]
-    if enter(libc, pid, number) and libc.umount2(os.fsencode(place), UMOUNT_NOFOLLOW) != 0:
-        sys.stderr.write(f"umount: {place}: {os.strerror(ctypes.get_errno())}\n")
+    mount_point = args[3]
+    if enter(libc, pid, number) and libc.umount2(os.fsencode(mount_point), UMOUNT_NOFOLLOW) != 0:
+        sys.stderr.write(f"umount: {mount_point}: {os.strerror(ctypes.get_errno())}\n")
         return FAILED
     return 0
 

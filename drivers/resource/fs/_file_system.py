@@ -10,7 +10,7 @@ import functools
 import os
 import re
 from pathlib import Path
-from typing import Callable, ClassVar, List, Optional, Sequence, Tuple
+from typing import Callable, ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -30,25 +30,25 @@ from opensvc_hb.linux.mounts import (
     hidden_by,
     mount_points_of,
     mounts_at,
-    on_top_first,
     read_mounts,
     real_path,
+    unmount_order,
 )
 from opensvc_hb.linux.writable import is_given_up
 
-from .._commands import attempt, begun, must, must_end
-from .._needs import installed
-from .._places import place_of, siblings_of
-from .._reserved import must_be_reserved
+from .._commands import run_logged, run_ok, start_logged, wait_checked
+from .._needs import is_installed
+from .._places import locate, other_mnts
+from .._reserved import require_reservation
 from ..share._exports import ETAB
-from ._unmounting import Unmounting
+from ._unmounting import Unmounter
 
-ANSWER_TIMEOUT_S = 5.0
+PROBE_TIMEOUT_S = 5.0
 ROUNDS_MAX = 3  # how often a stop rechecks for mounts that appeared during the unmount
 
 _OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,])+""")  # a quoted value may contain commas
 _TAGS = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
-_WITH_DIGITS = ("UUID", "PARTUUID")
+_UUID_TAGS = ("UUID", "PARTUUID")
 _LONG_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8}-[0-9a-f]{2}", re.IGNORECASE)
 _SHORT_UUID = re.compile(r"[0-9a-f]{4}-[0-9a-f]{4}", re.IGNORECASE)
 
@@ -63,7 +63,7 @@ def mount_point(text: str) -> str:
     return path
 
 
-def _as_on_disk(uuid: str) -> str:
+def _normalise_uuid(uuid: str) -> str:
     """Return a UUID in the case that udev uses: lower case, but upper case for short FAT ids."""
     if _SHORT_UUID.fullmatch(uuid):
         return uuid.upper()
@@ -74,24 +74,24 @@ def block_device(text: str) -> str:
     """Validate and normalise `dev`: an absolute path, or a tag such as LABEL=web."""
     tag, _, value = text.partition("=")
     if tag.upper() in _TAGS and value:
-        return f"{tag.upper()}={_as_on_disk(value) if tag.upper() in _WITH_DIGITS else value}"
+        return f"{tag.upper()}={_normalise_uuid(value) if tag.upper() in _UUID_TAGS else value}"
     folder, _, name = text.rpartition("/")
     if folder in ("/dev/disk/by-uuid", "/dev/disk/by-partuuid"):
-        return f"{folder}/{_as_on_disk(name)}"
+        return f"{folder}/{_normalise_uuid(name)}"
     if not text.startswith("/") or text.endswith("/"):
-        what = f"an absolute path is, or {', '.join(_TAGS)} with =. Other things have types of their own"
-        raise ValueError(f"'{text}' is no device: {what}, such as nfs and bind")
+        hint = f"an absolute path is, or {', '.join(_TAGS)} with =. Other things have types of their own"
+        raise ValueError(f"'{text}' is no device: {hint}, such as nfs and bind")
     return text
 
 
 def mount_options(text: str) -> str:
     """Normalise mount options to a comma-separated list; a quoted value keeps its commas."""
-    given = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
-    words = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", given)
-    return ",".join(word.strip("\"'") if word[0] in "\"'" else word for word in words)
+    stripped = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
+    items = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", stripped)
+    return ",".join(item.strip("\"'") if item[0] in "\"'" else item for item in items)
 
 
-def fs_keywords(types: Sequence[str], device: Callable[[str], str] = str) -> Tuple[Keyword, ...]:
+def fs_keywords(types: Sequence[str], device: Callable[[str], str] = str) -> tuple[Keyword, ...]:
     """Return the keywords of an [fs#N] section; `device` converts its `dev`."""
     return (
         scoped(
@@ -140,8 +140,8 @@ class FileSystem(Resource):
     grace_s: ClassVar[float] = 5.0
     is_shared: ClassVar[bool] = False  # others may legitimately mount the same source elsewhere
     # The programs that a mount needs, each with its package.
-    needs: ClassVar[Tuple[Tuple[str, str], ...]] = ()
-    _begun: Optional[Callable[[], None]] = None  # completes the start that `begin` launched
+    required_programs: ClassVar[tuple[tuple[str, str], ...]] = ()
+    _pending_start: Optional[Callable[[], None]] = None  # completes the start that `begin` launched
 
     @property
     def label(self) -> str:
@@ -149,7 +149,7 @@ class FileSystem(Resource):
         return f"{self.dev}@{self.mnt}"
 
     @property
-    def sort_key(self) -> Tuple[str, ...]:
+    def sort_key(self) -> tuple[str, ...]:
         """The mount point, so that an outer file system is mounted before an inner one."""
         return (self.mnt, self.rid)
 
@@ -162,103 +162,103 @@ class FileSystem(Resource):
         return str(self.options["mnt"])
 
     @property
-    def mount_options(self) -> Tuple[str, ...]:
+    def mount_options(self) -> tuple[str, ...]:
         return tuple(_OPTION.findall(str(self.options.get("mnt_opt") or "")))
 
     def status(self) -> Status:
         """Read the mount table: up, down, or a warning if the file system takes no writes."""
         table = self.mounts()
-        here = mounts_at(table, self.mnt)
-        is_own = self.recognise(table)
-        if not any(is_own(mount) for mount in here):
+        mounted = mounts_at(table, self.mnt)
+        is_own = self.own_mount_test(table)
+        if not any(is_own(mount) for mount in mounted):
             for mount in self.own_mounts(table):
                 self.say(f"mounted on {mount.mount_point}")
-            if here:
-                self.say(f"{here[-1].source} is mounted there instead")
+            if mounted:
+                self.say(f"{mounted[-1].source} is mounted there instead")
             return Status.DOWN
-        top = here[-1]
-        over = hidden_by(table, top) if is_own(top) else top
-        if over is not None:
-            self.say(f"{over.source} is mounted over it")
+        top = mounted[-1]
+        covering = hidden_by(table, top) if is_own(top) else top
+        if covering is not None:
+            self.say(f"{covering.source} is mounted over it")
             return Status.WARN
-        status, why = self.health(top)
-        if not why and "ro" in top.options and "ro" not in self.mount_options:
-            status, why = Status.WARN, "fs is not writable"
-        if why:
-            self.say(why)
+        status, reason = self.health(top)
+        if not reason and "ro" in top.options and "ro" not in self.mount_options:
+            status, reason = Status.WARN, "fs is not writable"
+        if reason:
+            self.say(reason)
         return status
 
-    def holds(self) -> Tuple[Holding, ...]:
+    def holds(self) -> tuple[Holding, ...]:
         """Return the mount point as written and resolved; only links on the root file system count."""
         mount_points = mount_points_of(self.proc_path, os.getpid())
         names = dict.fromkeys([self.mnt, real_path(self.mnt, mount_points, on_root_only=True)])
         return tuple(Holding(HoldingKind.MOUNT_POINT, name) for name in names)
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         return tuple(
             f"{mount.source} mounted on {mount.mount_point}" for mount in self.own_mounts(self.mounts())
         )
 
-    def concerns(self) -> Tuple[str, ...]:
-        found: List[str] = [
+    def concerns(self) -> tuple[str, ...]:
+        concerns: list[str] = [
             Concern(f"{program} is not installed: install {package}", "type", prevents=True)
-            for program, package in self.needs
-            if not installed(program)
+            for program, package in self.required_programs
+            if not is_installed(program)
         ]
-        if not self._kernel_knows():
-            found.append(f"this kernel has no file system {self.type_to_mount()}: install its module")
-        place = place_of(self.context, self.mnt, self.proc_path)
-        if not [mnt for mnt in place.missing if mnt != place.path]:
-            found.extend(_cannot_be_made(place.path))
-        return (*found, *self.device_concerns())
+        if not self._kernel_supports():
+            concerns.append(f"this kernel has no file system {self.type_to_mount()}: install its module")
+        location = locate(self.context, self.mnt, self.proc_path)
+        if not [mnt for mnt in location.unmounted if mnt != location.path]:
+            concerns.extend(_mount_point_problems(location.path))
+        return (*concerns, *self.device_concerns())
 
     def lacks(self) -> str:
         return next((str(text) for text in self.device_concerns() if getattr(text, "prevents", False)), "")
 
     def begin(self) -> None:
         """Begin a start, without waiting for the mount."""
-        self._begun = self._begin()
+        self._pending_start = self._launch_mount()
 
     def start(self) -> None:
-        begun, self._begun = self._begun or self._begin(), None
+        finish, self._pending_start = self._pending_start or self._launch_mount(), None
         self.activated = False
-        begun()
+        finish()
 
-    def _begin(self) -> Callable[[], None]:
+    def _launch_mount(self) -> Callable[[], None]:
         """Begin the mount; return a function that waits for it, or raises the error of this step."""
         try:
-            if self._is_here():
+            if self._prepare_mount():
                 return lambda: None
-            end = self.mount()
+            wait = self.mount()
         except ActionError as error:
-            return functools.partial(_refuse, error)
+            return functools.partial(_reraise, error)
 
-        def end_of_mount() -> None:
+        def finish() -> None:
             self.activated = None
-            end()
+            wait()
             self.activated = True
             for mount in mounts_at(self.mounts(), self.mnt)[-1:] if not self.is_shared else ():
                 if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
                     raise ActionError(f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro")
 
-        return end_of_mount
+        return finish
 
-    def _is_here(self) -> bool:
+    def _prepare_mount(self) -> bool:
         """Tell whether the file system is already mounted; if not, prepare the mount."""
         table = self.mounts()
-        here = mounts_at(table, self.mnt)
-        if here and self.recognise(table)(here[-1]):
-            health, why = self.health(here[-1])
+        mounted = mounts_at(table, self.mnt)
+        if mounted and self.own_mount_test(table)(mounted[-1]):
+            health, reason = self.health(mounted[-1])
             if health is not Status.DOWN:
                 self.context.info(f"fs({self.dev} {self.mnt}) is already mounted")
                 return True
-            self.context.warning(f"{why}: mounted again")
+            self.context.warning(f"{reason}: mounted again")
             self.stop()
-        elif here:
-            raise ActionError(f"{here[-1].source} is already mounted on {self.mnt}")
+        elif mounted:
+            raise ActionError(f"{mounted[-1].source} is already mounted on {self.mnt}")
         if not self.device_exists():
             raise ActionError(f"device does not exist {self.dev}")
-        must_be_reserved(self)
+        require_reservation(self)
         self.make_mount_point()
         self.check_file_system()
         return False
@@ -266,10 +266,10 @@ class FileSystem(Resource):
     def mount(self) -> Callable[[], None]:
         """Start the mount; return a function that waits for its end."""
         options = ",".join(self.options_to_mount())
-        given = ["-o", options] if options else []
-        argv = ["mount", "-t", self.type_to_mount(), *given, self.dev, self.mnt]
-        end = begun(self.context, argv, self.context.limit_s("start"))
-        return lambda: must_end(self.context, end) and None
+        option_args = ["-o", options] if options else []
+        argv = ["mount", "-t", self.type_to_mount(), *option_args, self.dev, self.mnt]
+        wait = start_logged(self.context, argv, self.context.limit_s("start"))
+        return lambda: wait_checked(self.context, wait) and None
 
     def stop(self) -> None:
         """Unmount the file system everywhere; as a last resort, end the processes that use it."""
@@ -278,23 +278,23 @@ class FileSystem(Resource):
         if not own:
             self.context.info(f"fs({self.dev} {self.mnt}) is already umounted")
             return
-        unmounting = self.unmounting()
+        unmounter = self.unmounter()
         for _ in range(ROUNDS_MAX):
             for mount in own:
                 if mount.mount_point != own[-1].mount_point:
                     self.context.warning(f"{self.dev} is mounted on {mount.mount_point}, too")
-            if self.is_shared and len(on_top_first(table, own)) > len(own):
+            if self.is_shared and len(unmount_order(table, own)) > len(own):
                 # its submounts propagate to the other mount points, and must stay there
                 argv = ["mount", "--make-rprivate", own[-1].mount_point]
-                must(self.context, argv, self.context.limit_s("stop"))
-            unmounting.unmount(table, own, siblings_of(self.context, self.rid, table))
+                run_ok(self.context, argv, self.context.limit_s("stop"))
+            unmounter.unmount(table, own, other_mnts(self.context, self.rid, table))
             table = self.mounts()
             own = self.own_mounts(table)
             if not own:
                 return
         raise ActionError(f"{self.dev} is mounted again and again: {own[-1].mount_point}")
 
-    def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises mounts of this file system."""
         del table
         return self.is_own
@@ -302,21 +302,21 @@ class FileSystem(Resource):
     def is_own(self, mount: Mount) -> bool:
         raise NotImplementedError
 
-    def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
+    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return the mounts that a stop removes, the mount on our own mount point last.
 
         A directory or a network file system may legitimately be mounted elsewhere by others.
         """
-        is_own = self.recognise(table)
+        is_own = self.own_mount_test(table)
         return tuple(mount for mount in mounts_at(table, self.mnt) if is_own(mount))
 
     def device_exists(self) -> bool:
         return True
 
-    def device_concerns(self) -> Tuple[str, ...]:
+    def device_concerns(self) -> tuple[str, ...]:
         return ()
 
-    def health(self, mount: Mount) -> Tuple[Status, str]:
+    def health(self, mount: Mount) -> tuple[Status, str]:
         """Return a mount's status and the reason: down if the kernel has disabled it, warn if it hangs."""
         if "ro" not in self.mount_options and is_given_up(mount, self.sys_path):
             return Status.DOWN, "fs is not writable: the kernel has given it up after an error, see its log"
@@ -329,18 +329,18 @@ class FileSystem(Resource):
     def type_to_mount(self) -> str:
         return str(self.options["type"])
 
-    def options_to_mount(self) -> Tuple[str, ...]:
+    def options_to_mount(self) -> tuple[str, ...]:
         return self.mount_options
 
     def run_umount(self, place: str) -> CommandResult:
         """Run umount; raises ActionError on timeout."""
-        return attempt(self.context, ["umount", place], self.context.limit_s("stop"))
+        return run_logged(self.context, ["umount", place], self.context.limit_s("stop"))
 
-    def mounts(self) -> Tuple[Mount, ...]:
+    def mounts(self) -> tuple[Mount, ...]:
         return read_mounts(self.proc_path)
 
-    def unmounting(self) -> Unmounting:
-        return Unmounting(self.context, self.proc_path, self.grace_s, self.run_umount, self.etab)
+    def unmounter(self) -> Unmounter:
+        return Unmounter(self.context, self.proc_path, self.grace_s, self.run_umount, self.etab)
 
     def make_mount_point(self) -> None:
         path = Path(self.mnt)
@@ -353,33 +353,33 @@ class FileSystem(Resource):
         except OSError as error:
             raise ActionError(f"cannot create the mount point {self.mnt}: {error.strerror}") from error
 
-    def _kernel_knows(self) -> bool:
+    def _kernel_supports(self) -> bool:
         kind = self.type_to_mount()
         try:
             known = (self.proc_path / "filesystems").read_text().split()
         except OSError:
             return True  # unknown, so no warning
-        if kind in (*known, "none", "auto") or installed(f"mount.{kind}"):
+        if kind in (*known, "none", "auto") or is_installed(f"mount.{kind}"):
             return True
         try:
-            return self.context.run(["modprobe", "-n", "-q", f"fs-{kind}"], ANSWER_TIMEOUT_S).status == 0
+            return self.context.run(["modprobe", "-n", "-q", f"fs-{kind}"], PROBE_TIMEOUT_S).status == 0
         except ActionError:
             return True  # a node without modules, such as a container
 
 
-def _refuse(error: ActionError) -> None:
+def _reraise(error: ActionError) -> None:
     raise error
 
 
-def _cannot_be_made(path: str) -> List[str]:
+def _mount_point_problems(path: str) -> list[str]:
     """Return why a directory cannot be a mount point."""
-    there = Path(path)
-    if there.is_dir():
+    existing = Path(path)
+    if existing.is_dir():
         return []
-    while not there.exists():
-        there = there.parent
-    if not there.is_dir():
-        return [f"mount point {path}: {there} is no directory: move it away, or correct 'mnt'"]
-    if not os.access(there, os.W_OK):
-        return [f"mount point {path} does not exist, and {there} is not writable: create it"]
+    while not existing.exists():
+        existing = existing.parent
+    if not existing.is_dir():
+        return [f"mount point {path}: {existing} is no directory: move it away, or correct 'mnt'"]
+    if not os.access(existing, os.W_OK):
+        return [f"mount point {path} does not exist, and {existing} is not writable: create it"]
     return []

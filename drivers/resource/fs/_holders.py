@@ -16,16 +16,16 @@ import os
 import signal
 import struct
 from pathlib import Path
-from typing import Callable, FrozenSet, Iterable, List, NamedTuple, Optional, Sequence
+from typing import Callable, Iterable, NamedTuple, Optional, Sequence
 
-from opensvc_hb.linux.ending import is_ours, left_after, program_in, send
+from opensvc_hb.linux.ending import is_our_cmd, program_name, signal_pidfds, still_running
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.processes import with_ancestors
 
 LINKS = ("cwd", "root", "exe")
 
-Holds = Callable[[Path], bool]  # tells whether a process, given by its /proc folder, blocks the unmount
+HolderTest = Callable[[Path], bool]  # tells whether a process, given by its /proc folder, blocks the unmount
 
 _AT_FDCWD = -100
 _AT_STATX_DONT_SYNC = 0x4000  # use cached data: a file on a dead server would block
@@ -39,82 +39,84 @@ class Holder(NamedTuple):
 
     pid: int
     command: str
-    may_end: bool
+    may_kill: bool
 
     def __str__(self) -> str:
         """`1234 (sleep)`, as the log shows it."""
         return f"{self.pid} ({self.command})"
 
 
-def on_mounts(mount_ids: FrozenSet[int], device: str) -> Holds:
+def on_mounts(mount_ids: frozenset[int], device: str) -> HolderTest:
     """Return a function that tells whether a process uses one of these mounts."""
 
-    def holds(folder: Path) -> bool:
+    def is_holder(folder: Path) -> bool:
         if any(_mount_of_link(folder / name) in mount_ids for name in LINKS):
             return True
         if any(_mount_of_descriptor(folder / "fdinfo" / n) in mount_ids for n in names_in(folder / "fdinfo")):
             return True
         return any(
-            _mount_of_link(folder / "map_files" / area) in mount_ids for area in _areas(folder, device)
+            _mount_of_link(folder / "map_files" / span) in mount_ids for span in _mapped(folder, device)
         )
 
-    return holds
+    return is_holder
 
 
-def on_device(device: str) -> Holds:
+def on_device(device: str) -> HolderTest:
     """Return a function that tells whether a process uses a file on this device."""
 
-    def holds(folder: Path) -> bool:
+    def is_holder(folder: Path) -> bool:
         if any(_device_of_link(folder / name) == device for name in LINKS):
             return True
         if any(_device_of_link(folder / "fd" / fd) == device for fd in names_in(folder / "fd")):
             return True
-        return bool(_areas(folder, device))
+        return bool(_mapped(folder, device))
 
-    return holds
+    return is_holder
 
 
-def find_holders(holds: Holds, proc: Path) -> List[Holder]:
+def find_holders(is_holder: HolderTest, proc: Path) -> list[Holder]:
     spared = with_ancestors(os.getpid())
-    found = []
+    holders = []
     for folder in proc.iterdir():
-        if folder.name.isdigit() and holds(folder):
+        if folder.name.isdigit() and is_holder(folder):
             pid = int(folder.name)
-            words = command_line(pid) or [text_of(folder / "comm") or "?"]
-            is_daemon = is_ours(words) and any(it == "daemon" or it.startswith("opensvc_hb.") for it in words)
-            may_end = pid not in spared and not is_daemon
-            found.append(Holder(pid, program_in(words), may_end))
-    return sorted(found, key=lambda holder: holder.pid)
+            argv = command_line(pid) or [text_of(folder / "comm") or "?"]
+            is_daemon = is_our_cmd(argv) and any(
+                it == "daemon" or it.startswith("opensvc_hb.") for it in argv
+            )
+            may_kill = pid not in spared and not is_daemon
+            holders.append(Holder(pid, program_name(argv), may_kill))
+    return sorted(holders, key=lambda holder: holder.pid)
 
 
 def end_holders(
-    holders: Iterable[Holder], number: signal.Signals, grace_s: float, holds: Holds, proc: Path
+    holders: Iterable[Holder], signum: signal.Signals, grace_s: float, is_holder: HolderTest, proc: Path
 ) -> None:
     """Send a signal to holders that may be ended, and wait for their end."""
-    with contextlib.ExitStack() as opened:
+    with contextlib.ExitStack() as stack:
         running = []
         for holder in holders:
-            if not holder.may_end:
+            if not holder.may_kill:
                 continue
             with contextlib.suppress(ProcessLookupError):
                 descriptor = os.pidfd_open(holder.pid)
-                opened.callback(os.close, descriptor)
-                if holds(proc / str(holder.pid)):  # otherwise the pid has been reused
+                stack.callback(os.close, descriptor)
+                if is_holder(proc / str(holder.pid)):  # otherwise the pid has been reused
                     running.append(descriptor)
-        send(running, number)
-        left_after(running, grace_s)
+        signal_pidfds(running, signum)
+        still_running(running, grace_s)
 
 
-def named(holders: Sequence[Holder]) -> str:
+def holders_text(holders: Sequence[Holder]) -> str:
     return ", ".join(str(holder) for holder in holders)
 
 
 def _device_of_link(link: Path) -> str:
     """Return `major:minor` of the file behind a magic link of procfs, without any I/O."""
-    answer = ctypes.create_string_buffer(_STATX_BYTES)
-    if libc().statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, 0, answer) != 0:
+    buffer = ctypes.create_string_buffer(_STATX_BYTES)
+    if libc().statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, 0, buffer) != 0:
         return ""
-    major, minor = _STATX_DEVICE.unpack_from(answer.raw, _STATX_DEVICE_AT)
+    major, minor = _STATX_DEVICE.unpack_from(buffer.raw, _STATX_DEVICE_AT)
     return f"{major}:{minor}"
 
 
@@ -137,15 +139,15 @@ def _mount_of_descriptor(info: Path) -> Optional[int]:
     return None
 
 
-def _areas(folder: Path, device: str) -> List[str]:
+def _mapped(folder: Path, device: str) -> list[str]:
     """Return the address ranges of files of `device` that a process has mapped."""
     major, _, minor = device.partition(":")
     wanted = (int(major), int(minor))
-    areas = []
+    ranges = []
     for line in text_of(folder / "maps").splitlines():
         fields = line.split(None, 5)
         mapped = fields[3].partition(":")
         if fields[4] != "0" and (int(mapped[0], 16), int(mapped[2], 16)) == wanted:
             # maps pads addresses to eight digits, map_files does not
-            areas.append("-".join(f"{int(address, 16):x}" for address in fields[0].split("-")))
-    return areas
+            ranges.append("-".join(f"{int(address, 16):x}" for address in fields[0].split("-")))
+    return ranges

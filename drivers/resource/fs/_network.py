@@ -6,13 +6,11 @@ by force. Others may legitimately mount the same source elsewhere.
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.linux.mounts import Mount
 
-from .._commands import attempt
-from ._file_system import ANSWER_TIMEOUT_S, FileSystem
+from .._commands import run_logged
+from ._file_system import PROBE_TIMEOUT_S, FileSystem
 
 UNMOUNT_TIMEOUT_S = 60.0
 
@@ -30,12 +28,12 @@ class NetworkFileSystem(FileSystem):
     def check_file_system(self) -> None:
         """Do nothing: the server checks the file system."""
 
-    def health(self, mount: Mount) -> Tuple[Status, str]:
+    def health(self, mount: Mount) -> tuple[Status, str]:
         """Probe the server with `stat -f`; return a warning if that fails or hangs."""
         try:
-            result = self.context.run(["stat", "-f", "-c", "%T", mount.mount_point], ANSWER_TIMEOUT_S)
+            result = self.context.run(["stat", "-f", "-c", "%T", mount.mount_point], PROBE_TIMEOUT_S)
         except ActionError:
-            return Status.WARN, f"{mount.source} does not answer within {ANSWER_TIMEOUT_S:g} s"
+            return Status.WARN, f"{mount.source} does not answer within {PROBE_TIMEOUT_S:g} s"
         if result.status == 0:
             return Status.UP, ""
         return Status.WARN, f"{mount.source}: {' '.join(result.stderr.split())}"
@@ -43,7 +41,7 @@ class NetworkFileSystem(FileSystem):
     def run_umount(self, place: str) -> CommandResult:
         """Run umount; if the server does not answer, force it, which loses unwritten data."""
         try:
-            return attempt(self.context, ["umount", place], UNMOUNT_TIMEOUT_S)
+            return run_logged(self.context, ["umount", place], UNMOUNT_TIMEOUT_S)
         except ActionError as error:
             self.context.warning(str(error))
-        return attempt(self.context, ["umount", "-f", place], UNMOUNT_TIMEOUT_S)
+        return run_logged(self.context, ["umount", "-f", place], UNMOUNT_TIMEOUT_S)

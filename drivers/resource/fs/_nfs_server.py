@@ -14,7 +14,7 @@ from pathlib import Path
 from opensvc_hb.agent.resource import ResourceContext
 from opensvc_hb.linux.mounts import Mount
 
-from ..share._exports import read_etab, take_away
+from ..share._exports import read_etab, unexport
 
 
 class NfsServer:
@@ -25,33 +25,33 @@ class NfsServer:
         self._nfsd = proc_path / "fs/nfsd"
         self._etab = etab
 
-    def let_go(self, mount: Mount) -> bool:
+    def release(self, mount: Mount) -> bool:
         unlock = self._nfsd / "unlock_filesystem"
         if not unlock.exists():
             return False
-        inside = f"{mount.mount_point}/"
-        exports = [each for each in read_etab(self._etab) if f"{each.path}/".startswith(inside)]
+        prefix = f"{mount.mount_point}/"
+        exports = [each for each in read_etab(self._etab) if f"{each.path}/".startswith(prefix)]
         for export in exports:
             self._context.warning(f"{export.path} is exported to {export.client}")
-        take_away(self._context, self._etab, exports)
+        unexport(self._context, self._etab, exports)
         self._context.info(f"release what NFS clients have locked on {mount.mount_point}")
         self._write(unlock, f"{_quoted(mount.mount_point)}\n")
         return True
 
-    def forget_clients(self, mount: Mount) -> bool:
+    def expire_clients(self, mount: Mount) -> bool:
         """Expire the NFSv4 clients that have a file open on this mount; False if there are none."""
         major, _, minor = mount.device.partition(":")
-        sign = f'superblock: "{int(major):02x}:{int(minor):02x}:'
+        marker = f'superblock: "{int(major):02x}:{int(minor):02x}:'
         found = False
         for client in sorted(self._nfsd.glob("clients/*")):
             try:
-                if sign not in (client / "states").read_text(errors="replace"):
+                if marker not in (client / "states").read_text(errors="replace"):
                     continue
-                name = (client / "info").read_text(errors="replace")
+                info = (client / "info").read_text(errors="replace")
             except OSError:
                 continue  # the client is gone
             found = True
-            address = next((line for line in name.splitlines() if line.startswith("address:")), client.name)
+            address = next((line for line in info.splitlines() if line.startswith("address:")), client.name)
             self._context.warning(f"an NFS client has files open on {mount.mount_point}: {address}")
             self._write(client / "ctl", "expire\n")
         return found

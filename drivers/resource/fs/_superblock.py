@@ -10,11 +10,11 @@ from __future__ import annotations
 import os
 import struct
 import threading
-from typing import List, NamedTuple, Optional
+from typing import NamedTuple, Optional
 
 # A healthy disk answers within milliseconds; a disk in standby may take much longer.
-ANSWERS_WITHIN_S = 0.5
-_AT, _BYTES, _MAGIC = 1024, 1024, 0xEF53
+READ_LIMIT_S = 0.5
+_OFFSET, _BYTES, _MAGIC = 1024, 1024, 0xEF53
 _COUNTS = struct.Struct("<HhHH")  # at 0x34: mounts since the last check, their limit, magic, state
 _CHECKS = struct.Struct("<II")  # at 0x40: time of the last check, check interval in seconds
 _CLEAN, _ERRORS = 1, 2
@@ -48,18 +48,18 @@ class Superblock(NamedTuple):
 
 def read_superblock(path: str) -> Optional[Superblock]:
     """Read an ext superblock; None if there is none, or the device does not answer in time."""
-    found: List[Superblock] = []
-    reader = threading.Thread(target=_read, args=(path, found), daemon=True)
+    results: list[Superblock] = []
+    reader = threading.Thread(target=_read, args=(path, results), daemon=True)
     reader.start()
-    reader.join(ANSWERS_WITHIN_S)
-    return found[0] if found else None
+    reader.join(READ_LIMIT_S)
+    return results[0] if results else None
 
 
-def _read(path: str, found: List[Superblock]) -> None:
+def _read(path: str, results: list[Superblock]) -> None:
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            block = os.pread(descriptor, _BYTES, _AT)
+            block = os.pread(descriptor, _BYTES, _OFFSET)
         finally:
             os.close(descriptor)
         mounts, mounts_max, magic, state = _COUNTS.unpack_from(block, 0x34)
@@ -68,5 +68,5 @@ def _read(path: str, found: List[Superblock]) -> None:
     except (OSError, struct.error):
         return
     if magic == _MAGIC:
-        has = (bool(state & _CLEAN), bool(state & _ERRORS), bool(features & _HAS_JOURNAL))
-        found.append(Superblock(mounts, mounts_max, checked_s, period_s, *has))
+        flags = (bool(state & _CLEAN), bool(state & _ERRORS), bool(features & _HAS_JOURNAL))
+        results.append(Superblock(mounts, mounts_max, checked_s, period_s, *flags))

@@ -9,25 +9,25 @@ from __future__ import annotations
 
 import signal
 from pathlib import Path
-from typing import Callable, FrozenSet, Mapping, Optional, Sequence, Tuple
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Holding, HoldingKind, ResourceContext
 from opensvc_hb.linux.busy import stop_obstacles
-from opensvc_hb.linux.mounts import Mount, hidden_by, on_top_first, read_mounts
+from opensvc_hb.linux.mounts import Mount, hidden_by, read_mounts, unmount_order
 
-from .._commands import attempt
+from .._commands import run_logged
 from ..share._exports import ETAB
-from ._holders import Holds, end_holders, find_holders, named, on_device, on_mounts
-from ._namespaces import Namespace, look_inside, namespace_of, other_namespaces, unmount_in
+from ._holders import HolderTest, end_holders, find_holders, holders_text, on_device, on_mounts
+from ._namespaces import Namespace, namespace_of, other_namespaces, read_inside, unmount_in
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
 # The signals that are sent in turn to the processes that keep a mount busy; the last one is for new
 # processes.
-LADDER = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
+SIGNAL_SEQUENCE = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
 
 
-class Unmounting:
+class Unmounter:
     """Removes mounts; a process that blocks an unmount has `grace_s` to end after each signal."""
 
     def __init__(
@@ -41,116 +41,118 @@ class Unmounting:
         self._context = context
         self._proc = proc_path
         self._grace_s = grace_s
-        self._umount = umount or (lambda place: attempt(context, ["umount", place], context.limit_s("stop")))
+        self._umount = umount or (
+            lambda mount_point: run_logged(context, ["umount", mount_point], context.limit_s("stop"))
+        )
         self._server = NfsServer(context, proc_path, etab)
 
-    def mounts(self) -> Tuple[Mount, ...]:
+    def mounts(self) -> tuple[Mount, ...]:
         return read_mounts(self._proc)
 
-    def unmount(self, table: Sequence[Mount], roots: Sequence[Mount], kept: Mapping[str, str]) -> None:
-        """Unmount `roots` and everything mounted on top of them; raise ActionError at a mount in `kept`.
+    def unmount(self, table: Sequence[Mount], roots: Sequence[Mount], protected: Mapping[str, str]) -> None:
+        """Unmount `roots` and everything mounted on top of them; raise ActionError at a mount in `protected`.
 
-        `kept` maps mount points to the resources that must be stopped first.
+        `protected` maps mount points to the resources that must be stopped first.
         """
         own = {mount.mount_id for mount in roots}
-        going = on_top_first(table, roots)
-        for mount in going:
-            if mount.mount_id not in own and mount.mount_point in kept:
-                what = f"{mount.mount_point} is mounted on it"
-                raise ActionError(f"{what}: stop {kept[mount.mount_point]} first")
-        for mount in going:
+        ordered = unmount_order(table, roots)
+        for mount in ordered:
+            if mount.mount_id not in own and mount.mount_point in protected:
+                subject = f"{mount.mount_point} is mounted on it"
+                raise ActionError(f"{subject}: stop {protected[mount.mount_point]} first")
+        for mount in ordered:
             table = table or self.mounts()
             if mount.mount_id not in own:
                 self._context.warning(f"{mount.source} is mounted on it, on {mount.mount_point}")
-            over = hidden_by(table, mount)
-            if over is not None:
+            upper = hidden_by(table, mount)
+            if upper is not None:
                 raise ActionError(
-                    f"{mount.mount_point} is out of reach: {over.source} is mounted over {over.mount_point}"
+                    f"{mount.mount_point} is out of reach: {upper.source} is mounted over {upper.mount_point}"
                 )
             if any(other.mount_id == mount.mount_id for other in table):  # else already unmounted
-                self._take_away(mount, None)
+                self._force_unmount(mount, None)
             table = ()  # forces a reread for the next mount
 
     def unmount_elsewhere(self, belongs: Callable[[Mount], bool]) -> None:
         """Remove a file system's mounts in the namespaces of other processes."""
-        for space in look_inside(self._context, other_namespaces(self._proc)):
-            roots = [mount for mount in space.mounts if belongs(mount)]
-            for mount in on_top_first(space.mounts, roots):
-                self._take_away(mount, space)
+        for namespace in read_inside(self._context, other_namespaces(self._proc)):
+            roots = [mount for mount in namespace.mounts if belongs(mount)]
+            for mount in unmount_order(namespace.mounts, roots):
+                self._force_unmount(mount, namespace)
 
-    def end_users(self, device: str, name: str) -> None:
+    def kill_users(self, device: str, name: str) -> None:
         """End the processes that still use a file system that is no longer mounted anywhere."""
-        holds = on_device(device)
-        for number in LADDER:
-            if not self._ended(holds, number, f"{name}, mounted nowhere,"):
+        is_holder = on_device(device)
+        for signum in SIGNAL_SEQUENCE:
+            if not self._signal_holders(is_holder, signum, f"{name}, mounted nowhere,"):
                 return
 
     def users_of(self, device: str) -> str:
         """Return, as text, the processes that use files on the device with this number."""
-        return named(find_holders(on_device(device), self._proc))
+        return holders_text(find_holders(on_device(device), self._proc))
 
-    def _take_away(self, mount: Mount, space: Optional[Namespace]) -> None:
+    def _force_unmount(self, mount: Mount, ns: Optional[Namespace]) -> None:
         """Remove one mount, with more force at each attempt."""
-        if self._gone(mount, space):
+        if self._try_unmount(mount, ns):
             return
         # these steps work by path, which may differ in another namespace
-        helps = (self._write_back, self._server.let_go, self._server.forget_clients) if space is None else ()
-        for help_it in helps:
-            if help_it(mount) and self._gone(mount, space):
+        remedies = (self._sync, self._server.release, self._server.expire_clients) if ns is None else ()
+        for remedy in remedies:
+            if remedy(mount) and self._try_unmount(mount, ns):
                 return
-        in_the_way = [on_mounts(self._copies(mount), mount.device)]
-        if space is not None:
+        holder_tests = [on_mounts(self._copy_ids(mount), mount.device)]
+        if ns is not None:
             # a mount that a user copied into a private namespace is locked there until its last process exits
-            in_the_way.append(lambda folder: namespace_of(folder) == space.number)
-        for holds in in_the_way:
-            for number in LADDER:
-                if not self._ended(holds, number, mount.mount_point):
+            holder_tests.append(lambda folder: namespace_of(folder) == ns.inode)
+        for is_holder in holder_tests:
+            for signum in SIGNAL_SEQUENCE:
+                if not self._signal_holders(is_holder, signum, mount.mount_point):
                     break
-                if self._gone(mount, space):
+                if self._try_unmount(mount, ns):
                     return
-        holders = named(find_holders(in_the_way[-1], self._proc))
+        holders = holders_text(find_holders(holder_tests[-1], self._proc))
         others = "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
         why = f"held by {holders}" if holders else others or "held by no process that can be seen from here"
-        where = "" if space is None else f" (in the mounts of process {space.pid})"
+        where = "" if ns is None else f" (in the mounts of process {ns.pid})"
         raise ActionError(f"{mount.mount_point}{where} is busy: {why}")
 
-    def _ended(self, holds: Holds, number: signal.Signals, what: str) -> bool:
+    def _signal_holders(self, is_holder: HolderTest, signum: signal.Signals, subject: str) -> bool:
         """End processes that prevent the unmount; False if there are none that may be ended."""
-        holders = find_holders(holds, self._proc)
-        mine = [holder for holder in holders if holder.may_end]
-        if mine:
-            self._context.warning(f"{what} is held by {named(holders)}")
-            self._context.info(f"send {number.name} to {named(mine)}")
-            end_holders(holders, number, self._grace_s, holds, self._proc)
-        return bool(mine)
+        holders = find_holders(is_holder, self._proc)
+        killable = [holder for holder in holders if holder.may_kill]
+        if killable:
+            self._context.warning(f"{subject} is held by {holders_text(holders)}")
+            self._context.info(f"send {signum.name} to {holders_text(killable)}")
+            end_holders(holders, signum, self._grace_s, is_holder, self._proc)
+        return bool(killable)
 
-    def _copies(self, mount: Mount) -> FrozenSet[int]:
+    def _copy_ids(self, mount: Mount) -> frozenset[int]:
         """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
-        same = (mount.device, mount.root, mount.mount_point)
-        tables = (space.mounts for space in other_namespaces(self._proc))
-        copies = {m.mount_id for t in tables for m in t if (m.device, m.root, m.mount_point) == same}
+        identity = (mount.device, mount.root, mount.mount_point)
+        tables = (namespace.mounts for namespace in other_namespaces(self._proc))
+        copies = {m.mount_id for t in tables for m in t if (m.device, m.root, m.mount_point) == identity}
         return frozenset(copies | {mount.mount_id})
 
-    def _gone(self, mount: Mount, space: Optional[Namespace]) -> bool:
+    def _try_unmount(self, mount: Mount, namespace: Optional[Namespace]) -> bool:
         """Try to unmount; return False if the mount is busy, raise ActionError for other failures."""
-        if space is None:
+        if namespace is None:
             result = self._umount(mount.mount_point)
         else:
-            result = unmount_in(self._context, space, mount.mount_point, self._context.limit_s("stop"))
-        if result.status == 0 or not self._is_there(mount, space):
+            result = unmount_in(self._context, namespace, mount.mount_point, self._context.limit_s("stop"))
+        if result.status == 0 or not self._is_mounted(mount, namespace):
             return True
-        if "busy" not in result.stderr and space is None:
+        if "busy" not in result.stderr and namespace is None:
             raise ActionError(f"umount {mount.mount_point} failed: {' '.join(result.stderr.split())}")
         return False
 
-    def _is_there(self, mount: Mount, space: Optional[Namespace]) -> bool:
-        tables = [self.mounts()] if space is None else [s.mounts for s in look_inside(self._context, [space])]
+    def _is_mounted(self, mount: Mount, ns: Optional[Namespace]) -> bool:
+        tables = [self.mounts()] if ns is None else [s.mounts for s in read_inside(self._context, [ns])]
         return any(other.mount_id == mount.mount_id for table in tables for other in table)
 
-    def _write_back(self, mount: Mount) -> bool:
+    def _sync(self, mount: Mount) -> bool:
         try:
             # sync only this file system: a plain sync would wait for any other hung one
-            attempt(self._context, ["sync", "-f", mount.mount_point], SYNC_TIMEOUT_S)
+            run_logged(self._context, ["sync", "-f", mount.mount_point], SYNC_TIMEOUT_S)
         except ActionError as error:
             self._context.warning(str(error))
         return True

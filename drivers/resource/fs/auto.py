@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from opensvc_hb.agent.resource import ActionError
 
-from ._file_system import ANSWER_TIMEOUT_S, block_device, fs_keywords
+from ._file_system import PROBE_TIMEOUT_S, block_device, fs_keywords
 from .ext4 import FsExt
 
-_OF_ITS_OWN = ("btrfs", "zfs_member")  # a device number does not identify their mounts
+_NEED_OWN_DRIVER = ("btrfs", "zfs_member")  # a device number does not identify their mounts
 
 
 class FsAuto(FsExt):
     """A file system on a disk. Without a type, or with auto, mount detects it."""
 
-    needs = ()
-    tells_shutdown = False
+    required_programs = ()
+    table_shows_shutdown = False
     types = ("auto",)
     keywords = tuple(
         keyword._replace(required=False, default="auto") if keyword.name == "type" else keyword
@@ -24,8 +24,8 @@ class FsAuto(FsExt):
     def check_file_system(self) -> None:
         """Detect the type; check ext file systems, and refuse types that need their own driver."""
         argv = ["blkid", "-p", "-o", "value", "-s", "TYPE", str(self.device_path())]
-        found = self.context.run(argv, ANSWER_TIMEOUT_S).stdout.strip()
-        if found in _OF_ITS_OWN:
-            raise ActionError(f"{self.dev} is {found}: say so by `type` in {self.rid}")
-        if found in FsExt.types:
+        fs_type = self.context.run(argv, PROBE_TIMEOUT_S).stdout.strip()
+        if fs_type in _NEED_OWN_DRIVER:
+            raise ActionError(f"{self.dev} is {fs_type}: say so by `type` in {self.rid}")
+        if fs_type in FsExt.types:
             super().check_file_system()

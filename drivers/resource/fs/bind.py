@@ -8,14 +8,14 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Iterator, Sequence, Tuple
+from typing import Callable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, absolute_path
-from opensvc_hb.linux.mounts import Mount, location, real_path
+from opensvc_hb.linux.mounts import Mount, locate_path, real_path
 from opensvc_hb.linux.written_places import is_below, volume_of
 
-from .._commands import must
-from .._places import place_of
+from .._commands import run_ok
+from .._places import locate
 from ._file_system import FileSystem, fs_keywords
 
 
@@ -27,7 +27,7 @@ class FsBind(FileSystem):
     keywords = fs_keywords(types, absolute_path)
 
     @property
-    def sort_key(self) -> Tuple[str, ...]:
+    def sort_key(self) -> tuple[str, ...]:
         """A directory that `hbmgr add` has moved to a disk is mounted after that disk."""
         disk, moved, _ = self.dev.partition("/.hbmgr/")
         return (max(self.mnt, f"{disk}/"), self.mnt, self.rid) if moved else super().sort_key
@@ -35,43 +35,43 @@ class FsBind(FileSystem):
     def make_mount_point(self) -> None:
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
         if volume_of(self.mnt) and not Path(self.mnt).exists():
-            for engine in (engine for engine, home in self._engines() if is_below(self.mnt, [home])):
+            for engine in (engine for engine, folder in self._engines() if is_below(self.mnt, [folder])):
                 argv = [engine, "volume", "create", volume_of(self.mnt)]
-                must(self.context, argv, self.context.limit_s("start"))
+                run_ok(self.context, argv, self.context.limit_s("start"))
         super().make_mount_point()
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         """Also report a volume's place that no engine uses here: its container would get an empty volume."""
-        homes = [home for _, home in self._engines()] if volume_of(self.mnt) else []
-        if not homes or is_below(self.mnt, homes):
+        roots = [data_root for _, data_root in self._engines()] if volume_of(self.mnt) else []
+        if not roots or is_below(self.mnt, roots):
             return super().concerns()
-        what = f"this node keeps its volumes below {' and '.join(homes)}, so it would not use {self.mnt}"
+        problem = f"this node keeps its volumes below {' and '.join(roots)}, so it would not use {self.mnt}"
         remedy = "give the engine the same data directory on all nodes"
-        return (*super().concerns(), Concern(f"{what}: {remedy}", "mnt", prevents=True))
+        return (*super().concerns(), Concern(f"{problem}: {remedy}", "mnt", prevents=True))
 
-    def _engines(self) -> Iterator[Tuple[str, str]]:
+    def _engines(self) -> Iterator[tuple[str, str]]:
         """Yield each container engine that answers, with its data directory."""
         for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
             with contextlib.suppress(ActionError):
-                done = self.context.run([engine, "info", "--format", f"{{{{.{field}}}}}"], timeout_s=300.0)
-                if done.status == 0 and done.stdout.startswith("/"):
-                    yield engine, os.path.realpath(done.stdout.strip())
+                result = self.context.run([engine, "info", "--format", f"{{{{.{field}}}}}"], timeout_s=300.0)
+                if result.status == 0 and result.stdout.startswith("/"):
+                    yield engine, os.path.realpath(result.stdout.strip())
 
-    def recognise(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises bind mounts of our directory by device and inner path."""
         mount_points = frozenset(mount.mount_point for mount in table)
-        written = location(table, self._directory)
-        followed = location(table, real_path(self._directory, mount_points))
-        return lambda mount: (mount.device, mount.root) in (written, followed)
+        literal = locate_path(table, self._directory)
+        resolved = locate_path(table, real_path(self._directory, mount_points))
+        return lambda mount: (mount.device, mount.root) in (literal, resolved)
 
     def device_exists(self) -> bool:
         return Path(self._directory).exists()
 
-    def device_concerns(self) -> Tuple[str, ...]:
-        if self.device_exists() or place_of(self.context, self._directory, self.proc_path).missing:
+    def device_concerns(self) -> tuple[str, ...]:
+        if self.device_exists() or locate(self.context, self._directory, self.proc_path).unmounted:
             return ()
-        what = f"directory {self.dev} does not exist on this node: create it, or correct 'dev'"
-        return (Concern(what, "dev", prevents=True),)
+        problem = f"directory {self.dev} does not exist on this node: create it, or correct 'dev'"
+        return (Concern(problem, "dev", prevents=True),)
 
     def check_file_system(self) -> None:
         """Do nothing: the source file system is already mounted."""
@@ -79,9 +79,9 @@ class FsBind(FileSystem):
     def type_to_mount(self) -> str:
         return "none"
 
-    def options_to_mount(self) -> Tuple[str, ...]:
-        words = self.mount_options
-        return words if {"bind", "rbind"} & set(words) else ("bind", *words)
+    def options_to_mount(self) -> tuple[str, ...]:
+        options = self.mount_options
+        return options if {"bind", "rbind"} & set(options) else ("bind", *options)
 
     @property
     def _directory(self) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Mapping, Tuple
+from typing import Callable, Mapping
 
 from opensvc_hb.agent.resource import ActionError
 
@@ -18,7 +18,7 @@ from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
 
 # For each type, the option that names a credentials file, and each secret option's prefix in that file.
-_SECRETS: Mapping[str, Tuple[str, Mapping[str, str]]] = {
+_SECRETS: Mapping[str, tuple[str, Mapping[str, str]]] = {
     "cifs": ("credentials", {"password": "password=", "pass": "password=", "password2": "password2="}),
     "ceph": ("secretfile", {"secret": ""}),
 }
@@ -40,42 +40,42 @@ class FsCifs(NetworkFileSystem):
     types = ("cifs", "smb3", "glusterfs", "ceph", "sshfs", "9p", "gfs2", "ocfs2")
     keywords = fs_keywords(types, source)
 
-    def options_to_mount(self) -> Tuple[str, ...]:
+    def options_to_mount(self) -> tuple[str, ...]:
         """Return the mount options, with passwords replaced by the path of a credentials file."""
         option, secrets = self._secrets()
-        plain = tuple(word for word in self.mount_options if word.partition("=")[0] not in secrets)
-        return (*plain, f"{option}={self._file}") if len(plain) < len(self.mount_options) else plain
+        plain = tuple(item for item in self.mount_options if item.partition("=")[0] not in secrets)
+        return (*plain, f"{option}={self._secret_file}") if len(plain) < len(self.mount_options) else plain
 
     def mount(self) -> Callable[[], None]:
         """Start the mount; passwords go into a file that is removed when the command has ended."""
         _, secrets = self._secrets()
-        words = [word.partition("=") for word in self.mount_options]
-        lines = [f"{secrets[key]}{_unquoted(value)}\n" for key, _, value in words if key in secrets]
+        pairs = [item.partition("=") for item in self.mount_options]
+        lines = [f"{secrets[key]}{_unquoted(value)}\n" for key, _, value in pairs if key in secrets]
         if not lines:
             return super().mount()
-        with contextlib.ExitStack() as kept:
-            kept.callback(self._file.unlink, missing_ok=True)
+        with contextlib.ExitStack() as cleanup:
+            cleanup.callback(self._secret_file.unlink, missing_ok=True)
             try:
-                self._file.parent.mkdir(parents=True, exist_ok=True)
-                self._file.unlink(missing_ok=True)
-                descriptor = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                self._secret_file.parent.mkdir(parents=True, exist_ok=True)
+                self._secret_file.unlink(missing_ok=True)
+                descriptor = os.open(self._secret_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 with os.fdopen(descriptor, "w", encoding="utf-8") as file:
                     file.writelines(lines)
             except OSError as error:
-                raise ActionError(f"{self._file}: cannot be written: {error.strerror}") from error
-            end = super().mount()
-            until_then = kept.pop_all()
+                raise ActionError(f"{self._secret_file}: cannot be written: {error.strerror}") from error
+            wait = super().mount()
+            deferred = cleanup.pop_all()
 
-        def ended() -> None:
-            with until_then:
-                end()
+        def finish() -> None:
+            with deferred:
+                wait()
 
-        return ended
+        return finish
 
-    def _secrets(self) -> Tuple[str, Mapping[str, str]]:
+    def _secrets(self) -> tuple[str, Mapping[str, str]]:
         kind = self.type_to_mount()
         return _SECRETS.get("cifs" if kind == "smb3" else kind, ("", {}))
 
     @property
-    def _file(self) -> Path:
+    def _secret_file(self) -> Path:
         return Path(self.context.runtime) / f"{self.context.svcname}.{self.rid.replace('#', '.')}.secret"

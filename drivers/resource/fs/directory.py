@@ -12,14 +12,14 @@ import pwd
 import re
 import stat
 from pathlib import Path
-from typing import Callable, ClassVar, List, NamedTuple, Optional, Tuple
+from typing import Callable, ClassVar, NamedTuple, Optional
 
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, absolute_path, scoped
 
-from .._commands import must
-from .._places import place_of
+from .._commands import run_ok
+from .._places import locate
 
-ANSWER_TIMEOUT_S = 5.0
+PROBE_TIMEOUT_S = 5.0
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?")
 _MODE = re.compile(r"0?[0-7]{3,4}")
 
@@ -38,12 +38,12 @@ def mode(text: str) -> int:
     return int(text, 8)
 
 
-class _Seen(NamedTuple):
+class _PathInfo(NamedTuple):
     """What stands at the path: its kind and permissions, and its owners by number and by name."""
 
     mode: int
-    users: Tuple[str, ...]
-    groups: Tuple[str, ...]
+    users: tuple[str, ...]
+    groups: tuple[str, ...]
 
 
 class FsDirectory(Resource):
@@ -79,24 +79,24 @@ class FsDirectory(Resource):
         return f"dir {self.path}"
 
     @property
-    def sort_key(self) -> Tuple[str, ...]:
+    def sort_key(self) -> tuple[str, ...]:
         """The path, so that the directory comes after the file system that contains it."""
         return (self.path, self.rid)
 
     def status(self) -> Status:
         """Return n/a if the directory is as configured, down if missing, otherwise a warning."""
         try:
-            seen = self._look()
+            info = self._stat()
         except ActionError as error:
             self.say(str(error))
             return Status.WARN
-        if seen is None:
+        if info is None:
             return Status.DOWN
-        for difference in self._differences(seen):
+        for difference in self._differences(info):
             self.say(difference)
         return Status.WARN if self.messages else Status.NA
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         """Return nothing: a directory may exist on both nodes."""
         return ()
 
@@ -106,70 +106,70 @@ class FsDirectory(Resource):
 
     def start(self) -> None:
         self.activated = False
-        missing = place_of(self.context, self.path, self.proc_path).missing
+        missing = locate(self.context, self.path, self.proc_path).unmounted
         if missing:
             raise ActionError(f"{self.path} lies on {missing[-1]}, which is not mounted")
-        seen = self._look()
-        if seen is None:
+        info = self._stat()
+        if info is None:
             self.context.info(f"create directory {self.path}")
             try:
                 Path(self.path).mkdir(parents=True, exist_ok=True)
             except OSError as error:
                 raise ActionError(f"cannot create {self.path}: {error.strerror}") from error
-            seen = self._look()
-        if seen is None or not stat.S_ISDIR(seen.mode):
+            info = self._stat()
+        if info is None or not stat.S_ISDIR(info.mode):
             raise ActionError(f"{self.path} is no directory: move it away")
-        for program, wanted, is_right in (
-            ("chown", self.options.get("user"), self._has_user(seen)),
-            ("chgrp", self.options.get("group"), self._has_group(seen)),
-            ("chmod", self._mode_text().zfill(5), self._has_mode(seen)),  # with fewer digits, setgid stays
+        for program, wanted, matches in (
+            ("chown", self.options.get("user"), self._has_user(info)),
+            ("chgrp", self.options.get("group"), self._has_group(info)),
+            ("chmod", self._mode_text().zfill(5), self._has_mode(info)),  # with fewer digits, setgid stays
         ):
-            if not is_right:
-                must(self.context, [program, str(wanted), self.path], self.context.limit_s("start"))
+            if not matches:
+                run_ok(self.context, [program, str(wanted), self.path], self.context.limit_s("start"))
 
-    def concerns(self) -> Tuple[str, ...]:
-        found: List[str] = []
-        known: Tuple[Tuple[str, Callable[[str], object]], ...] = (
+    def concerns(self) -> tuple[str, ...]:
+        concerns: list[str] = []
+        lookups: tuple[tuple[str, Callable[[str], object]], ...] = (
             ("user", pwd.getpwnam),
             ("group", grp.getgrnam),
         )
-        for keyword, look_up in known:
+        for keyword, look_up in lookups:
             name = str(self.options.get(keyword) or "")
             try:
                 if name and not name.isdigit():
                     look_up(name)
             except KeyError:
-                found.append(Concern(f"there is no {keyword} {name} on this node", keyword, prevents=True))
-        return tuple(found)
+                concerns.append(Concern(f"there is no {keyword} {name} on this node", keyword, prevents=True))
+        return tuple(concerns)
 
-    def _look(self) -> Optional[_Seen]:
+    def _stat(self) -> Optional[_PathInfo]:
         """Check the path in a child process, which can be killed if the storage hangs."""
-        result = self.context.run(["stat", "-L", "-c", "%f %u %U %g %G", self.path], ANSWER_TIMEOUT_S)
-        words = result.stdout.split()
-        if result.status != 0 or len(words) != 5:
+        result = self.context.run(["stat", "-L", "-c", "%f %u %U %g %G", self.path], PROBE_TIMEOUT_S)
+        fields = result.stdout.split()
+        if result.status != 0 or len(fields) != 5:
             return None
-        return _Seen(int(words[0], 16), tuple(words[1:3]), tuple(words[3:5]))
+        return _PathInfo(int(fields[0], 16), tuple(fields[1:3]), tuple(fields[3:5]))
 
-    def _differences(self, seen: _Seen) -> List[str]:
-        if not stat.S_ISDIR(seen.mode):
+    def _differences(self, info: _PathInfo) -> list[str]:
+        if not stat.S_ISDIR(info.mode):
             return [f"{self.path} is no directory"]
-        found = []
-        if not self._has_user(seen):
-            found.append(f"user should be {self.options['user']} but is {seen.users[1]}")
-        if not self._has_group(seen):
-            found.append(f"group should be {self.options['group']} but is {seen.groups[1]}")
-        if not self._has_mode(seen):
-            found.append(f"perm should be {self._mode_text()} but is {stat.S_IMODE(seen.mode):o}")
-        return found
+        differences = []
+        if not self._has_user(info):
+            differences.append(f"user should be {self.options['user']} but is {info.users[1]}")
+        if not self._has_group(info):
+            differences.append(f"group should be {self.options['group']} but is {info.groups[1]}")
+        if not self._has_mode(info):
+            differences.append(f"perm should be {self._mode_text()} but is {stat.S_IMODE(info.mode):o}")
+        return differences
 
-    def _has_user(self, seen: _Seen) -> bool:
-        return self.options.get("user") in (None, *seen.users)
+    def _has_user(self, info: _PathInfo) -> bool:
+        return self.options.get("user") in (None, *info.users)
 
-    def _has_group(self, seen: _Seen) -> bool:
-        return self.options.get("group") in (None, *seen.groups)
+    def _has_group(self, info: _PathInfo) -> bool:
+        return self.options.get("group") in (None, *info.groups)
 
-    def _has_mode(self, seen: _Seen) -> bool:
-        return self.options.get("perm") in (None, stat.S_IMODE(seen.mode))
+    def _has_mode(self, info: _PathInfo) -> bool:
+        return self.options.get("perm") in (None, stat.S_IMODE(info.mode))
 
     def _mode_text(self) -> str:
         wanted = self.options.get("perm")

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from typing import Callable, ClassVar, Optional, Tuple
+from typing import Callable, ClassVar, Optional
 
-from .._commands import must
-from .._disk_names import number_of
+from .._commands import run_ok
+from .._disk_names import device_number
 from ._device import DeviceFileSystem
 from ._file_system import block_device, fs_keywords
 from ._superblock import Superblock, read_superblock
@@ -19,48 +19,48 @@ ERRORS_LEFT = (4, 5, 6, 7, 36, 37)  # errors remain: an operator must review the
 class FsExt(DeviceFileSystem):
     """An ext file system is checked by `e2fsck -p` if its journal is not enough."""
 
-    needs: ClassVar[Tuple[Tuple[str, str], ...]] = (("e2fsck", "e2fsprogs"),)
-    types: ClassVar[Tuple[str, ...]] = ("ext4", "ext3", "ext2")
+    required_programs: ClassVar[tuple[tuple[str, str], ...]] = (("e2fsck", "e2fsprogs"),)
+    types: ClassVar[tuple[str, ...]] = ("ext4", "ext3", "ext2")
     keywords = fs_keywords(types, block_device)
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         """Also report if the next start would check the whole file system."""
-        found, block = super().concerns(), self._superblock()
-        why = block.reason_to_check(time.time()) if block is not None else ""
+        concerns, superblock = super().concerns(), self._superblock()
+        why = superblock.reason_to_check(time.time()) if superblock is not None else ""
         if not why:
-            return found
+            return concerns
         return (
-            *found,
+            *concerns,
             f"the next start checks all of {self.dev}, which takes minutes on a large disk, since {why}: do "
             f"that while the service may be down: stop it, then on one node alone: e2fsck -f {self.dev}",
         )
 
     def check_file_system(self) -> None:
         """Run `e2fsck -p` unless the journal is enough; serious errors are left to an operator."""
-        block = self._superblock()
-        is_enough = block is not None and block.has_journal and block.is_clean
-        if block is None or not is_enough or block.reason_to_check(time.time()):
+        superblock = self._superblock()
+        journal_suffices = superblock is not None and superblock.has_journal and superblock.is_clean
+        if superblock is None or not journal_suffices or superblock.reason_to_check(time.time()):
             command = ["e2fsck", "-p", self.dev]
-            must(self.context, command, self.context.limit_s("start"), REPAIRED_OR_CLEAN, lasting=ERRORS_LEFT)
+            run_ok(self.context, command, self.context.limit_s("start"), REPAIRED_OR_CLEAN, fatal=ERRORS_LEFT)
 
     def mount(self) -> Callable[[], None]:
         """Start the mount; if the journal replay reveals errors, unmount, check and mount again."""
-        end = super().mount()
+        wait = super().mount()
 
-        def end_without_errors() -> None:
-            end()
+        def finish() -> None:
+            wait()
             self._mount_without_errors()
 
-        return end_without_errors
+        return finish
 
     def _mount_without_errors(self) -> None:
-        block = self._superblock()
-        if block is not None and block.has_errors:
+        superblock = self._superblock()
+        if superblock is not None and superblock.has_errors:
             self.context.warning("the kernel had found errors in it, as its journal tells: it is checked")
-            must(self.context, ["umount", self.mnt], self.context.limit_s("start"))
+            run_ok(self.context, ["umount", self.mnt], self.context.limit_s("start"))
             self.check_file_system()
             super().mount()()
 
     def _superblock(self) -> Optional[Superblock]:
         path = self.device_path()
-        return None if path is None or number_of(path) is None else read_superblock(path)
+        return None if path is None or device_number(path) is None else read_superblock(path)

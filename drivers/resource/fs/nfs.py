@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.linux.mounts import Mount
 
 from ._file_system import fs_keywords
@@ -22,18 +20,18 @@ class FsNfs(NetworkFileSystem):
 
     types = ("nfs", "nfs4")
     keywords = fs_keywords(types, export)
-    needs = (("mount.nfs", "the NFS client (nfs-common or nfs-utils)"),)
+    required_programs = (("mount.nfs", "the NFS client (nfs-common or nfs-utils)"),)
 
     def is_own(self, mount: Mount) -> bool:
         """Tell whether a mount has our path and our server, by name or by address."""
         if mount.fs_type not in self.types:
             return False
-        server, path = _parts(self.dev)
-        its_server, its_path = _parts(mount.source)
-        return path == its_path and (server == its_server or f"addr={server}" in mount.options)
+        server, path = _split_source(self.dev)
+        mount_server, mount_path = _split_source(mount.source)
+        return path == mount_path and (server == mount_server or f"addr={server}" in mount.options)
 
 
-def _parts(source: str) -> Tuple[str, str]:
+def _split_source(source: str) -> tuple[str, str]:
     """Return server and path of `server:/path`; an IPv6 address stands in brackets."""
     server, _, path = source.partition(":/")
     return server.strip("[]").lower(), path.rstrip("/")

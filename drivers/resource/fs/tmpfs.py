@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Sequence, Tuple
+from typing import Sequence
 
 from opensvc_hb.linux.mounts import Mount
 
@@ -15,11 +15,11 @@ class FsTmpfs(FileSystem):
     types = ("tmpfs",)
     keywords = fs_keywords(types)
 
-    def own_mounts(self, table: Sequence[Mount]) -> Tuple[Mount, ...]:
+    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of the tmpfs instance that is on our mount point."""
-        here = super().own_mounts(table)
-        devices = {mount.device for mount in here}
-        return (*(mount for mount in table if mount.device in devices and mount not in here), *here)
+        local = super().own_mounts(table)
+        devices = {mount.device for mount in local}
+        return (*(mount for mount in table if mount.device in devices and mount not in local), *local)
 
     def is_own(self, mount: Mount) -> bool:
         return mount.fs_type == "tmpfs"

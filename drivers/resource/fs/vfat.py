@@ -9,7 +9,7 @@ from ._file_system import block_device, fs_keywords
 class FsOther(DeviceFileSystem):
     """Only ext2 to ext4 are checked before the mount."""
 
-    tells_shutdown = False
+    table_shows_shutdown = False
     types = (
         "vfat",
         "exfat",

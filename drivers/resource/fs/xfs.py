@@ -5,37 +5,37 @@ It mounts no two with one UUID, so that a copy which a backup has mounted here k
 
 from __future__ import annotations
 
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.agent.resource import ActionError, Concern
 
-from .._disk_names import number_of
+from .._disk_names import device_number
 from ._device import DeviceFileSystem
-from ._file_system import ANSWER_TIMEOUT_S, block_device, fs_keywords
+from ._file_system import PROBE_TIMEOUT_S, block_device, fs_keywords
 
 
 class FsXfs(DeviceFileSystem):
     """Only ext2 to ext4 are checked before the mount."""
 
-    tells_shutdown = False
+    table_shows_shutdown = False
     types = ("xfs",)
     keywords = fs_keywords(types, block_device)
 
-    def concerns(self) -> Tuple[str, ...]:
-        copy = self._mounted_copy()
-        return (*super().concerns(), *([Concern(copy, "dev", prevents=True)] if copy else []))
+    def concerns(self) -> tuple[str, ...]:
+        warning = self._mounted_copy()
+        return (*super().concerns(), *([Concern(warning, "dev", prevents=True)] if warning else []))
 
     def start(self) -> None:
         """Mount; if that fails, name any mounted clone: the kernel only says "wrong fs type"."""
         try:
             super().start()
         except ActionError as error:
-            copy = self._mounted_copy()
-            raise ActionError(copy) if copy else error from None
+            warning = self._mounted_copy()
+            raise ActionError(warning) if warning else error from None
 
     def _mounted_copy(self) -> str:
         """Return a message if another disk with the same UUID is mounted here, otherwise ""."""
-        own = number_of(self.device_path())
+        own = device_number(self.device_path())
         others = {
             mount.device: mount
             for mount in self.mounts()
@@ -53,6 +53,6 @@ class FsXfs(DeviceFileSystem):
     def _uuid(self, device: Optional[str]) -> Optional[str]:
         try:
             argv = ["blkid", "-p", "-o", "value", "-s", "UUID", str(device)]
-            return self.context.run(argv, ANSWER_TIMEOUT_S).stdout.strip() or None
+            return self.context.run(argv, PROBE_TIMEOUT_S).stdout.strip() or None
         except ActionError:
             return None

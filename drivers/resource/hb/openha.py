@@ -17,7 +17,7 @@ NOT_RUNNING = "open-ha daemons are not running"
 PASSIVE_STATES = ("stopped", "frozen_stop", "unknown")
 
 
-def one_name(text: str) -> str:
+def heartbeat_name(text: str) -> str:
     """Refuse a name with a blank, which no table of services can contain."""
     if len(text.split()) > 1:
         raise ValueError(f"'{text}' has a blank in it, and no name has")
@@ -37,7 +37,7 @@ class HbOpenHa(Resource):
         Keyword(
             "name",
             "The service's name in the heartbeat; by default its own name.",
-            convert=one_name,
+            convert=heartbeat_name,
             kind=Kind.WORD,
         ),
     )
@@ -52,15 +52,15 @@ class HbOpenHa(Resource):
 
     def status(self) -> Status:
         self.passive = False
-        answer = self.context.ask_daemon({"request": "instance", "service": self.hb_name})
-        if not answer.get("ok"):
-            self.passive = bool(answer.get("running", True))
+        reply = self.context.ask_daemon({"request": "instance", "service": self.hb_name})
+        if not reply.get("ok"):
+            self.passive = bool(reply.get("running", True))
             self.say(UNDETERMINED if self.passive else NOT_RUNNING)
             return Status.WARN
-        for note in answer.get("notes", ()):
+        for note in reply.get("notes", ()):
             self.say(str(note))
-        state = str(answer.get("state") or "UNKNOWN").lower()
-        if answer.get("marked") == "FROZEN_START":
+        state = str(reply.get("state") or "UNKNOWN").lower()
+        if reply.get("marked") == "FROZEN_START":
             state = "frozen_start"
         self.passive = state in PASSIVE_STATES
         if state == "started":

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Callable, Mapping, Optional, Sequence, Tuple
+from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import Concern
-from opensvc_hb.linux.addresses import Address, Interface, Snapshot
+from opensvc_hb.linux.addresses import Address, Interface, NetState
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
 # systemd-networkd's state file for each interface, named by the interface's index.
@@ -15,35 +15,35 @@ MANAGER_DEVICES = Path("/run/NetworkManager/devices")  # the same for NetworkMan
 SYS_NET = Path("/sys/class/net")
 NO_LINK = "has no link: look at its cable and its switch port"
 _NETWORKD_FOLDERS = ("/usr/lib", "/lib", "/usr/local/lib", "/run", "/etc")
-_KEEPS = ("static", "yes", "true", "on", "1")
+_KEEP_VALUES = ("static", "yes", "true", "on", "1")
 _NOT_RUNNING = ("STOPPED", "FROZEN_STOP")
 
 
-def interface_concerns(network: Snapshot, name: str) -> Tuple[str, ...]:
+def interface_concerns(network: NetState, name: str) -> tuple[str, ...]:
     interface = network.interface(name)
     if interface is None:
-        there = ", ".join(known.name for known in network.interfaces)
-        what = f"interface {name} not found: set ipdev to one that this node has ({there})"
-        return (Concern(what, "ipdev", prevents=True),)
+        available = ", ".join(known.name for known in network.interfaces)
+        problem = f"interface {name} not found: set ipdev to one that this node has ({available})"
+        return (Concern(problem, "ipdev", prevents=True),)
     if not interface.is_up:
         return (f"interface {name} is not set up: run 'ip link set {name} up', and have it up after a boot",)
-    return () if reaches_out(interface) else (f"interface {name} {NO_LINK}",)
+    return () if has_uplink(interface) else (f"interface {name} {NO_LINK}",)
 
 
-def reaches_out(interface: Interface) -> bool:
+def has_uplink(interface: Interface) -> bool:
     """Tell whether an interface is up and has a link; for a bridge, ports to guests do not count."""
     if not interface.is_up:
         return False
     ports = [SYS_NET / name for name in names_in(SYS_NET / interface.name / "brif")]
-    outside = [port for port in ports if (port / "device").exists() or any(port.glob("lower_*"))]
-    if not outside:
+    uplinks = [port for port in ports if (port / "device").exists() or any(port.glob("lower_*"))]
+    if not uplinks:
         return interface.has_carrier or bool(ports) or (SYS_NET / interface.name / "bridge").exists()
-    return any(text_of(port / "carrier") == "1" for port in outside)
+    return any(text_of(port / "carrier") == "1" for port in uplinks)
 
 
 def netmask_concerns(
-    network: Snapshot, interface: Interface, address: Address, bits: Optional[int]
-) -> Tuple[str, ...]:
+    network: NetState, interface: Interface, address: Address, bits: Optional[int]
+) -> tuple[str, ...]:
     if bits is not None:
         is_too_long = bits > address.max_prefixlen
         return (
@@ -51,8 +51,8 @@ def netmask_concerns(
             if is_too_long
             else ()
         )
-    beside = (held for held in network.addresses if held.interface == interface.name)
-    if interface.is_loopback or any(held.address.version == address.version for held in beside):
+    existing = (entry for entry in network.addresses if entry.interface == interface.name)
+    if interface.is_loopback or any(entry.address.version == address.version for entry in existing):
         return ()
     return (
         f"no netmask: {interface.name} has no address to take it from, so that {address} would reach "
@@ -62,25 +62,25 @@ def netmask_concerns(
 
 def networkd_concerns(
     interface: Interface, address: Address, links: Path, folders: Sequence[str] = _NETWORKD_FOLDERS
-) -> Tuple[str, ...]:
+) -> tuple[str, ...]:
     """Warn if a restart of systemd-networkd would remove the address; see systemd.network(5)."""
-    told = dict(
+    state = dict(
         line.split("=", 1) for line in text_of(links / str(interface.index)).splitlines() if "=" in line
     )
-    file = Path(told.get("NETWORK_FILE", ""))
-    if told.get("ADMIN_STATE", "unmanaged") in ("unmanaged", "initialized") or not file.name:
+    file = Path(state.get("NETWORK_FILE", ""))
+    if state.get("ADMIN_STATE", "unmanaged") in ("unmanaged", "initialized") or not file.name:
         return ()
     dropins = {
         path.name: path
         for folder in folders
         for path in Path(folder, "systemd/network", f"{file.name}.d").glob("*.conf")
     }
-    keeps = ""
+    keep_setting = ""
     for path in (file, *(dropins[name] for name in sorted(dropins))):
         for line in text_of(path).splitlines():
             name, _, value = line.partition("=")
-            keeps = value.strip().lower() if name.strip() == "KeepConfiguration" else keeps
-    if keeps in _KEEPS:
+            keep_setting = value.strip().lower() if name.strip() == "KeepConfiguration" else keep_setting
+    if keep_setting in _KEEP_VALUES:
         return ()
     remedy = f"/etc/systemd/network/{file.name}.d/opensvc-hb.conf"
     return (
@@ -89,20 +89,20 @@ def networkd_concerns(
     )
 
 
-def network_manager_concerns(interface: Interface, address: Address, devices: Path) -> Tuple[str, ...]:
+def network_manager_concerns(interface: Interface, address: Address, devices: Path) -> tuple[str, ...]:
     """Warn if NetworkManager manages the interface; the warning is left out for a monitored address."""
     if interface.is_loopback or "managed=true" not in text_of(devices / str(interface.index)).split():
         return ()
-    what = f"NetworkManager removes {address} if {interface.name} has no link for some seconds"
-    return (Concern(f"{what}, and nothing restores it: write monitor = true and restart = 2", "monitor"),)
+    problem = f"NetworkManager removes {address} if {interface.name} has no link for some seconds"
+    return (Concern(f"{problem}, and nothing restores it: write monitor = true and restart = 2", "monitor"),)
 
 
 def runs_nowhere(
-    svcname: str, nodes: Sequence[str], ask: Callable[[Mapping[str, Any]], Mapping[str, Any]]
+    svcname: str, nodes: Sequence[str], send: Callable[[Mapping[str, Any]], Mapping[str, Any]]
 ) -> bool:
     if len(nodes) == 1:
         return True
-    services = ask({"request": "status"}).get("status", {}).get("services", {})
+    services = send({"request": "status"}).get("status", {}).get("services", {})
     states = [
         instance.get("state")
         for service in services.values()

@@ -11,7 +11,7 @@ import os
 import select
 import socket
 import struct
-from typing import Dict, List, NamedTuple, Optional, Tuple
+from typing import NamedTuple, Optional
 
 from opensvc_hb.linux.addresses import Address, Interface
 
@@ -19,22 +19,22 @@ from . import _frames as frames
 
 _INT = struct.Struct("@i")
 _GROUP = struct.Struct("@16sI")  # struct ipv6_mreq: group, interface
-_ROOM_BYTES = 4 << 20  # room for the packets that arrive between reads
-_FORCED_ROOM = getattr(socket, "SO_RCVBUFFORCE", 33)
+_RCVBUF_BYTES = 4 << 20  # room for the packets that arrive between reads
+_SO_RCVBUFFORCE = getattr(socket, "SO_RCVBUFFORCE", 33)
 
 
 LATE_READS_MAX = 256  # a flood of unrelated frames must not prolong a probe for ever
 
 
-class Heard(NamedTuple):
+class HostMessage(NamedTuple):
     """One message from another host about an address."""
 
     mac: bytes  # the sender's hardware address, b"" if it is unknown
-    has_it: bool  # True if the host has the address, False if it is probing for it
+    is_owner: bool  # True if the host has the address, False if it is probing for it
     is_ping: bool = False  # the message is a reply to our ping
 
 
-class Ears:
+class ArpSocket:
     """The listening sockets on one interface, for one address family; raises OSError."""
 
     def __init__(self, interface: Interface, version: int) -> None:
@@ -42,13 +42,13 @@ class Ears:
         self._version = version
         self._token = os.urandom(16)
         self._nonce = os.urandom(frames.NONCE_BYTES)
-        self._heard: Dict[Address, List[Heard]] = {}
+        self._messages: dict[Address, list[HostMessage]] = {}
         self._sockets = contextlib.ExitStack()
         self._poll = select.poll()
         self._raw: Optional[socket.socket] = None
         try:
             if interface.has_arp:
-                self._raw = self._opened(socket.AF_PACKET, 0)  # protocol 0: a rebind would take 10 ms
+                self._raw = self._open_socket(socket.AF_PACKET, 0)  # protocol 0: a rebind would take 10 ms
                 self._raw.bind((interface.name, frames.ETHERTYPE_ARP if version == 4 else 0))
                 if version == 4:
                     self._poll.register(self._raw, select.POLLIN)
@@ -60,26 +60,26 @@ class Ears:
     def close(self) -> None:
         self._sockets.close()
 
-    def of(self, address: Address) -> List[Heard]:
+    def messages_for(self, address: Address) -> list[HostMessage]:
         """Return the list that receives the answers about an address from now on."""
-        if address not in self._heard:
-            self._heard[address] = []
+        if address not in self._messages:
+            self._messages[address] = []
             if address.version == 6:
                 group = socket.inet_pton(socket.AF_INET6, frames.solicited_group(address))
                 with contextlib.suppress(OSError):  # without the group, other probes are missed
-                    joined = _GROUP.pack(group, self.interface.index)
-                    self._icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, joined)
-        return self._heard[address]
+                    membership = _GROUP.pack(group, self.interface.index)
+                    self._icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, membership)
+        return self._messages[address]
 
-    def ask(self, address: Address, pings: bool) -> None:
+    def send_probe(self, address: Address, pings: bool) -> None:
         interface = self.interface
         if address.version == 4 and self._raw is not None:
             _send(self._raw, frames.arp_probe(interface.mac, address), (interface.name, frames.ETHERTYPE_ARP))
         if address.version == 6 and self._raw is not None:
-            wanted = frames.duplicate_question(interface.mac, address, self._nonce)
-            _send(self._raw, wanted, (interface.name, frames.ETHERTYPE_IPV6))
-            question = frames.neighbour_solicitation(interface.mac, address)
-            _send(self._icmp, question, (frames.solicited_group(address), 0, 0, interface.index))
+            dad_frame = frames.dad_solicitation(interface.mac, address, self._nonce)
+            _send(self._raw, dad_frame, (interface.name, frames.ETHERTYPE_IPV6))
+            solicitation = frames.neighbour_solicitation(interface.mac, address)
+            _send(self._icmp, solicitation, (frames.solicited_group(address), 0, 0, interface.index))
         if pings:
             _send(
                 self._icmp,
@@ -87,78 +87,78 @@ class Ears:
                 _destination(address, interface),
             )
 
-    def hear(self, within_s: float) -> bool:
-        """Wait up to `within_s` for packets and read them; tell whether any arrived."""
-        arrived = self._poll.poll(within_s * 1000)
+    def receive(self, timeout_s: float) -> bool:
+        """Wait up to `timeout_s` for packets and read them; tell whether any arrived."""
+        arrived = self._poll.poll(timeout_s * 1000)
         for descriptor, _ in arrived:
             if self._raw is not None and descriptor == self._raw.fileno():
-                self._take_arp()
+                self._read_arp()
             else:
-                self._take_icmp()
+                self._read_icmp()
         return bool(arrived)
 
-    def catch_up(self) -> None:
+    def drain(self) -> None:
         for _ in range(LATE_READS_MAX):
-            if not self.hear(0.0):
+            if not self.receive(0.0):
                 break
 
-    def _take_arp(self) -> None:
+    def _read_arp(self) -> None:
         assert self._raw is not None, "it was polled"
-        arp = frames.parse_arp(_received(self._raw)[0])
+        arp = frames.parse_arp(_receive(self._raw)[0])
         if arp is None:
             return
-        if arp.sender in self._heard:
-            self._heard[arp.sender].append(Heard(arp.sender_mac, has_it=True))
-        elif arp.target in self._heard and int(arp.sender) == 0:
-            self._heard[arp.target].append(Heard(arp.sender_mac, has_it=False))
+        if arp.sender in self._messages:
+            self._messages[arp.sender].append(HostMessage(arp.sender_mac, is_owner=True))
+        elif arp.target in self._messages and int(arp.sender) == 0:
+            self._messages[arp.target].append(HostMessage(arp.sender_mac, is_owner=False))
 
-    def _take_icmp(self) -> None:
-        packet, host, hops = _received(self._icmp)
+    def _read_icmp(self) -> None:
+        packet, host, hops = _receive(self._icmp)
         if frames.is_echo_reply(self._version, packet, self._token) and host:
-            answered = ipaddress.ip_address(host)
-            if answered in self._heard:
-                self._heard[answered].append(Heard(b"", has_it=True, is_ping=True))
+            source = ipaddress.ip_address(host)
+            if source in self._messages:
+                self._messages[source].append(HostMessage(b"", is_owner=True, is_ping=True))
         if self._version == 4 or hops != frames.ON_LINK_HOPS:
             return
-        for address, heard in self._heard.items():
+        for address, messages in self._messages.items():
             mac = frames.advertised_mac(packet, address) if address.version == 6 else None
             if mac is not None:
-                heard.append(Heard(mac, has_it=True))
-            elif host == "::" and address.version == 6 and frames.wants(packet, address, self._nonce):
-                heard.append(Heard(b"", has_it=False))
+                messages.append(HostMessage(mac, is_owner=True))
+            elif host == "::" and address.version == 6 and frames.is_dad_probe(packet, address, self._nonce):
+                messages.append(HostMessage(b"", is_owner=False))
 
-    def _opened(self, family: int, protocol: int) -> socket.socket:
-        opened = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
-        self._sockets.enter_context(opened)
+    def _open_socket(self, family: int, protocol: int) -> socket.socket:
+        sock = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
+        self._sockets.enter_context(sock)
         with contextlib.suppress(OSError):  # the default buffer will do
-            opened.setsockopt(socket.SOL_SOCKET, _FORCED_ROOM, _ROOM_BYTES)
+            sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RCVBUF_BYTES)
         if protocol:
-            self._poll.register(opened, select.POLLIN)
-        return opened
+            self._poll.register(sock, select.POLLIN)
+        return sock
 
     def _icmp_socket(self) -> socket.socket:
         if self._version == 4:
-            return self._opened(socket.AF_INET, socket.IPPROTO_ICMP)
-        opened = self._opened(socket.AF_INET6, socket.IPPROTO_ICMPV6)
-        opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, frames.ON_LINK_HOPS)
-        opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVHOPLIMIT, 1)
-        return opened
+            return self._open_socket(socket.AF_INET, socket.IPPROTO_ICMP)
+        sock = self._open_socket(socket.AF_INET6, socket.IPPROTO_ICMPV6)
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, frames.ON_LINK_HOPS)
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVHOPLIMIT, 1)
+        return sock
 
 
-def _destination(address: Address, interface: Interface) -> Tuple[object, ...]:
+def _destination(address: Address, interface: Interface) -> tuple[object, ...]:
     if address.version == 4:
         return (str(address), 0)
     return (str(address), 0, 0, interface.index if address.is_link_local else 0)
 
 
-def _send(sender: socket.socket, data: bytes, destination: Tuple[object, ...]) -> None:
+def _send(sender: socket.socket, data: bytes, destination: tuple[object, ...]) -> None:
     try:
         sender.sendto(data, destination)
     except OSError:
         return  # no route, or the interface lost its carrier: no host can answer then
 
 
-def _received(receiver: socket.socket) -> Tuple[bytes, str, int]:
+def _receive(receiver: socket.socket) -> tuple[bytes, str, int]:
     """Receive a packet; return it with its sender and its IPv6 hop limit (0 for IPv4)."""
     try:
         packet, ancillary, _, source = receiver.recvmsg(2048, socket.CMSG_SPACE(_INT.size))

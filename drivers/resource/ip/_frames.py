@@ -11,7 +11,7 @@ from __future__ import annotations
 import ipaddress
 import struct
 from dataclasses import dataclass
-from typing import Optional, Tuple
+from typing import Optional
 
 BROADCAST = b"\xff" * 6
 ETHERTYPE_ARP = 0x0806
@@ -32,7 +32,7 @@ ON_LINK_HOPS = 255
 
 
 @dataclass(frozen=True)
-class Arp:
+class ArpPacket:
     """What an ARP packet says; `sender` is 0.0.0.0 in a probe."""
 
     sender_mac: bytes
@@ -45,7 +45,7 @@ def arp_probe(mac: bytes, address: ipaddress.IPv4Address) -> bytes:
     return _arp_frame(mac, REQUEST, bytes(4), bytes(6), address.packed)
 
 
-def arp_announcements(mac: bytes, address: ipaddress.IPv4Address) -> Tuple[bytes, bytes]:
+def arp_announcements(mac: bytes, address: ipaddress.IPv4Address) -> tuple[bytes, bytes]:
     """Return "ADDRESS is at MAC" as request and as reply: some hosts learn from one form only."""
     packed = address.packed
     return (
@@ -54,14 +54,14 @@ def arp_announcements(mac: bytes, address: ipaddress.IPv4Address) -> Tuple[bytes
     )
 
 
-def parse_arp(frame: bytes) -> Optional[Arp]:
+def parse_arp(frame: bytes) -> Optional[ArpPacket]:
     """Parse an Ethernet frame; None if it is not ARP for IPv4."""
     if len(frame) < _ETHERNET_BYTES + _ARP.size or frame[12:14] != ETHERTYPE_ARP.to_bytes(2, "big"):
         return None
     fields = _ARP.unpack_from(frame, _ETHERNET_BYTES)
     if fields[:4] != (1, 0x0800, 6, 4):
         return None
-    return Arp(fields[5], ipaddress.IPv4Address(fields[6]), ipaddress.IPv4Address(fields[8]))
+    return ArpPacket(fields[5], ipaddress.IPv4Address(fields[6]), ipaddress.IPv4Address(fields[8]))
 
 
 def echo_request(version: int, token: bytes) -> bytes:
@@ -86,18 +86,18 @@ def neighbour_solicitation(mac: bytes, address: ipaddress.IPv6Address) -> bytes:
     return _NEIGHBOUR.pack(_SOLICITATION, 0, 0, 0, address.packed) + _mac_option(_OPTION_OWN_MAC, mac)
 
 
-def duplicate_question(mac: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bytes:
+def dad_solicitation(mac: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bytes:
     """Return a frame for duplicate address detection; `nonce` lets us recognise our own."""
     group = ipaddress.IPv6Address(solicited_group(address)).packed
     message = _NEIGHBOUR.pack(_SOLICITATION, 0, 0, 0, address.packed) + _mac_option(_OPTION_NONCE, nonce)
-    ends = bytes(16) + group
-    total = _checksum(ends + struct.pack("!II", len(message), _ICMPV6) + message)
-    message = message[:2] + struct.pack("!H", total) + message[4:]
-    head = b"\x33\x33" + group[-4:] + mac + ETHERTYPE_IPV6.to_bytes(2, "big")
-    return head + _IPV6.pack(_IPV6_VERSION, len(message), _ICMPV6, ON_LINK_HOPS, bytes(16), group) + message
+    endpoints = bytes(16) + group
+    checksum = _checksum(endpoints + struct.pack("!II", len(message), _ICMPV6) + message)
+    message = message[:2] + struct.pack("!H", checksum) + message[4:]
+    header = b"\x33\x33" + group[-4:] + mac + ETHERTYPE_IPV6.to_bytes(2, "big")
+    return header + _IPV6.pack(_IPV6_VERSION, len(message), _ICMPV6, ON_LINK_HOPS, bytes(16), group) + message
 
 
-def wants(packet: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bool:
+def is_dad_probe(packet: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bool:
     """Tell whether an ICMPv6 message is another host's duplicate detection for this address."""
     if len(packet) < _NEIGHBOUR.size:
         return False
@@ -142,8 +142,8 @@ def mac_bytes(text: str) -> bytes:
 
 
 def _arp_frame(mac: bytes, operation: int, sender: bytes, target_mac: bytes, target: bytes) -> bytes:
-    head = BROADCAST + mac + ETHERTYPE_ARP.to_bytes(2, "big")
-    return head + _ARP.pack(1, 0x0800, 6, 4, operation, mac, sender, target_mac, target)
+    header = BROADCAST + mac + ETHERTYPE_ARP.to_bytes(2, "big")
+    return header + _ARP.pack(1, 0x0800, 6, 4, operation, mac, sender, target_mac, target)
 
 
 def _checksum(data: bytes) -> int:

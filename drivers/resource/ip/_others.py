@@ -8,10 +8,10 @@ for every address (proxy ARP), and a switch that keeps probing for an address wi
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, NamedTuple, Optional, Sequence
+from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import ResourceContext
-from opensvc_hb.linux.addresses import Address, Interface, Snapshot, subnet_of
+from opensvc_hb.linux.addresses import Address, Interface, NetState, subnet_of
 
 from ._network import KernelNetwork
 from ._probe import PING, OtherHost, Probe
@@ -20,81 +20,81 @@ from ._probe import PING, OtherHost, Probe
 UNLIKELY_HOSTS = (5, 23)
 
 
-class Node(NamedTuple):
+class MacOwner(NamedTuple):
     """The node that has a hardware address: proven to be gone, leaving, or possibly running services."""
 
     name: str
     is_gone: bool
-    leaves: bool = False
+    is_leaving: bool = False
 
 
-def leaving_cards(context: ResourceContext) -> FrozenSet[str]:
-    return frozenset(card for card, node in _nodes_by_card(context).items() if node.leaves)
+def leaving_mac_addresses(context: ResourceContext) -> frozenset[str]:
+    return frozenset(mac for mac, node in _nodes_by_mac(context).items() if node.is_leaving)
 
 
-def objection(
+def find_conflict(
     network: KernelNetwork,
     context: ResourceContext,
-    here: Snapshot,
+    state: NetState,
     interface: Interface,
     address: Address,
-    beside: Sequence[Probe] = (),
+    siblings: Sequence[Probe] = (),
 ) -> str:
     """Probe for an address; return why it cannot be taken, or "" while the probe keeps listening."""
-    other = network.other_host(here, interface, address, beside=beside)
+    other = network.other_host(state, interface, address, siblings=siblings)
     if other is None:
         return ""
     if other.name == PING:  # its ARP reply follows a moment later
-        other = network.other_host(here, interface, address, frozenset()) or other
+        other = network.other_host(state, interface, address, frozenset()) or other
     context.info(f"{address} is {other}")
-    nodes = _nodes_by_card(context)
-    known = nodes.get(other.name)
-    if known is not None and known.is_gone:
-        gone = frozenset(card for card, node in nodes.items() if node.is_gone)
-        context.info(f"that is {known.name}, which is gone: its card may answer on, and has no right to it")
-        other = network.other_host(here, interface, address, gone)
+    nodes = _nodes_by_mac(context)
+    owner = nodes.get(other.name)
+    if owner is not None and owner.is_gone:
+        dead_macs = frozenset(mac for mac, node in nodes.items() if node.is_gone)
+        context.info(f"that is {owner.name}, which is gone: its card may answer on, and has no right to it")
+        other = network.other_host(state, interface, address, dead_macs)
         if other is None:
             return ""
         context.info(f"{address} is {other}, too")
-        known = nodes.get(other.name)
-    if not other.has_it:
-        who = "a switch that probes, if it never takes it" if known is None else known.name
-        return f"{address} is {other}: {who}"
-    if known is not None:
-        return f"{address} is already up on another host: {known.name} ({other.name})"
-    if _answers_for_all(network, here, interface, address, other):
+        owner = nodes.get(other.name)
+    if not other.is_owner:
+        culprit = "a switch that probes, if it never takes it" if owner is None else owner.name
+        return f"{address} is {other}: {culprit}"
+    if owner is not None:
+        return f"{address} is already up on another host: {owner.name} ({other.name})"
+    if _is_proxy_arp(network, state, interface, address, other):
         return (
             f"{address} is {other}, and so are addresses that nobody has: that is a router with proxy ARP, "
             f"to be turned off there for the network of {interface.name}"
         )
-    strange = ", which is none of this cluster's nodes" if nodes and other.name != PING else ""
-    return f"{address} is already up on another host: {other.name}{strange}"
+    suffix = ", which is none of this cluster's nodes" if nodes and other.name != PING else ""
+    return f"{address} is already up on another host: {other.name}{suffix}"
 
 
-def _nodes_by_card(context: ResourceContext) -> Dict[str, Node]:
+def _nodes_by_mac(context: ResourceContext) -> dict[str, MacOwner]:
     """Return the other nodes by hardware address, as the daemon knows them."""
-    answer = context.ask_daemon({"request": "instance", "service": context.svcname})
-    cards = answer.get("cards", {})
+    reply = context.ask_daemon({"request": "instance", "service": context.svcname})
+    macs = reply.get("cards", {})
     return {
-        card: Node(str(known["node"]), bool(known["gone"]), bool(known.get("leaves")))
-        for card, known in cards.items()
+        mac: MacOwner(str(owner["node"]), bool(owner["gone"]), bool(owner.get("leaves")))
+        for mac, owner in macs.items()
     }
 
 
-def _answers_for_all(
-    network: KernelNetwork, here: Snapshot, interface: Interface, address: Address, other: OtherHost
+def _is_proxy_arp(
+    network: KernelNetwork, state: NetState, interface: Interface, address: Address, other: OtherHost
 ) -> bool:
     """Tell whether a host also answers for probably unused addresses, as with proxy ARP."""
-    beside = (subnet_of(held) for held in here.addresses if held.interface == interface.name)
-    around = next((subnet for subnet in beside if address in subnet), None)
-    if around is None or around.num_addresses <= 2 * max(UNLIKELY_HOSTS):
+    subnets = (subnet_of(entry) for entry in state.addresses if entry.interface == interface.name)
+    own_subnet = next((subnet for subnet in subnets if address in subnet), None)
+    if own_subnet is None or own_subnet.num_addresses <= 2 * max(UNLIKELY_HOSTS):
         return False
-    for place in UNLIKELY_HOSTS:
-        nobodys = around.broadcast_address - place
-        answer: Optional[OtherHost] = None
-        if not here.holding(nobodys) and nobodys != address:
-            answer = network.other_host(here, interface, nobodys)
-            network.heard_since(nobodys)
-        if answer is None or answer.name != other.name:
+    for offset in UNLIKELY_HOSTS:
+        unused = own_subnet.broadcast_address - offset
+        reply: Optional[OtherHost] = None
+        if not state.entries_of(unused) and unused != address:
+            reply = network.other_host(state, interface, unused)
+            network.was_claimed(unused)
+        if reply is None or reply.name != other.name:
             return False
     return True

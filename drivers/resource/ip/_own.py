@@ -12,57 +12,57 @@ from __future__ import annotations
 
 import ipaddress
 from pathlib import Path
-from typing import FrozenSet, List, Optional, Tuple
+from typing import Optional
 
-from opensvc_hb.linux.addresses import Address, InterfaceAddress, Snapshot, is_beside
+from opensvc_hb.linux.addresses import Address, InterfaceAddress, NetState, in_subnet
 from opensvc_hb.linux.kernel_files import text_of
 
 
-def why_the_nodes(
-    place: InterfaceAddress, network: Snapshot, node: str, hosts: Path, was_started: bool
+def node_address_reason(
+    entry: InterfaceAddress, network: NetState, node: str, hosts: Path, was_started: bool
 ) -> str:
     """Return why an unrecorded address is the node's own; "" if it may be the service's."""
-    interface = network.interface(place.interface)
+    interface = network.interface(entry.interface)
     if interface is not None and interface.is_loopback:
-        return "every host has it" if place.address.is_loopback else ""
-    if place.label.startswith(f"{place.interface}:"):
+        return "every host has it" if entry.address.is_loopback else ""
+    if entry.label.startswith(f"{entry.interface}:"):
         return ""
-    if place.expires:
+    if entry.expires:
         return "it was given to the node for a time, as by DHCP"
-    if place.address in _addresses_of_node(node, hosts):
+    if entry.address in _addresses_of_node(node, hosts):
         return f"{hosts} has it for {node}"
-    if was_started or place.is_secondary or (place.address.version == 6 and _has_neighbour(place, network)):
+    if was_started or entry.is_secondary or (entry.address.version == 6 and _has_neighbour(entry, network)):
         return ""
-    return f"{place.interface} had it before this service was ever started here"
+    return f"{entry.interface} had it before this service was ever started here"
 
 
-def _has_neighbour(place: InterfaceAddress, network: Snapshot) -> bool:
+def _has_neighbour(entry: InterfaceAddress, network: NetState) -> bool:
     return any(
-        held.interface == place.interface and held.address != place.address and is_beside(held.address, place)
-        for held in network.addresses
-        if held.address.version == place.address.version
+        ip.interface == entry.interface and ip.address != entry.address and in_subnet(ip.address, entry)
+        for ip in network.addresses
+        if ip.address.version == entry.address.version
     )
 
 
-def hosts_of(name: str, hosts: Path) -> List[Address]:
+def host_addresses(name: str, hosts: Path) -> list[Address]:
     """Return the addresses that a hosts(5) file gives a name, in its order."""
-    return [address for address, names in _rows(hosts) if name.lower() in names]
+    return [address for address, names in _read_hosts(hosts) if name.lower() in names]
 
 
-def _addresses_of_node(node: str, hosts: Path) -> List[Address]:
+def _addresses_of_node(node: str, hosts: Path) -> list[Address]:
     """Return the addresses of the node's name, with and without its domain."""
     short = node.lower().partition(".")[0]
-    rows = _rows(hosts)
+    rows = _read_hosts(hosts)
     return [address for address, names in rows if short in (name.partition(".")[0] for name in names)]
 
 
-def _rows(hosts: Path) -> List[Tuple[Address, FrozenSet[str]]]:
+def _read_hosts(hosts: Path) -> list[tuple[Address, frozenset[str]]]:
     rows = [line.partition("#")[0].lower().split() for line in text_of(hosts).splitlines()]
-    found = [(parsed(row[0]), frozenset(row[1:])) for row in rows if row]
-    return [(address, names) for address, names in found if address is not None]
+    entries = [(parse_ip(row[0]), frozenset(row[1:])) for row in rows if row]
+    return [(address, names) for address, names in entries if address is not None]
 
 
-def parsed(text: str) -> Optional[Address]:
+def parse_ip(text: str) -> Optional[Address]:
     """Parse an IP address; None for any other text, and for an IPv4-mapped IPv6 address."""
     try:
         address = ipaddress.ip_address(text)

@@ -13,7 +13,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import Dict, FrozenSet, Iterator, List, NamedTuple, Sequence, Tuple
+from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
 from opensvc_hb.linux.mounts import unescaped
@@ -24,19 +24,19 @@ LOCK_NAME = ".etab.lock"  # next to etab; the tools take it with lockf while the
 LOCK_WAIT_S = 10.0
 LOCK_STEP_S = 0.1
 # exportfs looks up the name of every client of the node, and without DNS each takes half a minute.
-QUICK_NAMES = ("env", "RES_OPTIONS=timeout:1 attempts:1")
+FAST_RESOLVER = ("env", "RES_OPTIONS=timeout:1 attempts:1")
 NOT_FOUND = 127  # env's exit status if the program does not exist
 
 _LINE = re.compile(r"(\S+)\s+(\S+?)\((\S*)\)\s*")
 # Option spellings, each with the equivalent that the tools write.
-_SAME = {
+_SYNONYMS = {
     "auth_nlm": "secure_locks",
     "no_auth_nlm": "insecure_locks",
     "mp": "mountpoint",
     "fsid=root": "fsid=0",
 }
 # Pairs of opposite options, of which one always applies; the default comes first.
-_PAIRS = (
+_OPPOSITES = (
     ("rw", "ro"),
     ("sync", "async"),
     ("wdelay", "no_wdelay"),
@@ -50,9 +50,9 @@ _PAIRS = (
     ("acl", "no_acl"),
     ("no_pnfs", "pnfs"),
 )
-_QUESTIONS = {word: pair[0] for pair in _PAIRS for word in pair}
+_SETTING_OF = {word: pair[0] for pair in _OPPOSITES for word in pair}
 # The settings that may differ for each security flavour.
-_BY_FLAVOUR = frozenset({"rw", "secure", "root_squash", "no_all_squash"})
+_PER_FLAVOUR = frozenset({"rw", "secure", "root_squash", "no_all_squash"})
 _NUMBERS = frozenset({"fsid", "anonuid", "anongid"})
 
 
@@ -68,7 +68,7 @@ class Export(NamedTuple):
 
     path: str
     client: str
-    options: Tuple[str, ...]
+    options: tuple[str, ...]
 
     @property
     def target(self) -> str:
@@ -80,30 +80,30 @@ def target(client: str, path: str) -> str:
     return f"[{client}]:{path}" if ":" in client and not client.startswith("[") else f"{client}:{path}"
 
 
-def parse_etab(text: str) -> Tuple[Export, ...]:
+def parse_etab(text: str) -> tuple[Export, ...]:
     matches = filter(None, map(_LINE.fullmatch, text.splitlines()))
     return tuple(Export(unescaped(match[1]), match[2], tuple(match[3].split(","))) for match in matches)
 
 
-def read_etab(etab: Path) -> Tuple[Export, ...]:
+def read_etab(etab: Path) -> tuple[Export, ...]:
     try:
         return parse_etab(etab.read_text(errors="surrogateescape"))
     except FileNotFoundError:
         return ()
 
 
-def missing_options(wanted: Sequence[str], current: Sequence[str]) -> Tuple[str, ...]:
+def missing_options(wanted: Sequence[str], current: Sequence[str]) -> tuple[str, ...]:
     """Return wanted options that an export lacks; of two contradictory options the last one counts."""
-    has = _meaning(current)
+    actual = _effective_options(current)
     return tuple(
-        f"{question}={answer}" if question not in _QUESTIONS.values() else answer
-        for question, answer in _meaning(wanted).items()
-        if has.get(question) != answer
+        f"{setting}={value}" if setting not in _SETTING_OF.values() else value
+        for setting, value in _effective_options(wanted).items()
+        if actual.get(setting) != value
     )
 
 
-def is_same_client(one: str, other: str) -> bool:
-    return _plain(one) == _plain(other)
+def is_same_client(first: str, second: str) -> bool:
+    return _normalise_client(first) == _normalise_client(second)
 
 
 def escaped(path: str) -> str:
@@ -111,12 +111,12 @@ def escaped(path: str) -> str:
     return "".join(rf"\{ord(c):03o}" if ord(c) <= 32 or c in '"\\#\x7f' else c for c in path)
 
 
-def exportfs(context: ResourceContext, *words: str) -> None:
+def exportfs(context: ResourceContext, *args: str) -> None:
     """Log and run an exportfs command; raises ActionError or NotInstalledError."""
-    line = " ".join(("exportfs", *words))
+    line = " ".join(("exportfs", *args))
     context.info(line)
-    limit_s = context.limit_s("start" if "-i" in words else "stop")
-    result = context.run([*QUICK_NAMES, "exportfs", *words], limit_s)
+    limit_s = context.limit_s("start" if "-i" in args else "stop")
+    result = context.run([*FAST_RESOLVER, "exportfs", *args], limit_s)
     if result.status == NOT_FOUND:
         raise NotInstalledError
     reason = " ".join(result.stderr.split())
@@ -126,7 +126,7 @@ def exportfs(context: ResourceContext, *words: str) -> None:
         context.info(f"stderr:\n{result.stderr}")
 
 
-def take_away(context: ResourceContext, etab: Path, exports: Sequence[Export]) -> None:
+def unexport(context: ResourceContext, etab: Path, exports: Sequence[Export]) -> None:
     """Remove exports, by editing etab if exportfs fails or hangs; raises ActionError if one stays."""
     for export in exports:
         try:
@@ -137,7 +137,7 @@ def take_away(context: ResourceContext, etab: Path, exports: Sequence[Export]) -
     if not left:
         return
     try:
-        _strike_out(etab, left)
+        _delete_from_etab(etab, left)
     except OSError as error:
         names = ", ".join(sorted(export.target for export in left))
         raise ActionError(f"still exported: {names}: {etab}: {error.strerror}") from error
@@ -145,17 +145,17 @@ def take_away(context: ResourceContext, etab: Path, exports: Sequence[Export]) -
         exportfs(context, "-f")
 
 
-def _strike_out(etab: Path, ours: FrozenSet[Export]) -> None:
+def _delete_from_etab(etab: Path, doomed: frozenset[Export]) -> None:
     """Delete exports from etab, which takes effect after `exportfs -f`; raises OSError."""
     with _locked(etab):
         lines = etab.read_text(errors="surrogateescape").splitlines()
-        kept = [line for line in lines if not ours.intersection(parse_etab(line))]
-        new = etab.with_name("etab.tmp")
-        with new.open("w", errors="surrogateescape") as file:
+        kept = [line for line in lines if not doomed.intersection(parse_etab(line))]
+        temporary = etab.with_name("etab.tmp")
+        with temporary.open("w", errors="surrogateescape") as file:
             file.writelines(f"{line}\n" for line in kept)
             file.flush()
             os.fsync(file.fileno())
-        new.replace(etab)
+        temporary.replace(etab)
 
 
 @contextlib.contextmanager
@@ -173,25 +173,25 @@ def _locked(etab: Path) -> Iterator[None]:
         yield
 
 
-def _meaning(words: Sequence[str]) -> Dict[str, str]:
+def _effective_options(options: Sequence[str]) -> dict[str, str]:
     """Return the effect of export options, one value for each setting."""
-    found: Dict[str, str] = {}
-    flavours: List[str] = []
-    for written in words:
-        word = _SAME.get(written, written)
-        name, given, value = word.partition("=")
+    settings: dict[str, str] = {}
+    flavours: list[str] = []
+    for written in options:
+        option = _SYNONYMS.get(written, written)
+        name, has_value, value = option.partition("=")
         if name == "sec":
             flavours = [{"unix": "sys", "none": "null"}.get(each, each) for each in value.split(":")]
-            found.update({f"sec={each}": "yes" for each in flavours})
-        elif word in _QUESTIONS:
-            question = _QUESTIONS[word]
-            several = flavours if question in _BY_FLAVOUR else []
-            found.update({f"{question} for sec={each}": word for each in several} or {question: word})
-        elif given:
-            found["mountpoint" if name == "mp" else name] = _number(value) if name in _NUMBERS else value
-        elif word:
-            found[word] = "yes"
-    return found
+            settings.update({f"sec={each}": "yes" for each in flavours})
+        elif option in _SETTING_OF:
+            setting = _SETTING_OF[option]
+            affected = flavours if setting in _PER_FLAVOUR else []
+            settings.update({f"{setting} for sec={each}": option for each in affected} or {setting: option})
+        elif has_value:
+            settings["mountpoint" if name == "mp" else name] = _number(value) if name in _NUMBERS else value
+        elif option:
+            settings[option] = "yes"
+    return settings
 
 
 def _number(text: str) -> str:
@@ -202,5 +202,5 @@ def _number(text: str) -> str:
         return text
 
 
-def _plain(client: str) -> str:
+def _normalise_client(client: str) -> str:
     return client.replace("[", "").replace("]", "").lower() if ":" in client else client.lower()

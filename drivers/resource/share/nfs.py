@@ -16,23 +16,23 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import ClassVar, Dict, List, Optional, Sequence, Tuple
+from typing import ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, scoped
 
-from .._needs import installed
-from .._places import Place, place_of
+from .._needs import is_installed
+from .._places import PathMounts, locate
 from . import _exports as exports
 
 NAME_TIMEOUT_S = 5.0
 _CLIENT = re.compile(r"([^\s()]+)\(([^\s()]*)\)")
 # A line of our exports file, with the client's name in etab and its name in the section.
-_KEPT = re.compile(r"\S+ (\S+)\(\S*\) # (\S+)")
+_SAVED_LINE = re.compile(r"\S+ (\S+)\(\S*\) # (\S+)")
 # A path that can be the value of an export option.
 _PLAIN_PATH = re.compile(r"[^\s,()#\"\\]+")
 _HOST_NAME = re.compile(r"[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*")
 
-Clients = Tuple[Tuple[str, Tuple[str, ...]], ...]
+Clients = tuple[tuple[str, tuple[str, ...]], ...]
 
 
 def clients(text: str) -> Clients:
@@ -96,18 +96,18 @@ class ShareNfs(Resource):
         return self.exports_folder / name
 
     def status(self) -> Status:
-        place = self._place()
-        here = self._of_clients(self._exports_of(place))
+        location = self._location()
+        exported = self._by_client(self._exports_of(location))
         # etab survives a power cut; an export of an empty mount point is not the service's
-        if not here or place.missing:
+        if not exported or location.unmounted:
             return Status.DOWN
         status = Status.UP
         for client, wanted in self.clients:
-            if client not in here:
+            if client not in exported:
                 self.say(f"{self.path} not exported to client {client}")
                 status = Status.WARN
-            elif exports.missing_options(wanted, here[client].options):
-                current = ",".join(sorted(set(here[client].options)))
+            elif exports.missing_options(wanted, exported[client].options):
+                current = ",".join(sorted(set(exported[client].options)))
                 self.say(
                     f"{self.path} is exported to client {client} with missing options: "
                     f"current '{current}', minimum required '{','.join(wanted)}'"
@@ -115,48 +115,48 @@ class ShareNfs(Resource):
                 status = Status.WARN
         return status
 
-    def held(self) -> Tuple[str, ...]:
+    def held(self) -> tuple[str, ...]:
         """Return the exports that a stop removes; none if the server is down and the path unmounted."""
-        if self._place().missing and not self._is_served():
+        if self._location().unmounted and not self._is_served():
             return ()
-        return tuple(f"export of {each.path} to {each.client}" for each in self._ours())
+        return tuple(f"export of {each.path} to {each.client}" for each in self._own_exports())
 
-    def concerns(self) -> Tuple[str, ...]:
+    def concerns(self) -> tuple[str, ...]:
         """Report a missing or stopped NFS server, a missing directory, and unresolvable clients."""
-        if not installed("exportfs", self.tools_path):
+        if not is_installed("exportfs", self.tools_path):
             return (Concern(str(exports.NotInstalledError()), "type", prevents=True),)
-        found: List[str] = []
+        notes: list[str] = []
         if not self._is_served():
-            found.append("the NFS server does not run on this node: systemctl enable --now nfs-server")
-        place = self._place()
-        if not place.missing and not Path(place.path).is_dir():
-            what = f"directory {self.path} does not exist: create it, or correct 'path'"
-            found.append(Concern(what, "path", prevents=True))
+            notes.append("the NFS server does not run on this node: systemctl enable --now nfs-server")
+        location = self._location()
+        if not location.unmounted and not Path(location.path).is_dir():
+            problem = f"directory {self.path} does not exist: create it, or correct 'path'"
+            notes.append(Concern(problem, "path", prevents=True))
         for client, _ in self.clients:
             if _HOST_NAME.fullmatch(client) and not self._canonical(client):
-                found.append(f"client {client} has no address: write it into /etc/hosts, or name its address")
-        return tuple(found)
+                notes.append(f"client {client} has no address: write it into /etc/hosts, or name its address")
+        return tuple(notes)
 
     def start(self) -> None:
-        place = self._place()
-        if not Path(place.path).exists():
+        location = self._location()
+        if not Path(location.path).exists():
             raise ActionError(f"directory does not exist {self.path}")
-        before = self._exports_of(place)
-        here = self._of_clients(before)
+        before = self._exports_of(location)
+        exported = self._by_client(before)
         missing = [
             (client, wanted)
             for client, wanted in self.clients
-            if client not in here or exports.missing_options(wanted, here[client].options)
+            if client not in exported or exports.missing_options(wanted, exported[client].options)
         ]
         self.activated = False
         try:
             for client, wanted in missing:
-                here[client] = self._export(place, client, wanted)
+                exported[client] = self._export(location, client, wanted)
         except ActionError:
             if not before:
-                exports.take_away(self.context, self.etab, self._exports_of(place))
+                exports.unexport(self.context, self.etab, self._exports_of(location))
             raise
-        self._keep(place, here)
+        self._write_exports_file(location, exported)
         if not missing:
             self.context.info(f"{self.path} is already up")
             return
@@ -165,120 +165,122 @@ class ShareNfs(Resource):
             self.context.warning("no client can mount it: the NFS server does not run on this node")
 
     def stop(self) -> None:
-        """Remove the exports file, then the exports that `_ours` returns."""
-        ours = self._ours()
-        if not ours:
+        """Remove the exports file, then the exports that `_own_exports` returns."""
+        own = self._own_exports()
+        if not own:
             self.context.info(f"{self.path} is already down")
         try:
             # first, so that a server that starts now does not read the file
             self.file.unlink(missing_ok=True)
         except OSError as error:
             self.context.warning(f"{self.file} stays, remove it: {error.strerror}")
-        exports.take_away(self.context, self.etab, ours)
+        exports.unexport(self.context, self.etab, own)
 
-    def _export(self, place: Place, client: str, wanted: Sequence[str]) -> exports.Export:
+    def _export(self, location: PathMounts, client: str, wanted: Sequence[str]) -> exports.Export:
         """Export the directory to one client; return the resulting entry of etab."""
-        before = self._exports_of(place)
+        before = self._exports_of(location)
         options = ["-o", ",".join(wanted)] if wanted else []
-        exports.exportfs(self.context, "-i", *options, exports.target(client, place.path))
-        after = self._exports_of(place)
+        exports.exportfs(self.context, "-i", *options, exports.target(client, location.path))
+        after = self._exports_of(location)
         new = [export for export in after if export not in before]
-        found = new[0] if len(new) == 1 else self._of_clients(after).get(client)
-        if found is None:
+        entry = new[0] if len(new) == 1 else self._by_client(after).get(client)
+        if entry is None:
             raise ActionError(
-                f"exportfs succeeded, but {self.etab} has no {exports.target(client, place.path)}"
+                f"exportfs succeeded, but {self.etab} has no {exports.target(client, location.path)}"
             )
-        return found
+        return entry
 
-    def _ours(self) -> Tuple[exports.Export, ...]:
+    def _own_exports(self) -> tuple[exports.Export, ...]:
         """Return the exports that a stop removes.
 
         On a file system of the service: all exports of the directory. Elsewhere: only those to our clients.
         """
-        place = self._place()
-        here = self._exports_of(place)
-        if not here:
+        location = self._location()
+        exported = self._exports_of(location)
+        if not exported:
             return ()
         siblings = [
             each.options["opts"]
             for each in self.context.service_resources()
             if each.group == "share" and each.rid != self.rid and each.options.get("path") == self.path
         ]
-        others = [client for several in siblings for client, _ in several]
-        if place.around:
+        others = [client for client_list in siblings for client, _ in client_list]
+        if location.mount_points:
             return tuple(
-                e for e in here if not any(exports.is_same_client(e.client, other) for other in others)
+                e for e in exported if not any(exports.is_same_client(e.client, other) for other in others)
             )
-        names = [export.client for export in self._of_clients(here).values()]
-        names += [listed for listed, _ in self._kept()]
-        return tuple(export for export in here if export.client in names)
+        names = [export.client for export in self._by_client(exported).values()]
+        names += [listed for listed, _ in self._saved_clients()]
+        return tuple(export for export in exported if export.client in names)
 
-    def _place(self) -> Place:
-        return place_of(self.context, self.path, self.proc_path)
+    def _location(self) -> PathMounts:
+        return locate(self.context, self.path, self.proc_path)
 
-    def _exports_of(self, place: Place) -> Tuple[exports.Export, ...]:
+    def _exports_of(self, location: PathMounts) -> tuple[exports.Export, ...]:
         """Return the exports of the directory, under its configured or its resolved path."""
-        return tuple(each for each in exports.read_etab(self.etab) if each.path in (self.path, place.path))
+        return tuple(each for each in exports.read_etab(self.etab) if each.path in (self.path, location.path))
 
-    def _of_clients(self, here: Sequence[exports.Export]) -> Dict[str, exports.Export]:
+    def _by_client(self, exported: Sequence[exports.Export]) -> dict[str, exports.Export]:
         """Map each configured client to its export; etab lists clients by canonical name."""
-        left = {export.client: export for export in here}
-        kept = {client: listed for listed, client in self._kept()}
-        found = {}
+        left = {export.client: export for export in exported}
+        saved = {client: listed for listed, client in self._saved_clients()}
+        by_client = {}
         unknown = []
         for client, _ in self.clients:
-            same = (name for name in left if name == kept.get(client) or exports.is_same_client(name, client))
+            same = (
+                name for name in left if name == saved.get(client) or exports.is_same_client(name, client)
+            )
             name = next(same, None)
             if name is None:
                 unknown.append(client)
             else:
-                found[client] = left.pop(name)
+                by_client[client] = left.pop(name)
         for client in unknown:
             if any(_HOST_NAME.fullmatch(name) for name in left) and _HOST_NAME.fullmatch(client):
                 name = self._canonical(client)
                 if name in left:
-                    found[client] = left.pop(name)
-        return found
+                    by_client[client] = left.pop(name)
+        return by_client
 
     def _canonical(self, client: str) -> str:
         """Return a host's canonical name; "" if it does not resolve in time."""
         try:
-            answer = self.context.run(["getent", "ahosts", client], NAME_TIMEOUT_S)
+            result = self.context.run(["getent", "ahosts", client], NAME_TIMEOUT_S)
         except ActionError:
             return ""
-        words = answer.stdout.split()
-        return words[2] if answer.status == 0 and len(words) > 2 else ""
+        fields = result.stdout.split()
+        return fields[2] if result.status == 0 and len(fields) > 2 else ""
 
-    def _kept(self) -> Tuple[Tuple[str, str], ...]:
+    def _saved_clients(self) -> tuple[tuple[str, str], ...]:
         """Return the clients in our exports file, each as (name in etab, configured name)."""
         try:
             lines = self.file.read_text().splitlines()
         except OSError:
             return ()
-        matches = (_KEPT.fullmatch(line) for line in lines)
+        matches = (_SAVED_LINE.fullmatch(line) for line in lines)
         return tuple((match.group(1), match.group(2)) for match in matches if match)
 
-    def _keep(self, place: Place, here: Dict[str, exports.Export]) -> None:
+    def _write_exports_file(self, location: PathMounts, exported: dict[str, exports.Export]) -> None:
         """Write our exports file, so that the exports survive a restart of the NFS server."""
         lines = [f"# Made by opensvc_hb while {self.context.svcname} runs on this node. Removed by its stop."]
         for client, wanted in self.clients:
-            words = list(wanted)
-            needs_mount = any(word.partition("=")[0] in ("mp", "mountpoint") for word in words)
-            if place.around and not needs_mount and _PLAIN_PATH.fullmatch(place.around[-1]):
-                words.append(f"mp={place.around[-1]}")
-            listed = here[client].client
-            lines.append(f"{exports.escaped(place.path)} {listed}({','.join(words)}) # {client}")
+            options = list(wanted)
+            needs_mount = any(option.partition("=")[0] in ("mp", "mountpoint") for option in options)
+            if location.mount_points and not needs_mount and _PLAIN_PATH.fullmatch(location.mount_points[-1]):
+                options.append(f"mp={location.mount_points[-1]}")
+            listed = exported[client].client
+            lines.append(f"{exports.escaped(location.path)} {listed}({','.join(options)}) # {client}")
         text = "\n".join([*lines, ""])
-        new = self.file.with_suffix(".new")
+        temporary = self.file.with_suffix(".new")
         try:
             if self.file.exists() and self.file.read_text() == text:
                 return
             self.exports_folder.mkdir(exist_ok=True)
-            with new.open("w") as file:
+            with temporary.open("w") as file:
                 file.write(text)
                 file.flush()
                 os.fsync(file.fileno())
-            new.replace(self.file)
+            temporary.replace(self.file)
         except OSError as error:
             self.context.warning(
                 f"a restart of the NFS server will end this export: {self.file}: {error.strerror}"

@@ -11,7 +11,7 @@ from typing import Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext, remote
 
-DAYS = 30
+KEEP_DAYS = 30
 AFTER_START = "-after-start"  # the first copy since a start, which may replace data that only the peer had
 _CHANGED = re.compile(rb"^(?:\*deleting +|[<ch][fLDSd]\S+ )(.*[^/\n])/?$", re.MULTILINE)  # rsync's `%i %n`
 _ESCAPED = re.compile(rb"\\#(?!012)([0-3][0-7]{2})")
@@ -25,7 +25,7 @@ found=$(xargs -r -d '\n' stat -c '%Y %s %A %n' -- <"$list" 2>/dev/null | awk '$3
 printf '%s\n' "$found" | awk -v left="$limit" 'NF && $2 / 1024 + 4 <= left {{
     left -= $2 / 1024 + 4; sub(/^[^ ]+ [^ ]+ [^ ]+ /, ""); print }}' >"$list"
 xargs -r -d '\n' cp --archive --reflink=auto --parents -t "$new" -- <"$list"
-cd "$home"; find . -mindepth 1 -maxdepth 1 \( -mtime +{DAYS - 1} -o -empty \) -exec rm -rf {{}} +
+cd "$home"; find . -mindepth 1 -maxdepth 1 \( -mtime +{KEEP_DAYS - 1} -o -empty \) -exec rm -rf {{}} +
 for each in $(ls -r | grep -e {AFTER_START}; ls -r | grep -v -e {AFTER_START}); do
     size=$(find "$each" ! -type d -printf '%s\n' | awk '{{ n += $1 / 1024 + 4 }} END {{ printf "%d", n }}')
     if test "$size" -le "$limit"; then limit=$((limit - size)); else rm -rf "./$each"; fi
@@ -34,21 +34,21 @@ echo kept "$(find "$new" ! -type d -printf . 2>/dev/null | wc -c)" of "$(printf 
 """
 
 
-def keep(context: ResourceContext, node: str, changes: str, places: Sequence[str], limit_s: float) -> str:
+def back_up(context: ResourceContext, node: str, changes: str, args: Sequence[str], limit_s: float) -> str:
     """Keep the files that a dry run has listed, and return a message; raises ActionError.
 
-    `places` are the copy's directory, the directory of all that is kept, a name in it, and the limit in KiB.
+    `args` are the copy's directory, the directory of all that is kept, a name in it, and the limit in KiB.
     """
     names = _CHANGED.findall(changes.encode())
     if not names:
         return ""
-    with tempfile.NamedTemporaryFile() as listed:
-        listed.write(_ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), b"\n".join(names)) + b"\n")
-        listed.flush()
-        ssh = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _SCRIPT, "keep", *places))
-        done = context.run(["sh", "-c", 'exec "$@" <"$0"', listed.name, *ssh], limit_s)
-    if done.status != 0:
-        why = remote.reason_of(done.stderr, done.stdout, done.status)
-        raise ActionError(f"the files that the copy would replace cannot be kept (keep_replaced): {why}")
-    counts = re.search(r"^kept (\d+) of ([1-9]\d*)$", done.stdout, re.MULTILINE)
-    return f"; {counts[1]} of {counts[2]} old files kept in {places[1]}/{places[2]}" if counts else ""
+    with tempfile.NamedTemporaryFile() as list_file:
+        list_file.write(_ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), b"\n".join(names)) + b"\n")
+        list_file.flush()
+        ssh = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _SCRIPT, "keep", *args))
+        result = context.run(["sh", "-c", 'exec "$@" <"$0"', list_file.name, *ssh], limit_s)
+    if result.status != 0:
+        reason = remote.reason_of(result.stderr, result.stdout, result.status)
+        raise ActionError(f"the files that the copy would replace cannot be kept (keep_replaced): {reason}")
+    counts = re.search(r"^kept (\d+) of ([1-9]\d*)$", result.stdout, re.MULTILINE)
+    return f"; {counts[1]} of {counts[2]} old files kept in {args[1]}/{args[2]}" if counts else ""

@@ -9,13 +9,13 @@ from __future__ import annotations
 import re
 import shlex
 import time
-from typing import Optional, Sequence, Tuple
+from typing import Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncResource, remote, synchronize
 
 FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
 KINDS = ("nodes", "drpnodes")
-KEPT = "var/lib/opensvc/replaced"  # below the other node's root: backups of replaced files
+BACKUP_FOLDER = "var/lib/opensvc/replaced"  # below the other node's root: backups of replaced files
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
@@ -41,13 +41,13 @@ class RsyncCopy(SyncResource):
         return TRANSFER_LIMIT_S
 
     @property
-    def target_kinds(self) -> Tuple[str, ...]:
+    def target_kinds(self) -> tuple[str, ...]:
         raise NotImplementedError
 
-    def targets(self, kind: str) -> Tuple[str, ...]:
+    def targets(self, kind: str) -> tuple[str, ...]:
         return tuple(node for node in self._all_targets((kind,)) if node != self.context.node)
 
-    def _all_targets(self, kinds: Sequence[str] = KINDS) -> Tuple[str, ...]:
+    def _all_targets(self, kinds: Sequence[str] = KINDS) -> tuple[str, ...]:
         members = {"nodes": self.context.nodes, "drpnodes": self.context.drpnodes}
         return tuple(sorted({node for kind in kinds if kind in self.target_kinds for node in members[kind]}))
 
@@ -83,13 +83,13 @@ class RsyncCopy(SyncResource):
 
     def _sent_s(self, node: str) -> Optional[float]:
         name = synchronize.stamp_name(self.context.svcname, self.rid)
-        return _stamp_in(f"{self.context.var}/sync/{node}/{name}")
+        return _read_stamp(f"{self.context.var}/sync/{node}/{name}")
 
     # -- schedule -------------------------------------------------------------------------
 
     def held_back(self) -> str:
         name = synchronize.last_sent_name(self.context.svcname, self.rid)
-        last_s = _stamp_in(f"{self.context.var}/{name}")
+        last_s = _read_stamp(f"{self.context.var}/{name}")
         return synchronize.held_back(self.schedule, self.wall_clock(), last_s)
 
     @property
@@ -97,8 +97,8 @@ class RsyncCopy(SyncResource):
         """`sync_schedule` if it is set, else `sync_period`, `sync_days` and `sync_interval`."""
         options = self.options
         if options["sync_schedule"] is not None:
-            later: synchronize.Schedule = options["sync_schedule"]
-            return later
+            explicit: synchronize.Schedule = options["sync_schedule"]
+            return explicit
         window = synchronize.Window(options["sync_period"], options["sync_days"], options["sync_interval"])
         return (window,)
 
@@ -107,23 +107,23 @@ class RsyncCopy(SyncResource):
 
     # -- a transfer -----------------------------------------------------------------------
 
-    def rsync(self, words: Sequence[str], sources: Sequence[str], destination: str) -> CommandResult:
+    def rsync(self, options: Sequence[str], sources: Sequence[str], destination: str) -> CommandResult:
         """Run rsync with these additional options; raises ActionError."""
         ssh = shlex.join(remote.SSH)
-        argv = ["rsync", *FLAGS, *words, "-e", ssh, "--", *sources, destination]
+        argv = ["rsync", *FLAGS, *options, "-e", ssh, "--", *sources, destination]
         result = self.context.run(argv, self.transfer_limit_s)
         if result.status not in (0, VANISHED):
             raise ActionError(f"rsync: {remote.reason_of(result.stderr, result.stdout, result.status)}")
         return result
 
 
-def said_of(result: CommandResult) -> str:
+def transfer_summary(result: CommandResult) -> str:
     """Return a summary of rsync's statistics; "" if they cannot be read."""
-    found = _STATISTICS.search(result.stdout)
-    return f"{found['files']} files, {found['bytes']} bytes" if found else ""
+    match = _STATISTICS.search(result.stdout)
+    return f"{match['files']} files, {match['bytes']} bytes" if match else ""
 
 
-def _stamp_in(path: str) -> Optional[float]:
+def _read_stamp(path: str) -> Optional[float]:
     try:
         with open(path, encoding="ascii", errors="replace") as file:  # noqa: PTH123  # text: each look asks
             return synchronize.stamp_time(file.read())

@@ -8,10 +8,10 @@ there proves that it has arrived; an exit status does not.
 from __future__ import annotations
 
 import subprocess
-from typing import TYPE_CHECKING, Dict, Sequence, Tuple
+from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, remote, scoped
-from opensvc_hb.linux.limited import finished
+from opensvc_hb.linux.limited import run_bounded
 
 from .rsync import Rsync
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from ..container.docker import DockerContainer
 
 # Keywords that apply only to a copy of files.
-_OF_FILES = frozenset({"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit"})
+_FILE_KEYWORDS = frozenset({"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit"})
 
 
 class DockerImages(Rsync):
@@ -29,7 +29,7 @@ class DockerImages(Rsync):
     types = ("docker",)
     keywords = (
         scoped("type", "Chooses this driver: docker.", required=True, candidates=types),
-        *(keyword for keyword in Rsync.keywords if keyword.name not in {"type", *_OF_FILES}),
+        *(keyword for keyword in Rsync.keywords if keyword.name not in {"type", *_FILE_KEYWORDS}),
     )
 
     @property
@@ -50,21 +50,21 @@ class DockerImages(Rsync):
     def send(self, peer: Peer) -> str:
         sent = []
         for image, container in self._containers().items():
-            ours = self._id(container.client_command(_asked(image)))
-            if not ours:
+            local_id = self._image_id(container.client_command(_inspect_args(image)))
+            if not local_id:
                 raise ActionError(f"there is no image {image} here")
             client = container.client_command(())[0]
-            there = remote.ssh_argv(peer.node, (client, *_asked(image)))
-            if self._id(there) == ours:
+            remote_argv = remote.ssh_argv(peer.node, (client, *_inspect_args(image)))
+            if self._image_id(remote_argv) == local_id:
                 continue
             load = remote.ssh_argv(peer.node, (client, "load"))
-            said = self._pipe(container.client_command(("save", image)), load)
-            if self._id(there) != ours:
-                raise ActionError(f"{image} has not arrived: {said or 'docker load gives no reason'}")
+            stderr = self._pipe(container.client_command(("save", image)), load)
+            if self._image_id(remote_argv) != local_id:
+                raise ActionError(f"{image} has not arrived: {stderr or 'docker load gives no reason'}")
             sent.append(image)
         return f"{' '.join(sent)} sent to {peer.node}" if sent else ""
 
-    def _containers(self) -> Dict[str, DockerContainer]:
+    def _containers(self) -> dict[str, DockerContainer]:
         """Map each image to a container that uses it in the node's own docker engine."""
         from ..container.docker import DockerContainer  # imported late: few services have containers
 
@@ -74,7 +74,7 @@ class DockerImages(Rsync):
             if isinstance(other, DockerContainer) and other.daemon is None
         }
 
-    def _id(self, argv: Sequence[str]) -> str:
+    def _image_id(self, argv: Sequence[str]) -> str:
         """Run a local or remote `docker image inspect`; return the image's id, "" if there is none."""
         result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
         if result.status == remote.SSH_FAILED:
@@ -84,22 +84,22 @@ class DockerImages(Rsync):
     def _pipe(self, save: Sequence[str], load: Sequence[str]) -> str:
         """Pipe `save` into `load`; return the error output of `load`."""
         self.context.info(f"{' '.join(save)} | {' '.join(load)}")
-        nothing = subprocess.DEVNULL
+        devnull = subprocess.DEVNULL
         try:
-            with subprocess.Popen(save, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing) as saving:
+            with subprocess.Popen(save, stdin=devnull, stdout=subprocess.PIPE, stderr=devnull) as saving:
                 try:
                     limit_s = self.transfer_limit_s
-                    done = finished(load, limit_s, stdin=saving.stdout)
+                    result = run_bounded(load, limit_s, stdin=saving.stdout)
                 finally:
                     saving.kill()
         except subprocess.TimeoutExpired:
             raise ActionError(f"not sent within {limit_s:g} s") from None
         except OSError as error:
             raise ActionError(f"{error.filename}: {error.strerror}") from None
-        return remote.reason_of(done.stderr) if done.stderr.strip() else ""
+        return remote.reason_of(result.stderr) if result.stderr.strip() else ""
 
 
-def _asked(image: str) -> Tuple[str, ...]:
+def _inspect_args(image: str) -> tuple[str, ...]:
     return ("image", "inspect", "--format", "{{.Id}}", image)
 
 

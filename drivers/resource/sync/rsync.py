@@ -11,7 +11,7 @@ import contextlib
 import glob
 import time
 from pathlib import Path
-from typing import List, Sequence, Tuple
+from typing import Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -28,30 +28,30 @@ from opensvc_hb.agent.resource import (
     synchronize,
 )
 
-from ._replaced import AFTER_START, keep
-from ._rsync import KEPT, KINDS, VANISHED, RsyncCopy, said_of
+from ._replaced import AFTER_START, back_up
+from ._rsync import BACKUP_FOLDER, KINDS, VANISHED, RsyncCopy, transfer_summary
 
 LABEL_SOURCES_MAX = 300  # characters of the sources that the label shows
 
 
-def target_kinds(text: str) -> Tuple[str, ...]:
+def target_kinds(text: str) -> tuple[str, ...]:
     """Parse `target`: `nodes`, `drpnodes`, or both."""
-    given = text.lower().split()
-    wrong = [word for word in given if word not in KINDS]
-    if wrong:
-        raise ValueError(f"'{' '.join(wrong)}' is not allowed (nodes, drpnodes, or both)")
-    return tuple(given)
+    kinds = text.lower().split()
+    invalid = [arg for arg in kinds if arg not in KINDS]
+    if invalid:
+        raise ValueError(f"'{' '.join(invalid)}' is not allowed (nodes, drpnodes, or both)")
+    return tuple(kinds)
 
 
-def sources(text: str) -> Tuple[str, ...]:
+def sources(text: str) -> tuple[str, ...]:
     """Parse `src`: absolute paths, which may contain wildcards."""
     return tuple(absolute_path(path) for path in text.split())
 
 
-def patterns(text: str) -> Tuple[str, ...]:
+def patterns(text: str) -> tuple[str, ...]:
     """Parse `exclude`: patterns separated by blanks or commas, and options of rsync."""
-    words = arguments(text)
-    return tuple(part for word in words for part in ([word] if word[:1] == "-" else word.split(",")) if part)
+    args = arguments(text)
+    return tuple(part for arg in args for part in ([arg] if arg[:1] == "-" else arg.split(",")) if part)
 
 
 def no_snapshot(text: str) -> bool:
@@ -152,8 +152,8 @@ class Rsync(RsyncCopy):
         return f"{' '.join(self.options['src'])} => {self.options['dst']}"
 
     @property
-    def target_kinds(self) -> Tuple[str, ...]:
-        kinds: Tuple[str, ...] = self.options["target"]
+    def target_kinds(self) -> tuple[str, ...]:
+        kinds: tuple[str, ...] = self.options["target"]
         return kinds
 
     @property
@@ -169,46 +169,44 @@ class Rsync(RsyncCopy):
     def send(self, peer: Peer) -> str:
         """Copy the sources to a peer; return a summary with the numbers of files and bytes."""
         options = self.options
-        more: List[str] = [
-            word if word.startswith("-") else f"--exclude={word}" for word in options["exclude"]
-        ]
+        extra: list[str] = [arg if arg.startswith("-") else f"--exclude={arg}" for arg in options["exclude"]]
         if options["bwlimit"] is not None:
-            more.append(f"--bwlimit={options['bwlimit']}")
-        more += options["options"]
+            extra.append(f"--bwlimit={options['bwlimit']}")
+        extra += options["options"]
         sources = self._sources()
         if options["dstfs"]:
-            self._must_be_mounted(peer, options["dstfs"])
-        kept = self._keep_replaced(peer, more, sources) if options["keep_replaced"] else ""
-        result = self.rsync(more, sources, f"{peer.node}:{options['dst']}")
-        numbers = said_of(result)
+            self._require_mounted(peer, options["dstfs"])
+        backup_note = self._back_up_replaced(peer, extra, sources) if options["keep_replaced"] else ""
+        result = self.rsync(extra, sources, f"{peer.node}:{options['dst']}")
+        summary = transfer_summary(result)
         if result.status == VANISHED:
-            numbers += " (some went away meanwhile)"
-        return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {numbers}{kept}"
+            summary += " (some went away meanwhile)"
+        return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
 
-    def _keep_replaced(self, peer: Peer, more: Sequence[str], sources: Sequence[str]) -> str:
+    def _back_up_replaced(self, peer: Peer, extra: Sequence[str], sources: Sequence[str]) -> str:
         context, dst = self.context, self.options["dst"]
-        words = [word for word in more if word not in ("-q", "--quiet")]
-        dry = self.rsync(
-            [*words, "--dry-run", "--existing", "--out-format=%i %n"], sources, f"{peer.node}:{dst}"
+        args = [arg for arg in extra if arg not in ("-q", "--quiet")]
+        dry_run = self.rsync(
+            [*args, "--dry-run", "--existing", "--out-format=%i %n"], sources, f"{peer.node}:{dst}"
         )
         name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.wall_clock()))
         with contextlib.suppress(OSError):
             started_s = Path(f"{context.runtime}/{context.svcname}.started").stat().st_mtime
             name += AFTER_START if (self._sent_s(peer.node) or 0.0) < started_s else ""
-        home = f"{peer.top.rstrip('/')}/{KEPT}/{context.svcname}.{self.rid.replace('#', '.')}"
-        places = (dst, home, name, str(1024 * self.options["keep_replaced"]))
-        return keep(context, peer.node, dry.stdout, places, self.transfer_limit_s)
+        backup_root = f"{peer.top.rstrip('/')}/{BACKUP_FOLDER}/{context.svcname}.{self.rid.replace('#', '.')}"
+        script_args = (dst, backup_root, name, str(1024 * self.options["keep_replaced"]))
+        return back_up(context, peer.node, dry_run.stdout, script_args, self.transfer_limit_s)
 
-    def _sources(self) -> List[str]:
-        found: List[str] = []
+    def _sources(self) -> list[str]:
+        expanded: list[str] = []
         for pattern in self.options["src"]:
             paths = sorted(glob.glob(pattern))  # noqa: PTH207  # a Path loses the / at the end
             if not paths:
                 raise ActionError(f"src {pattern} does not exist")
-            found += paths
-        return found
+            expanded += paths
+        return expanded
 
-    def _must_be_mounted(self, peer: Peer, mount_point: str) -> None:
+    def _require_mounted(self, peer: Peer, mount_point: str) -> None:
         argv = remote.ssh_argv(peer.node, ("mountpoint", "-q", mount_point))
         result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
         if result.status == remote.SSH_FAILED:

@@ -13,7 +13,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import List, Mapping, Tuple
+from typing import Mapping
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -26,7 +26,7 @@ from opensvc_hb.agent.resource import (
     synchronize,
 )
 
-from ._rsync import KEPT, RsyncCopy
+from ._rsync import BACKUP_FOLDER, RsyncCopy
 
 FOLDERS = (".dir", ".d")
 # The suffixes of a service's files in `etc/opensvc`; those that exist are sent.
@@ -73,7 +73,7 @@ class InternalSync(RsyncCopy):
         return "svc config => /" if self.rid == "sync#i0" else "system files => /"
 
     @property
-    def target_kinds(self) -> Tuple[str, ...]:
+    def target_kinds(self) -> tuple[str, ...]:
         """All nodes for the service's files; only disaster recovery nodes for the system's files."""
         return ("nodes", "drpnodes") if self.rid == "sync#i0" else ("drpnodes",)
 
@@ -85,68 +85,68 @@ class InternalSync(RsyncCopy):
         """Tell whether the node's copy is overdue; a copy with identical content never is."""
         if not super()._is_late(node):
             return False
-        copies = self._copies()
-        return not any(word == "same" for name, word in copies.items() if node in (name, self.context.node))
+        copies = self._file_states()
+        return not any(state == "same" for name, state in copies.items() if node in (name, self.context.node))
 
     def held_back(self) -> str:
         """Return why not to send now: a peer has a newer file, or it is not due and no peer lacks it."""
-        newer = self._told().get("newer_copies")
+        newer = self._daemon_record().get("newer_copies")
         if newer:
-            there = ", ".join(map(str, newer if isinstance(newer, list) else ()))
-            return f"skip sync: {there} has a newer file of this service (see hbmgr status)"
-        return "" if "none" in self._copies().values() else super().held_back()
+            nodes = ", ".join(map(str, newer if isinstance(newer, list) else ()))
+            return f"skip sync: {nodes} has a newer file of this service (see hbmgr status)"
+        return "" if "none" in self._file_states().values() else super().held_back()
 
-    def _copies(self) -> Mapping[str, object]:
+    def _file_states(self) -> Mapping[str, object]:
         """Return the state of the service's file on each node, as the daemon knows it."""
-        copies = self._told().get("copies")
+        copies = self._daemon_record().get("copies")
         return copies if isinstance(copies, dict) else {}
 
-    def _told(self) -> Mapping[str, object]:
+    def _daemon_record(self) -> Mapping[str, object]:
         """Return the daemon's record of the service; {} if its file is not all that this copy sends."""
         name = self.context.svcname
-        is_all = not any(os.path.lexists(f"{self.context.etc}/{name}{suffix}") for suffix in FOLDERS)
+        is_single_file = not any(os.path.lexists(f"{self.context.etc}/{name}{suffix}") for suffix in FOLDERS)
         has_heartbeat = any(resource.group == "hb" for resource in self.context.service_resources())
-        if self.rid != "sync#i0" or not has_heartbeat or not is_all or self._asked_for():
+        if self.rid != "sync#i0" or not has_heartbeat or not is_single_file or self._driver_files():
             return {}
         return self.context.ask_daemon({"request": "instance", "service": name})
 
     def send(self, peer: Peer) -> str:
         """Copy the files to a peer; return a message on those that were replaced there."""
-        more = (*RELATIVE, *self.options["options"])
+        opts = (*RELATIVE, *self.options["options"])
         if self.rid != "sync#i0":
             system = [f"/.{path}" for path in SYSTEM_FILES if os.path.lexists(path)]
-            kept = Path(peer.top) / "var/lib/opensvc" / self.context.node
-            self._make_folder(peer, str(kept))
-            self.rsync(more, system, f"{peer.node}:{kept}/")
+            destination = Path(peer.top) / "var/lib/opensvc" / self.context.node
+            self._make_folder(peer, str(destination))
+            self.rsync(opts, system, f"{peer.node}:{destination}/")
             return ""
-        top_of_peer = peer.top.rstrip("/")
-        place = f"{top_of_peer}/{KEPT}"
+        peer_top = peer.top.rstrip("/")
+        backup = f"{peer_top}/{BACKUP_FOLDER}"
         suffix = time.strftime(".%Y%m%d-%H%M%S", time.localtime(self.wall_clock()))
-        more += (
+        opts += (
             "--checksum",
             "--backup",
-            f"--backup-dir={place}",
+            f"--backup-dir={backup}",
             f"--suffix={suffix}",
             "--out-format=%i %n",
         )
-        own, asked_for = self._own_files(), self._asked_for()
-        if not self.top and not top_of_peer:
-            return _replaced(peer.node, place, suffix, self.rsync(more, [*own, *asked_for], f"{peer.node}:/"))
-        result = self.rsync(more, own, f"{peer.node}:{top_of_peer}/")
-        if asked_for:
-            self.rsync(more, asked_for, f"{peer.node}:/")
-        return _replaced(peer.node, place, suffix, result)
+        own, extra = self._own_files(), self._driver_files()
+        if not self.top and not peer_top:
+            return _backup_note(peer.node, backup, suffix, self.rsync(opts, [*own, *extra], f"{peer.node}:/"))
+        result = self.rsync(opts, own, f"{peer.node}:{peer_top}/")
+        if extra:
+            self.rsync(opts, extra, f"{peer.node}:/")
+        return _backup_note(peer.node, backup, suffix, result)
 
-    def _own_files(self) -> List[str]:
+    def _own_files(self) -> list[str]:
         """Return the service's files as rsync sources; the part after `/./` is the peer's path."""
         folder = Path(self.context.etc)
         names = [f"{self.context.svcname}{suffix}" for suffix in SUFFIXES]
-        found = [name for name in names if os.path.lexists(folder / name)]
-        if not found:
+        existing = [name for name in names if os.path.lexists(folder / name)]
+        if not existing:
             raise ActionError(f"no file of {self.context.svcname} in {folder}")
-        return [f"{self.top}/./etc/opensvc/{name}" for name in found]
+        return [f"{self.top}/./etc/opensvc/{name}" for name in existing]
 
-    def _asked_for(self) -> List[str]:
+    def _driver_files(self) -> list[str]:
         paths = dict.fromkeys(
             path for resource in self.context.service_resources() for path in resource.files_to_push()
         )
@@ -162,7 +162,7 @@ class InternalSync(RsyncCopy):
 _REPLACED = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # an existing file with other content
 
 
-def _replaced(node: str, kept: str, suffix: str, result: CommandResult) -> str:
+def _backup_note(node: str, dest: str, suffix: str, result: CommandResult) -> str:
     """Return a message on the files that a transfer has replaced, and their backup; "" for none."""
     names = _REPLACED.findall(result.stdout)
-    return f"{node} had another {', '.join(names)}: kept there as {kept}/{names[0]}{suffix}" if names else ""
+    return f"{node} had another {', '.join(names)}: kept there as {dest}/{names[0]}{suffix}" if names else ""

@@ -6,30 +6,30 @@ import contextlib
 import os
 import socket
 from pathlib import Path
-from typing import Callable, Iterator, List, Optional, Tuple
+from typing import Callable, Iterator, Optional
 
 from opensvc_hb.agent.declared import setting
-from opensvc_hb.agent.installed.commands import is_later
+from opensvc_hb.agent.installed.commands import is_1_8
 from opensvc_hb.agent.service_file.keywords import scoped
 from opensvc_hb.agent.service_file.names import list_services, service_file
 from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.agent.service_file.sections import KEYS
 from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.ini import DEFAULT, read
-from opensvc_hb.installed_agent import InstalledAgent, path_of
+from opensvc_hb.installed_agent import InstalledAgent, object_path
 from opensvc_hb.linux.belongings import Application
-from opensvc_hb.linux.systemd_unit import names_of
-from opensvc_hb.ownership import UNIT_KINDS, Holding, HoldingKind
+from opensvc_hb.linux.systemd_unit import unit_and_triggered
+from opensvc_hb.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 from opensvc_hb.paths import Root
 from opensvc_hb.values import Kind
 
-Evaluated = Callable[[str, str, str], str]  # queries the agent: service or volume, section, keyword
+Evaluator = Callable[[str, str, str], str]  # queries the agent: service or volume, section, keyword
 _PRIVATE_ENGINE = ("docker_data_dir", "container_data_dir")
-_STAYS_UP = ("always_on", "standby", "disable", "disable_on")
+_STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
 _NO = ("", "false", "no", "off", "0")
 HEARTBEAT = "openha"
-_WATCHED = (
+_MONITORED_FAMILIES = (
     "ip",
     "volume",
     "loop",
@@ -44,9 +44,9 @@ _WATCHED = (
 )  # in start order
 
 
-def refused_by_its_editor(root: Root, agent: InstalledAgent) -> Iterator[str]:
+def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
     """Report hb `type` spellings that agent 1.8 runs, but that make its `edit config` fail."""
-    for svcname in list_services(root) if is_later(agent) else ():
+    for svcname in list_services(root) if is_1_8(agent) else ():
         path = service_file(root, svcname)
         try:
             file = read(path)
@@ -55,114 +55,114 @@ def refused_by_its_editor(root: Root, agent: InstalledAgent) -> Iterator[str]:
         for section in file.sections:
             entry = file.own(section, "type") if section.partition("#")[0] == "hb" else None
             if entry is not None and entry.value != HEARTBEAT == entry.value.lower():
-                what = f"{agent.name} refuses every 'edit config' for '{entry.value}': write {HEARTBEAT}"
-                yield str(ConfigurationError(str(path), entry.line, f"{section}.type", what))
+                problem = f"{agent.name} refuses every 'edit config' for '{entry.value}': write {HEARTBEAT}"
+                yield str(ConfigurationError(str(path), entry.line, f"{section}.type", problem))
 
 
-def value_of(reading: ResolvedConfig, section: str, keyword: str) -> str:
+def value_of(config: ResolvedConfig, section: str, keyword: str) -> str:
     try:
-        return reading.value(section, scoped(keyword, "", kind=Kind.WORD)) or ""
+        return config.value(section, scoped(keyword, "", kind=Kind.WORD)) or ""
     except ValueError:
         return ""
 
 
 def holdings_of(
-    reading: ResolvedConfig, evaluated: Optional[Evaluated] = None, path: str = ""
+    conf: ResolvedConfig, evaluate: Optional[Evaluator] = None, path: str = ""
 ) -> Iterator[Holding]:
     """Yield the mounts, addresses, volume groups and containers that a stop of the service releases.
 
-    Without `evaluated` nobody is asked: references that we cannot resolve, and host names, are left out.
+    Without `evaluate` nobody is asked: references that we cannot resolve, and host names, are left out.
     """
 
     def value(section: str, *keywords: str) -> str:
         for keyword in keywords:
-            text, entry = value_of(reading, section, keyword), reading.entry(section, scoped(keyword, ""))
-            if evaluated is not None and entry is not None and (not text or "{" in text) and entry.value:
-                text = evaluated(path or reading.svcname, section, keyword)
+            text, entry = value_of(conf, section, keyword), conf.entry(section, scoped(keyword, ""))
+            if evaluate is not None and entry is not None and (not text or "{" in text) and entry.value:
+                text = evaluate(path or conf.svcname, section, keyword)
             if text:
                 return text
         return ""
 
-    own, at, namespace = reading.svcname.partition("@")
-    for section in _stopped_sections(reading):
+    short, at, namespace = conf.svcname.partition("@")
+    for section in _stopped_sections(conf):
         family, _, number = section.partition("#")
-        kind = value_of(reading, section, "type").lower()
+        kind = value_of(conf, section, "type").lower()
         if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
             yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
         elif family == "ip":
-            addresses = _addresses(value(section, "ipname"), resolves=evaluated is not None)
-            yield from (Holding(HoldingKind.ADDRESS, each) for each in addresses)
+            addresses = _addresses(value(section, "ipname"), resolves=evaluate is not None)
+            yield from (Holding(HoldingKind.ADDRESS, address) for address in addresses)
         elif family == "vg" or (family == "disk" and kind in ("lvm", "vg")):
             yield from (
-                Holding(HoldingKind.VOLUME_GROUP, it) for it in value(section, "vgname", "name").split()
+                Holding(HoldingKind.VOLUME_GROUP, vg) for vg in value(section, "vgname", "name").split()
             )
-        elif family == "volume" and evaluated is not None:
-            name = value(section, "name") or f"{own}-vol-{number}"
+        elif family == "volume" and evaluate is not None:
+            name = value(section, "name") or f"{short}-vol-{number}"
             with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
-                file = read(Path(reading.file.path).parents[bool(at)] / "vol" / f"{name}.conf", words=WORDS)
-                volume = ResolvedConfig(file, name, reading.node)
+                file = read(Path(conf.file.path).parents[bool(at)] / "vol" / f"{name}.conf", known=KEYS)
+                volume = ResolvedConfig(file, name, conf.node)
                 if value_of(volume, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
-                    yield from holdings_of(volume, evaluated, path_of(name + at + namespace, "vol"))
+                    yield from holdings_of(volume, evaluate, object_path(name + at + namespace, "vol"))
         elif family == "container" and kind == "kvm":
-            yield Holding(HoldingKind.MACHINE, value(section, "name") or own)
+            yield Holding(HoldingKind.MACHINE, value(section, "name") or short)
         elif family == "container" and kind in ("docker", "podman") and not value(DEFAULT, *_PRIVATE_ENGINE):
-            name = value(section, "name") or f"{namespace and f'{namespace}..'}{own}.container.{number}"
+            name = value(section, "name") or f"{namespace and f'{namespace}..'}{short}.container.{number}"
             yield Holding(HoldingKind.CONTAINER, f"{kind}:{name}")
 
 
-def applications_of(reading: ResolvedConfig) -> Iterator[Tuple[str, Application]]:
+def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]:
     """Yield the start scripts, and the units that links to `hbmgr` stand for, each with its rid."""
-    folder = Path(reading.file.path).with_suffix(".d")
-    for section in _stopped_sections(reading):
-        script, start = (value_of(reading, section, keyword) for keyword in ("script", "start"))
+    folder = Path(config.file.path).with_suffix(".d")
+    for section in _stopped_sections(config):
+        script, start = (value_of(config, section, keyword) for keyword in ("script", "start"))
         command = (str(folder / script), "start") if script else tuple(start.split()) if "/" in start else ()
         if section.partition("#")[0] == "app" and command:
             units = _units_of(command[0])
             yield section, Application(units, () if units else command, has_section=False)
 
 
-def monitoring_of(reading: ResolvedConfig) -> Monitoring:
+def monitoring_of(config: ResolvedConfig) -> Monitoring:
     """Return what the daemon watches; as in the agents, `restart` without `monitor` never moves a service."""
-    watched = []
-    sections = [each for each in _stopped_sections(reading) if each.partition("#")[0] in _WATCHED]
-    for section in sorted(sections, key=lambda each: _WATCHED.index(each.partition("#")[0])):
-        is_here = {"nodes", reading.node} & set(setting(reading, section, "monitor_on"))
+    monitored = []
+    sections = [each for each in _stopped_sections(config) if each.partition("#")[0] in _MONITORED_FAMILIES]
+    for section in sorted(sections, key=lambda each: _MONITORED_FAMILIES.index(each.partition("#")[0])):
+        on_this_node = {"nodes", config.node} & set(setting(config, section, "monitor_on"))
         moves, restarts = (
-            bool(is_here or setting(reading, section, "monitor")),
-            setting(reading, section, "restart"),
+            bool(on_this_node or setting(config, section, "monitor")),
+            setting(config, section, "restart"),
         )
         if moves or restarts:
-            watched.append(Monitored(section, restarts, moves))
+            monitored.append(Monitored(section, restarts, moves))
     return Monitoring(
-        tuple(watched),
-        MonitorAction(setting(reading, DEFAULT, "monitor_action")),
-        float(setting(reading, DEFAULT, "restart_window")),
-        int(setting(reading, DEFAULT, "max_moves")),
-        float(setting(reading, DEFAULT, "move_window")),
-        bool(setting(reading, DEFAULT, "pre_monitor_action")),
+        tuple(monitored),
+        MonitorAction(setting(config, DEFAULT, "monitor_action")),
+        float(setting(config, DEFAULT, "restart_window")),
+        int(setting(config, DEFAULT, "max_moves")),
+        float(setting(config, DEFAULT, "move_window")),
+        bool(setting(config, DEFAULT, "pre_monitor_action")),
     )
 
 
-def _stopped_sections(reading: ResolvedConfig) -> List[str]:
-    return [section for section in reading.file.sections if not _may_stay_up(reading, section)]
+def _stopped_sections(config: ResolvedConfig) -> list[str]:
+    return [section for section in config.file.sections if not _may_stay_up(config, section)]
 
 
-def _may_stay_up(reading: ResolvedConfig, section: str) -> bool:
-    words = (value_of(reading, place, keyword) for place in (section, DEFAULT) for keyword in _STAYS_UP)
-    return any(word.lower() not in _NO for word in words) or "noaction" in value_of(reading, section, "tags")
+def _may_stay_up(conf: ResolvedConfig, section: str) -> bool:
+    values = (value_of(conf, scope, keyword) for scope in (section, DEFAULT) for keyword in _STANDBY_KEYWORDS)
+    return any(value.lower() not in _NO for value in values) or "noaction" in value_of(conf, section, "tags")
 
 
-def _units_of(place: str) -> Tuple[str, ...]:
+def _units_of(path: str) -> tuple[str, ...]:
     """Return the systemd units that a start script stands for, if it is a link to `hbmgr`."""
-    name = place.rpartition("/")[2]
-    is_ours = name.endswith(UNIT_KINDS) and os.path.realpath(place).endswith("/hbmgr")
-    return names_of(name) if is_ours else ()
+    name = path.rpartition("/")[2]
+    is_hbmgr = name.endswith(UNIT_SUFFIXES) and os.path.realpath(path).endswith("/hbmgr")
+    return unit_and_triggered(name) if is_hbmgr else ()
 
 
-def _addresses(text: str, resolves: bool) -> List[str]:
+def _addresses(text: str, resolves: bool) -> list[str]:
     """Return the addresses of a literal address or, if `resolves`, of a host name."""
     try:
-        found = socket.getaddrinfo(text, None, flags=0 if resolves else socket.AI_NUMERICHOST) if text else []
+        infos = socket.getaddrinfo(text, None, flags=0 if resolves else socket.AI_NUMERICHOST) if text else []
     except (OSError, UnicodeError):
         return []
-    return sorted({str(each[4][0]) for each in found})
+    return sorted({str(each[4][0]) for each in infos})

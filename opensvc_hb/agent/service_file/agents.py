@@ -1,7 +1,7 @@
 """Which keywords of the agents' files have no part in what we do, and which must not be passed over?
 
 The agents up to 1.8 know many keywords beside those that our drivers declare. Most of them change nothing
-here: they are for making a resource, for the collector, for other systems. `fate` tells them from those
+here: they are for making a resource, for the collector, for other systems. `classify_keyword` tells them from those
 that change what runs, or when: a service without them would not be the one that its writer meant. What came
 with agents after 1.8 is known by name, so that nobody takes it for a typing error.
 
@@ -10,28 +10,28 @@ Facts only, in the agents' words; `building` reads files by them.
 
 from __future__ import annotations
 
-from typing import FrozenSet, Mapping, NamedTuple, Optional
+from typing import Mapping, NamedTuple, Optional
 
 ANY = "every resource"
 
 
-class KeywordFate(NamedTuple):
+class ForeignKeyword(NamedTuple):
     """How a keyword that none of our drivers declares is treated."""
 
     is_refused: bool  # True if ignoring the keyword would change the service's behaviour
-    why: str  # the message that follows the keyword's name
+    reason: str  # the message that follows the keyword's name
 
 
-def _words(text: str) -> FrozenSet[str]:
+def _word_set(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
 NO_EFFECT = "accepted, without effect"
-_NEWER = "only agents after 1.8 know it: with that agent installed, it runs the service"
+_NEEDS_NEWER_AGENT = "only agents after 1.8 know it: with that agent installed, it runs the service"
 
 # By the family of the section: keywords that the agents know and that change nothing here.
-WITHOUT_EFFECT: Mapping[str, FrozenSet[str]] = {
-    "DEFAULT": _words(
+WITHOUT_EFFECT: Mapping[str, frozenset[str]] = {
+    "DEFAULT": _word_set(
         """docker_swarm_args docker_swarm_managers docker_swarm_token
         flex_primary flex_min_nodes flex_max_nodes flex_cpu_low_threshold flex_cpu_high_threshold
         flex_cpu_min_threshold flex_cpu_max_threshold drp_flex_primary svc_flex
@@ -44,7 +44,7 @@ WITHOUT_EFFECT: Mapping[str, FrozenSet[str]] = {
         lock_timeout rollback show_disabled presnap_trigger postsnap_trigger
         orchestrate priority placement vm_name mon_schedule"""
     ),
-    ANY: _words(
+    ANY: _word_set(
         """provision unprovision monitor_schedule
         pre_provision post_provision blocking_pre_provision blocking_post_provision
         pre_unprovision post_unprovision blocking_pre_unprovision blocking_post_unprovision
@@ -55,28 +55,28 @@ WITHOUT_EFFECT: Mapping[str, FrozenSet[str]] = {
         provision_requires unprovision_requires run_requires sync_update_requires sync_restore_requires
         sync_resync_requires sync_break_requires"""
     ),
-    "fs": _words("vg size mkfs_opt snap_size prkey dev mnt mnt_opt"),
-    "disk": _words("vg vgtype size pvs dsf options prkey vdev"),
-    "ip": _words("gateway network dns_update dns_name_suffix"),
-    "container": _words("hostname name guestos guest_os osvc_root_path"),
-    "stonith": _words("target"),
+    "fs": _word_set("vg size mkfs_opt snap_size prkey dev mnt mnt_opt"),
+    "disk": _word_set("vg vgtype size pvs dsf options prkey vdev"),
+    "ip": _word_set("gateway network dns_update dns_name_suffix"),
+    "container": _word_set("hostname name guestos guest_os osvc_root_path"),
+    "stonith": _word_set("target"),
 }
 
 # By family of section: keywords of drivers that only the agents have. With other types they have no effect.
-OF_OTHER_TYPES: Mapping[str, FrozenSet[str]] = {
-    "container": _words(
+OTHER_TYPE_KEYWORDS: Mapping[str, frozenset[str]] = {
+    "container": _word_set(
         """cf cloud_id container_origin delete_on_stop ip ip6s ips jailroot key_name prm_cores rcmd rootfs
         rootpath shared_ip_group size snap snapof template uuid virtinst"""
     ),
-    "disk": _words(
+    "disk": _word_set(
         """array chunk client_id container_id create_char_devices description devs disk_id disk_type diskgroup
         gce_zone group image image_format image_project images keyring layout level lock lock_shared_tag names
         path perm res slo source_snapshot spares user uuid volumes"""
     ),
-    "ip": _words(
+    "ip": _word_set(
         """cascade_allocation container_rid del_net_route docker_daemon_ip eip gce_zone ipdevext routename"""
     ),
-    "sync": _words(
+    "sync": _word_set(
         """array bgcopy bucket consistent dataset dcs eva_name filer full_schedule keep manager method mode
         name pairs path precopy precopy_timeout rcg rdfg recording recursive restore_timeout snap_name
         snap_size snapname subvol symdevs symdg symid user vv_names"""
@@ -103,7 +103,7 @@ REFUSED: Mapping[str, Mapping[str, str]] = {
     },
     "app": {
         f"limit_{what}": _LIMIT
-        for what in _words("as core cpu data fsize memlock nofile nproc rss stack vmem")
+        for what in _word_set("as core cpu data fsize memlock nofile nproc rss stack vmem")
     },
     "container": dict.fromkeys(
         ["docker_service", "run_swarm"], "swarm services are not available: use run_image"
@@ -111,60 +111,60 @@ REFUSED: Mapping[str, Mapping[str, str]] = {
 }
 
 # By the family of the section: keywords that came after 1.8.
-NEWER: Mapping[str, FrozenSet[str]] = {
-    "DEFAULT": _words(
+NEWER: Mapping[str, frozenset[str]] = {
+    "DEFAULT": _word_set(
         """parents children slaves scale scaler_slave constraints hard_affinity hard_anti_affinity
         soft_affinity soft_anti_affinity flex_min flex_max flex_target container_data_dir registry_creds
         stonith pool access aws aws_profile stat_timeout run_schedule"""
     ),
-    ANY: _words(
+    ANY: _word_set(
         """standby restart_delay shared encap stat_timeout promote_rw check_read create_options schedule
         pre_startstandby post_startstandby blocking_pre_startstandby blocking_post_startstandby"""
     ),
-    "app": _words(
+    "app": _word_set(
         "environment configs_environment secrets_environment umask retcodes user group cwd kill start_timeout"
     ),
-    "ip": _words("netns alias expose provisioner wait_dns check_carrier macaddr mode vlan_tag vlan_mode"),
-    "container": _words(
+    "ip": _word_set("netns alias expose provisioner wait_dns check_carrier macaddr mode vlan_tag vlan_mode"),
+    "container": _word_set(
         """image command run_opts detach interactive tty rm entrypoint netns userns pidns ipcns utsns
         volume_mounts devices privileged environment configs_environment secrets_environment
         image_pull_policy cwd registry_creds"""
     ),
-    "fs": _words("user group perm promote_rw"),
-    "disk": _words("promote_rw"),
-    "sync": _words("reset_options"),
+    "fs": _word_set("user group perm promote_rw"),
+    "disk": _word_set("promote_rw"),
+    "sync": _word_set("reset_options"),
 }
 
 # Families of sections that came after 1.8.
-NEWER_SECTIONS = _words("volume expose route vhost hashpolicy certificate data")
+NEWER_SECTIONS = _word_set("volume expose route vhost hashpolicy certificate data")
 
 # By family: drivers that came after 1.8.
-NEWER_TYPES: Mapping[str, FrozenSet[str]] = {
-    "container": _words("oci lxd"),
-    "ip": _words("netns cni route rule"),
-    "disk": _words("crypt lv vxdg vxvol zvol"),
-    "task": _words("docker podman host oci"),
-    "app": _words("winservice"),
-    "fs": _words("flag docker"),
+NEWER_TYPES: Mapping[str, frozenset[str]] = {
+    "container": _word_set("oci lxd"),
+    "ip": _word_set("netns cni route rule"),
+    "disk": _word_set("crypt lv vxdg vxvol zvol"),
+    "task": _word_set("docker podman host oci"),
+    "app": _word_set("winservice"),
+    "fs": _word_set("flag docker"),
 }
 
 # By family: types that the agents up to 1.8 support, and that have no driver here.
-OTHER_TYPES: Mapping[str, FrozenSet[str]] = {
-    "container": _words("amazon esx hpvm jail ldom lxc openstack ovm srp vbox vcloud vz xen zone"),
-    "disk": _words("amazon disk gandi gce rados raw vdisk veritas vmdg"),
-    "fs": _words("zfs advfs vxfs"),
-    "hb": _words("linuxha"),
-    "ip": _words("amazon crossbow docker gce"),
-    "sync": _words(
+OTHER_TYPES: Mapping[str, frozenset[str]] = {
+    "container": _word_set("amazon esx hpvm jail ldom lxc openstack ovm srp vbox vcloud vz xen zone"),
+    "disk": _word_set("amazon disk gandi gce rados raw vdisk veritas vmdg"),
+    "fs": _word_set("zfs advfs vxfs"),
+    "hb": _word_set("linuxha"),
+    "ip": _word_set("amazon crossbow docker gce"),
+    "sync": _word_set(
         """btrfs btrfssnap dcsckpt dcssnap dds evasnap hp3par hp3parsnap ibmdssnap necismsnap netapp
         rados s3 symclone symsnap symsrdfs zfs zfssnap"""
     ),
 }
 
-_ELSEWHERE = "has no driver here: with the OpenSVC agent installed, which has one, that runs the service"
+_NO_DRIVER = "has no driver here: with the OpenSVC agent installed, which has one, that runs the service"
 
 # The reason why the agents' type `ilo` of [stonith#N] is refused.
-RESETS = (
+ILO_REFUSAL = (
     "ilo resets a node, which then starts again: write fence_ilo4_ssh, which powers it off "
     "(hbmgr fence describe fence_ilo4_ssh)"
 )
@@ -172,48 +172,48 @@ RESETS = (
 # Families of sections that the agents up to 1.8 know and that have no driver here, and why.
 KNOWN_SECTIONS: Mapping[str, str] = {
     "task": "tasks are not run here: write a systemd timer, and an [app#N] with unit = NAME.timer",
-    "vdisk": _ELSEWHERE,
-    "vmdg": _ELSEWHERE,
+    "vdisk": _NO_DRIVER,
+    "vmdg": _NO_DRIVER,
 }
 
 
-def fate(family: str, keyword: str) -> Optional[KeywordFate]:
+def classify_keyword(family: str, keyword: str) -> Optional[ForeignKeyword]:
     """Return how to treat a keyword that no driver declares; None if no agent knows the keyword."""
     families = (family, ANY)  # [DEFAULT] gives every resource its keywords
-    for place in families:
-        why = REFUSED.get(place, {}).get(keyword)
-        if why:
-            return KeywordFate(True, why)
-        if keyword in WITHOUT_EFFECT.get(place, ()):
-            return KeywordFate(False, NO_EFFECT)
-    if any(keyword in NEWER.get(place, ()) for place in families):
-        return KeywordFate(True, _NEWER)
-    if keyword in OF_OTHER_TYPES.get(family, ()):
-        return KeywordFate(False, f"belongs to another type of {family}: without effect")
+    for group in families:
+        reason = REFUSED.get(group, {}).get(keyword)
+        if reason:
+            return ForeignKeyword(True, reason)
+        if keyword in WITHOUT_EFFECT.get(group, ()):
+            return ForeignKeyword(False, NO_EFFECT)
+    if any(keyword in NEWER.get(group, ()) for group in families):
+        return ForeignKeyword(True, _NEEDS_NEWER_AGENT)
+    if keyword in OTHER_TYPE_KEYWORDS.get(family, ()):
+        return ForeignKeyword(False, f"belongs to another type of {family}: without effect")
     return None
 
 
-def missing_type(family: str, type_name: str) -> str:
+def missing_type_reason(family: str, type_name: str) -> str:
     if type_name in OTHER_TYPES.get(family, ()):
-        return f"{family} type {type_name} {_ELSEWHERE}"
+        return f"{family} type {type_name} {_NO_DRIVER}"
     if type_name in NEWER_TYPES.get(family, ()):
-        return f"{family} type {type_name}: {_NEWER}"
+        return f"{family} type {type_name}: {_NEEDS_NEWER_AGENT}"
     return ""
 
 
-def missing_section(family: str) -> str:
+def missing_section_reason(family: str) -> str:
     if family in NEWER_SECTIONS:
-        return f"[{family}#N]: {_NEWER}"
+        return f"[{family}#N]: {_NEEDS_NEWER_AGENT}"
     return KNOWN_SECTIONS.get(family, "")
 
 
-_OF_OUR_DRIVERS = _words(
+_DRIVER_KEYWORDS = _word_set(
     """type dev mnt mnt_opt script start stop check info timeout file vgname name ipname ipdev netmask path
     opts src dst target options exclude dstfs snap run_image run_args run_command"""
 )
 
 
-def all_names() -> FrozenSet[str]:
+def all_names() -> frozenset[str]:
     """Return all keywords listed in this module or declared by our drivers, for any section."""
     tables = (*WITHOUT_EFFECT.values(), *(frozenset(table) for table in REFUSED.values()), *NEWER.values())
-    return _OF_OUR_DRIVERS.union(*tables)
+    return _DRIVER_KEYWORDS.union(*tables)

@@ -14,17 +14,17 @@ from __future__ import annotations
 import stat
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, ContextManager, Sequence, Tuple
+from typing import Callable, ContextManager, Sequence
 
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.lock import service_lock
 from opensvc_hb.agent.service_file.names import NOT_SERVICES, SUFFIXES, is_service_name, service_file
-from opensvc_hb.agent.service_file.sections import WORDS
-from opensvc_hb.agent.writable_programs import password_in
+from opensvc_hb.agent.service_file.sections import KEYS
+from opensvc_hb.agent.writable_programs import find_password
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.files import replace_file
 from opensvc_hb.ini import parse, section_name
-from opensvc_hb.text_file import TextFile, read, within_limit
+from opensvc_hb.text_file import TextFile, check_size, read
 
 LOCK_WAIT_S = 10.0  # how long to wait for another change of the same file, which is quick
 
@@ -88,30 +88,30 @@ def read_text(loader: Loader, svcname: str) -> FileText:
 def change_file(loader: Loader, svcname: str, edit: Callable[[str], str], dry_run: bool = False) -> bool:
     """Change a service's file by `edit` if the result is valid; tell whether it changed."""
     with _lock(loader, svcname):
-        before = read_text(loader, svcname)
+        original = read_text(loader, svcname)
         try:
-            text = edit(before.text)
+            text = edit(original.text)
         except ConfigurationErrors:
-            parse(before.text, str(before.path), WORDS)  # the same errors, under the file's name
+            parse(original.text, str(original.path), KEYS)  # the same errors, under the file's name
             raise
-        if text == before.text:
+        if text == original.text:
             return False
-        data = within_limit(before.file.to_bytes(text), str(before.path))
-        must_be_right(loader, svcname, before.path, text)
+        data = check_size(original.file.to_bytes(text), str(original.path))
+        require_valid(loader, svcname, original.path, text)
         if not dry_run:
-            now = before.path.stat()
-            mode = mode_for(text, before.path, stat.S_IMODE(now.st_mode))
-            replace_file(before.path, data, mode, (now.st_uid, now.st_gid))
+            info = original.path.stat()
+            mode = mode_for(text, original.path, stat.S_IMODE(info.st_mode))
+            replace_file(original.path, data, mode, (info.st_uid, info.st_gid))
         return True
 
 
-def replace_text(loader: Loader, svcname: str, before: FileText, text: str) -> bool:
+def replace_text(loader: Loader, svcname: str, original: FileText, text: str) -> bool:
     """Replace a service's file; raises ChangedMeanwhileError if it has changed since it was read."""
 
-    def edit(now: str) -> str:
-        if now != before.text:
+    def edit(current: str) -> str:
+        if current != original.text:
             raise ChangedMeanwhileError(
-                f"{before.path}: was changed by somebody else meanwhile, left as it is"
+                f"{original.path}: was changed by somebody else meanwhile, left as it is"
             )
         return text
 
@@ -121,18 +121,18 @@ def replace_text(loader: Loader, svcname: str, before: FileText, text: str) -> b
 def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: bool = False) -> Path:
     """Create a new service's file, with one of `names.SUFFIXES`; a dry run only validates the text."""
     assert suffix in SUFFIXES, "a service's file has one of two suffixes"
-    must_be_new(loader, svcname)
+    require_new(loader, svcname)
     with _lock(loader, svcname):
-        must_be_new(loader, svcname)
+        require_new(loader, svcname)
         path = loader.root.etc / f"{svcname}{suffix}"
-        must_be_right(loader, svcname, path, text)
+        require_valid(loader, svcname, path, text)
         if not dry_run:
             path.parent.mkdir(parents=True, exist_ok=True)
             replace_file(path, TextFile(text).to_bytes(text), mode_for(text, path, NEW_FILE_MODE))
         return path
 
 
-def must_be_new(loader: Loader, svcname: str) -> None:
+def require_new(loader: Loader, svcname: str) -> None:
     """Refuse a bad or existing name: raises BadNameError, ServiceExistsError."""
     if not is_service_name(svcname):
         raise BadNameError(svcname)
@@ -145,17 +145,17 @@ def must_be_new(loader: Loader, svcname: str) -> None:
 
 def mode_for(text: str, path: Path, mode: int) -> int:
     """Return a file's mode; a file with a password is not readable for everybody."""
-    has_password = bool(mode & stat.S_IROTH) and password_in(parse(text, str(path), WORDS)) is not None
+    has_password = bool(mode & stat.S_IROTH) and find_password(parse(text, str(path), KEYS)) is not None
     return SECRET_FILE_MODE if has_password else mode
 
 
-def must_be_right(loader: Loader, svcname: str, path: Path, text: str) -> None:
-    judged = loader.judge_text(svcname, path, text)
-    if judged.errors:
-        raise RefusedTextError(path, judged.errors)
+def require_valid(loader: Loader, svcname: str, path: Path, text: str) -> None:
+    result = loader.check_text(svcname, path, text)
+    if result.errors:
+        raise RefusedTextError(path, result.errors)
 
 
-def split_parameter(parameter: str) -> Tuple[str, str]:
+def split_parameter(parameter: str) -> tuple[str, str]:
     """Split `SECTION.KEYWORD`; either part is "" if it is missing.
 
     Both may have dots: `subset#container.docker:app.parallel`, `fs#1.dev@n2.example.com`.

@@ -10,9 +10,9 @@ hand.
 from __future__ import annotations
 
 from pathlib import PurePath
-from typing import Dict, Iterator, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Iterator, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.service_file.conflicts import PlaceReader, unique_values
+from opensvc_hb.agent.service_file.conflicts import Locator, unique_values
 from opensvc_hb.agent.service_file.service import Service
 from opensvc_hb.ini import Configuration
 from opensvc_hb.ownership import HoldingKind, identity_of
@@ -27,36 +27,36 @@ _MANAGED = {
 }
 
 
-class SoleUse(NamedTuple):
+class ExclusiveUse(NamedTuple):
     """An object, such as a mount point, that only one service can use on a node."""
 
     role: str  # the object's use in the service, such as "the mount point"
     value: str
-    place: str  # file, line and keyword
+    location: str  # file, line and keyword
 
 
 class Claimant(NamedTuple):
-    """A service and its claims on this node; `is_driven`: the heartbeat or the boot starts it."""
+    """A service and its claims on this node; `is_managed`: the heartbeat or the boot starts it."""
 
     svcname: str
-    claims: Tuple[SoleUse, ...]
-    is_driven: bool
+    claims: tuple[ExclusiveUse, ...]
+    is_managed: bool
     standing: Standing = NEVER_RAN
 
     @property
-    def rank(self) -> Tuple[bool, Standing]:
-        return self.is_driven, self.standing
+    def rank(self) -> tuple[bool, Standing]:
+        return self.is_managed, self.standing
 
 
-class Clash(NamedTuple):
+class Conflict(NamedTuple):
     """A conflict between two services: its message, and the services whose start is refused."""
 
     text: str
-    refused: Tuple[str, ...]
+    refused: tuple[str, ...]
     is_copy: bool = True  # False if the two only have nested mount points
 
 
-def claimant(
+def make_claimant(
     file: Configuration,
     svcname: str,
     service: Optional[Service],
@@ -64,19 +64,19 @@ def claimant(
     standing: Standing = NEVER_RAN,
 ) -> Claimant:
     """Return a service's exclusive claims on its node; an invalid service claims only its hb name."""
-    claims: List[SoleUse] = []
+    claims: list[ExclusiveUse] = []
     if hb_name is not None:
         section = next((name for name in file.sections if name.partition("#")[0] == "hb"), "")
         entry = file.own(section, "name")
         line = entry.line if entry is not None else file.section_lines.get(section, 0)
-        place = f"{file.path}:{line}: {section}.name"
-        claims.append(SoleUse("the name in the heartbeat", hb_name, place))
+        location = f"{file.path}:{line}: {section}.name"
+        claims.append(ExclusiveUse("the name in the heartbeat", hb_name, location))
     if service is None:
         return Claimant(svcname, tuple(claims), hb_name is not None, standing)
-    read = PlaceReader(file, service)
+    locator = Locator(file, service)
     enabled = [member for member in service.members if not member.disable]
     claims.extend(
-        SoleUse(role, value, read.text(member.rid, keyword))
+        ExclusiveUse(role, value, locator.describe(member.rid, keyword))
         for role, keyword, member, value in unique_values(enabled)
         if not member.standby
     )
@@ -84,27 +84,27 @@ def claimant(
         if member.group == "app":
             script = str(member.resource.options.get("script") or "")
             if script.startswith("/"):  # a relative path is in the service's own directory
-                claims.append(SoleUse(SCRIPT, script, read.text(member.rid, "script")))
+                claims.append(ExclusiveUse(SCRIPT, script, locator.describe(member.rid, "script")))
     is_booted = service.node in [name.lower() for name in service.autostart_nodes]
     return Claimant(svcname, tuple(claims), hb_name is not None or is_booted, standing)
 
 
-def container_claims(file: Configuration, service: Service) -> Iterator[SoleUse]:
+def container_claims(file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
     """Yield the claims on containers, compose projects and virtual machines; asks systemd about units."""
     for member in service.of_group("container", "app"):
         if member.disable or member.standby:
             continue
         belongings = member.resource.belongings
-        for thing in member.resource.holds() if belongings is None else belongings.own_containers:
-            if thing.kind in _MANAGED:
-                role, keyword = _MANAGED[thing.kind]
+        for holding in member.resource.holds() if belongings is None else belongings.own_containers:
+            if holding.kind in _MANAGED:
+                role, keyword = _MANAGED[holding.kind]
                 if belongings is not None:
-                    keyword = "containers" if thing in member.resource.options["containers"] else "unit"
-                place = PlaceReader(file, service).text(member.rid, keyword)
-                yield SoleUse(role, identity_of(thing).name, place)
+                    keyword = "containers" if holding in member.resource.options["containers"] else "unit"
+                location = Locator(file, service).describe(member.rid, keyword)
+                yield ExclusiveUse(role, identity_of(holding).name, location)
 
 
-def may_clash(values: Sequence[str], claims: Sequence[SoleUse]) -> bool:
+def may_conflict(values: Sequence[str], claims: Sequence[ExclusiveUse]) -> bool:
     """Tell whether a file with these values may conflict with these claims; saves building the service."""
     roles, wanted = {claim.role for claim in claims}, {claim.value for claim in claims}
     return any(role in roles for role, _ in _MANAGED.values()) or any(
@@ -113,61 +113,59 @@ def may_clash(values: Sequence[str], claims: Sequence[SoleUse]) -> bool:
     )
 
 
-def clashes(claimants: Sequence[Claimant]) -> Tuple[Clash, ...]:
-    claimants = sorted(claimants, key=lambda one: one.rank, reverse=True)
-    owners: Dict[Tuple[str, str], List[int]] = {}
-    for at, one in enumerate(claimants):
-        for claim in one.claims:
-            places = owners.setdefault((claim.role, claim.value), [])
-            if at not in places[-1:]:
-                places.append(at)
-    pairs: Dict[Tuple[int, int], None] = {}
-    for (role, _), places in owners.items():
+def find_conflicts(claimants: Sequence[Claimant]) -> tuple[Conflict, ...]:
+    claimants = sorted(claimants, key=lambda left: left.rank, reverse=True)
+    owners: dict[tuple[str, str], list[int]] = {}
+    for index, left in enumerate(claimants):
+        for claim in left.claims:
+            indexes = owners.setdefault((claim.role, claim.value), [])
+            if index not in indexes[-1:]:
+                indexes.append(index)
+    pairs: dict[tuple[int, int], None] = {}
+    for (role, _), indexes in owners.items():
         # pair each duplicate only with the first claimant: one message for each
-        for other in places[1:]:
-            if role != SCRIPT or not _are_told_apart(claimants[places[0]], claimants[other]):
-                pairs[places[0], other] = None
-    found = [_found(claimants[one], claimants[other]) for one, other in pairs]
-    for at, inner in enumerate(claimants):
+        for right in indexes[1:]:
+            if role != SCRIPT or not _are_distinct(claimants[indexes[0]], claimants[right]):
+                pairs[indexes[0], right] = None
+    conflicts = [_duplicate_conflict(claimants[left], claimants[right]) for left, right in pairs]
+    for index, inner in enumerate(claimants):
         for claim in (claim for claim in inner.claims if claim.role == MOUNT_POINT):
-            above = [
+            parents = [
                 (str(path), owners.get((MOUNT_POINT, str(path)))) for path in PurePath(claim.value).parents
             ]
-            path, places = next(((path, places) for path, places in above if places), ("", [at]))
-            if at not in places:
-                outer = claimants[places[0]]
-                what = f"lies in {path}, which {outer.svcname} unmounts when it stops"
-                first, second = (outer, inner) if places[0] < at else (inner, outer)
-                clash = _refusal(f"{claim.place}: '{claim.value}' {what}", first, second)
-                found.append(clash._replace(is_copy=False))
-    return tuple(found)
+            path, indexes = next(((path, indexes) for path, indexes in parents if indexes), ("", [index]))
+            if index not in indexes:
+                outer = claimants[indexes[0]]
+                problem = f"lies in {path}, which {outer.svcname} unmounts when it stops"
+                first, second = (outer, inner) if indexes[0] < index else (inner, outer)
+                conflict = _refusal(f"{claim.location}: '{claim.value}' {problem}", first, second)
+                conflicts.append(conflict._replace(is_copy=False))
+    return tuple(conflicts)
 
 
-def _found(one: Claimant, other: Claimant) -> Clash:
-    theirs = {(claim.role, claim.value): claim for claim in other.claims}
-    shared = [
-        (mine, theirs[mine.role, mine.value]) for mine in one.claims if (mine.role, mine.value) in theirs
-    ]
-    mine, its = shared[0]
+def _duplicate_conflict(first: Claimant, second: Claimant) -> Conflict:
+    others = {(claim.role, claim.value): claim for claim in second.claims}
+    shared = [(a, others[a.role, a.value]) for a in first.claims if (a.role, a.value) in others]
+    a, b = shared[0]
     more = f", and {len(shared) - 1} more" if len(shared) > 1 else ""
-    text = f"{its.place}: '{its.value}' is {its.role} of {one.svcname}, too ({mine.place}){more}"
-    return _refusal(text, one, other)
+    text = f"{b.location}: '{b.value}' is {b.role} of {first.svcname}, too ({a.location}){more}"
+    return _refusal(text, first, second)
 
 
-def _refusal(text: str, one: Claimant, other: Claimant) -> Clash:
-    if one.rank > other.rank:
-        goes_on = f"{one.svcname} goes on as ever; {other.svcname} is not started again"
-        return Clash(f"{text}: {goes_on} before its file is changed or removed", (other.svcname,))
-    what = "neither is started again before one of the two files is changed or removed"
-    return Clash(f"{text}: {what}", (one.svcname, other.svcname))
+def _refusal(text: str, first: Claimant, second: Claimant) -> Conflict:
+    if first.rank > second.rank:
+        outcome = f"{first.svcname} goes on as ever; {second.svcname} is not started again"
+        return Conflict(f"{text}: {outcome} before its file is changed or removed", (second.svcname,))
+    problem = "neither is started again before one of the two files is changed or removed"
+    return Conflict(f"{text}: {problem}", (first.svcname, second.svcname))
 
 
-def _are_told_apart(one: Claimant, other: Claimant) -> bool:
+def _are_distinct(first: Claimant, second: Claimant) -> bool:
     """Tell whether two services with one start script differ in something that each one owns."""
-    return all(any(claim.role in _TELLING for claim in each.claims) for each in (one, other))
+    return all(any(claim.role in _DISTINGUISHING_ROLES for claim in each.claims) for each in (first, second))
 
 
-_TELLING = (
+_DISTINGUISHING_ROLES = (
     "the mount point",
     "the device",
     "the address",

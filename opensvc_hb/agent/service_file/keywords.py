@@ -8,15 +8,15 @@ from __future__ import annotations
 import functools
 import re
 import shlex
-from typing import Any, Callable, Dict, NamedTuple, Optional, Tuple
+from typing import Any, Callable, NamedTuple, Optional
 
-from opensvc_hb.values import Kind, meant, seconds
+from opensvc_hb.values import Kind, parse_value, seconds
 
 PROSE = frozenset({"comment", "app"})  # keywords whose value is free text
 
 _QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
 # Shell syntax: operators, redirections, expansions, and a leading variable assignment.
-_OF_A_SHELL = re.compile(r"[|;&<>$`*]|(\A|\s)~|\A\s*\w+=")
+_SHELL_SYNTAX = re.compile(r"[|;&<>$`*]|(\A|\s)~|\A\s*\w+=")
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?\Z")
 
 
@@ -45,12 +45,12 @@ class Keyword(NamedTuple):
     required: bool = False
     default: Any = None
     scopable: bool = False
-    candidates: Optional[Tuple[str, ...]] = None
+    candidates: Optional[tuple[str, ...]] = None
     since: str = ""
-    aliases: Tuple[str, ...] = ()
+    aliases: tuple[str, ...] = ()
     missing: str = ""
     kind: Optional[Kind] = None
-    unless: Tuple[str, ...] = ()
+    unless: tuple[str, ...] = ()
 
 
 # Declares a keyword that may have a value for each node, as almost all of a driver's keywords may.
@@ -76,11 +76,11 @@ def integer(text: str) -> int:
     raise ValueError(f"'{text}' is not an integer")
 
 
-def words(text: str) -> Tuple[str, ...]:
+def words(text: str) -> tuple[str, ...]:
     return tuple(text.split())
 
 
-def arguments(text: str) -> Tuple[str, ...]:
+def arguments(text: str) -> tuple[str, ...]:
     """Split a command line as a shell does; if a quote is not closed, split at white space."""
     try:
         return tuple(shlex.split(text))
@@ -88,24 +88,24 @@ def arguments(text: str) -> Tuple[str, ...]:
         return tuple(text.split())
 
 
-def command(text: str) -> Tuple[str, ...]:
+def command(text: str) -> tuple[str, ...]:
     """Convert a command to arguments; a command with shell syntax is wrapped in `/bin/sh -c`."""
-    if _OF_A_SHELL.search(_QUOTED.sub(_seen_by_a_shell, text)):
+    if _SHELL_SYNTAX.search(_QUOTED.sub(_expansion_marker, text)):
         return ("/bin/sh", "-c", " ".join(text.split("\n")))
     return arguments(text)
 
 
-def _seen_by_a_shell(quoted: re.Match[str]) -> str:
+def _expansion_marker(quoted: re.Match[str]) -> str:
     """Return `$` if a double-quoted string has a variable or command substitution, else ""."""
     return "$" if quoted[0][0] == '"' and set("$`") & set(quoted[0]) else ""
 
 
-def node_list(text: str) -> Tuple[str, ...]:
+def node_list(text: str) -> tuple[str, ...]:
     """Parse a list of nodes, in lower case as with the agents, and without duplicates."""
-    return tuple(dict.fromkeys(meant(text, Kind.NODES).text.lower().split()))
+    return tuple(dict.fromkeys(parse_value(text, Kind.NODES).text.lower().split()))
 
 
-def known_nodes(text: str) -> Tuple[str, ...]:
+def known_nodes(text: str) -> tuple[str, ...]:
     names = node_list(text)
     for name in names:
         if not _NODE_NAME.match(name):
@@ -128,7 +128,7 @@ def kind_of(keyword: Keyword) -> Optional[Kind]:
     return _KINDS.get(keyword.convert)
 
 
-_KINDS: Dict[Callable[[str], Any], Kind] = {
+_KINDS: dict[Callable[[str], Any], Kind] = {
     integer: Kind.NUMBER,
     seconds: Kind.NUMBER,
     absolute_path: Kind.PATH,

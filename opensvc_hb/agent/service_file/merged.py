@@ -7,20 +7,20 @@ silently lost. A single repeated keyword is only an override: its last value app
 
 from __future__ import annotations
 
-from typing import AbstractSet, Tuple
+from typing import AbstractSet
 
 from opensvc_hb.ini import Configuration
 
 
-def merged(file: Configuration, section: str, required: AbstractSet[str]) -> Tuple[int, str]:
+def find_merged_resources(file: Configuration, section: str, required: AbstractSet[str]) -> tuple[int, str]:
     """Return the line where two resources seem to share one section, and the error; or (0, "")."""
-    twice = {one.key.partition("@")[0]: one for one in file.repeated_in.get(section, ())}
-    telling = sorted(name for name, one in twice.items() if name in required and one.differs)
-    is_whole = any(one.is_apart for one in twice.values()) and required <= set(twice)
-    if not telling or (len(twice) < 2 and not is_whole):
+    repeats = {repeat.key.partition("@")[0]: repeat for repeat in file.repeated_in.get(section, ())}
+    differing = sorted(name for name, repeat in repeats.items() if name in required and repeat.differs)
+    is_full_copy = any(repeat.across_headers for repeat in repeats.values()) and required <= set(repeats)
+    if not differing or (len(repeats) < 2 and not is_full_copy):
         return 0, ""
-    second = twice[telling[0]]
+    second = repeats[differing[0]]
     return second.line, (
-        f"says another {' and '.join(telling)} than line {second.first_line}: these are two resources, "
+        f"says another {' and '.join(differing)} than line {second.first_line}: these are two resources, "
         "and each needs a section of its own"
     )

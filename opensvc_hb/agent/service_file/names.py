@@ -11,13 +11,13 @@ import contextlib
 import os
 import re
 from pathlib import Path
-from typing import Iterable, Iterator, List, NamedTuple, Optional, Tuple
+from typing import Iterable, Iterator, NamedTuple, Optional
 
 from opensvc_hb import service_history
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.paths import Root
 from opensvc_hb.printable import printable
-from opensvc_hb.text_file import columns_of, read
+from opensvc_hb.text_file import read, split_columns
 
 SUFFIXES = (".env", ".conf")
 
@@ -32,7 +32,7 @@ class NoSuchServiceError(HbError):
     """A service was named that has no file."""
 
 
-class CalledAs(NamedTuple):
+class Invocation(NamedTuple):
     """The meaning of the command's name: a service, whether --cluster is implied, and an action or ""."""
 
     svcname: str
@@ -43,98 +43,98 @@ class CalledAs(NamedTuple):
 def is_service_name(name: str) -> bool:
     """Tell whether a name is valid for a service, and thus for its file, command and lock."""
     allowed = all(letter.isalnum() or letter in ".-_" for letter in name)
-    ends = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
-    is_reserved = name in NOT_SERVICES or name.endswith(ends)
+    suffixes = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
+    is_reserved = name in NOT_SERVICES or name.endswith(suffixes)
     return allowed and name.isascii() and name[:1].isalnum() and not is_reserved
 
 
-def list_services(root: Root) -> List[str]:
+def list_services(root: Root) -> list[str]:
     if not root.etc.is_dir():
         return []
     names = {p.name[: -len(p.suffix)] for p in root.etc.iterdir() if p.suffix in SUFFIXES}
     return sorted(name for name in names if is_service_name(name))
 
 
-def strange_files(root: Root) -> List[ConfigurationError]:
+def misnamed_files(root: Root) -> list[ConfigurationError]:
     """Return the files that look like services' files but define no service, with the reason."""
-    found: List[ConfigurationError] = []
+    errors: list[ConfigurationError] = []
     for path in sorted(root.etc.iterdir()) if root.etc.is_dir() else ():
         name, suffix = path.name, path.suffix
-        if not _LIKE_A_SERVICE.search(name) or name.startswith("."):
+        if not _SERVICE_SUFFIX.search(name) or name.startswith("."):
             continue
-        what = ""
+        problem = ""
         if path.stem in NOT_SERVICES:
             if _has_resources(path):
-                what = f"is no service: '{path.stem}' is the name of a file of the agents: rename it"
+                problem = f"is no service: '{path.stem}' is the name of a file of the agents: rename it"
         elif suffix not in SUFFIXES:
-            what = f"is no service: its name does not end with {' or '.join(SUFFIXES)}"
+            problem = f"is no service: its name does not end with {' or '.join(SUFFIXES)}"
         elif not is_service_name(path.stem):
-            what = _cannot_name(path.stem)
+            problem = _bad_name_text(path.stem)
         elif not path.exists():
-            found.append(_leads_nowhere(path))
-        if what:
-            found.append(ConfigurationError(printable(str(path)), 0, "", printable(what)))
-    return found
+            errors.append(_broken_link_error(path))
+        if problem:
+            errors.append(ConfigurationError(printable(str(path)), 0, "", printable(problem)))
+    return errors
 
 
-def _cannot_name(name: str) -> str:
+def _bad_name_text(name: str) -> str:
     return f"is no service: '{printable(name)}' cannot name one (letters, digits, '.', '-' and '_')"
 
 
 def _has_resources(path: Path) -> bool:
     """Tell whether a file has a resource section, and so is a service's file despite its invalid name."""
     try:
-        return _RESOURCE.search(read(path).text) is not None
+        return _RESOURCE_SECTION.search(read(path).text) is not None
     except (OSError, ConfigurationError):
         return False
 
 
-def _leads_nowhere(path: Path) -> ConfigurationError:
-    what = f"is a link that leads nowhere ({path.readlink()}): there is no such service here"
-    return ConfigurationError(str(path), 0, "", printable(what))
+def _broken_link_error(path: Path) -> ConfigurationError:
+    problem = f"is a link that leads nowhere ({path.readlink()}): there is no such service here"
+    return ConfigurationError(str(path), 0, "", printable(problem))
 
 
-_LIKE_A_SERVICE = re.compile(r"\.(env|conf)\b", re.IGNORECASE)
+_SERVICE_SUFFIX = re.compile(r"\.(env|conf)\b", re.IGNORECASE)
 # A resource section, which a node's or cluster's file never has.
-_RESOURCE = re.compile(r"(?m)^\s*\[(app|container|disk|fs|ip|share|vg)#")
+_RESOURCE_SECTION = re.compile(r"(?m)^\s*\[(app|container|disk|fs|ip|share|vg)#")
 
 
 def service_file(root: Root, svcname: str) -> Path:
     """Find a service's file; raises NoSuchServiceError, or ConfigurationError for two or a broken link."""
-    present: List[Path] = []
+    present: list[Path] = []
     if svcname and "/" not in svcname and svcname not in NOT_SERVICES:
-        named = [f"{root.etc}/{svcname}{suffix}" for suffix in SUFFIXES]
-        present = [Path(name) for name in named if os.path.exists(name)]  # noqa: PTH110  # text: asked often
-        links = [] if present else [Path(name) for name in named if Path(name).is_symlink()]
+        candidates = [f"{root.etc}/{svcname}{suffix}" for suffix in SUFFIXES]
+        present = [Path(name) for name in candidates if os.path.exists(name)]  # noqa: PTH110  # text: asked often
+        links = [] if present else [Path(name) for name in candidates if Path(name).is_symlink()]
         if links:
-            raise _leads_nowhere(links[0])
+            raise _broken_link_error(links[0])
     if not present:
         raise NoSuchServiceError(f"{svcname}: service does not exist")
     if not is_service_name(svcname):
-        raise ConfigurationError(printable(str(present[0])), 0, "", _cannot_name(svcname))
+        raise ConfigurationError(printable(str(present[0])), 0, "", _bad_name_text(svcname))
     if len(present) > 1:
-        ran = {(one.svcname, one.suffix) for one in service_history.read(root).values()}
-        present = [path for path in present if (svcname, path.suffix) in ran] or present
+        has_run = {(record.svcname, record.suffix) for record in service_history.read(root).values()}
+        present = [path for path in present if (svcname, path.suffix) in has_run] or present
     if len(present) > 1:
         raise ConfigurationError(str(present[0]), 0, "", f"{present[1].name} exists too: keep one of them")
     return present[0]
 
 
-def second_files(root: Root, svcnames: Iterable[str]) -> Iterator[ConfigurationError]:
+def duplicate_files(root: Root, svcnames: Iterable[str]) -> Iterator[ConfigurationError]:
     """Report services that have both a .env and a .conf file, and have run from one of the two."""
     for svcname in svcnames:
         both = [root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES]
         if all(path.exists() for path in both):
             with contextlib.suppress(ConfigurationError):  # reported for the service
-                own = service_file(root, svcname)
-                other = next(path for path in both if path != own)
-                what = f"{svcname} has run from {own.name}, and goes on with it: keep one of them"
-                yield ConfigurationError(str(other), 0, "", what)
+                in_use = service_file(root, svcname)
+                other = next(path for path in both if path != in_use)
+                problem = f"{svcname} has run from {in_use.name}, and goes on with it: keep one of them"
+                yield ConfigurationError(str(other), 0, "", problem)
 
 
-def cluster_nodes(root: Root) -> Tuple[str, ...]:
+def cluster_nodes(root: Root) -> tuple[str, ...]:
     try:
-        lines = columns_of(read(root.hb / "nodes").text)
+        lines = split_columns(read(root.hb / "nodes").text)
     except (FileNotFoundError, ConfigurationError):
         return ()
     return tuple(dict.fromkeys(columns[0].lower() for _, columns in lines))
@@ -151,13 +151,13 @@ def make_heartbeat_command(root: Root, svcname: str) -> None:
             link.symlink_to(command.readlink())
 
 
-def called_as(command: str) -> Optional[CalledAs]:
+def parse_command_name(command: str) -> Optional[Invocation]:
     """Return the service that the name of the command (argv[0]) means; None for svcmgr itself."""
     name = Path(command).name
     if name in COMMAND_NAMES:
         return None
     if name.endswith(".cluster"):
-        return CalledAs(name[: -len(".cluster")], cluster=True)
+        return Invocation(name[: -len(".cluster")], cluster=True)
     if name.endswith(".stonith"):
-        return CalledAs(name[: -len(".stonith")], cluster=True, action="stonith")
-    return CalledAs(name, cluster=False)
+        return Invocation(name[: -len(".stonith")], cluster=True, action="stonith")
+    return Invocation(name, cluster=False)

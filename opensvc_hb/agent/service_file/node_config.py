@@ -6,23 +6,23 @@ except for `prkey`: with another key a node would not recognise its own reservat
 
 from __future__ import annotations
 
-from typing import Dict, List, NamedTuple, Optional, Tuple
+from typing import NamedTuple, Optional
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.ini import Configuration, read_some
+from opensvc_hb.ini import Configuration, read_tolerant
 from opensvc_hb.paths import Root
-from opensvc_hb.text_file import stranger
-from opensvc_hb.values import Kind, meant
+from opensvc_hb.text_file import non_ascii_hint
+from opensvc_hb.values import Kind, parse_value
 
 SECTION = "node"
-KEY = "prkey"
-LATER_LOOK = "1.8"
-LOOKS: Tuple[str, ...] = ("2014-06", LATER_LOOK)
+PRKEY = "prkey"
+STYLE_1_8 = "1.8"
+STATUS_STYLES: tuple[str, ...] = ("2014-06", STYLE_1_8)
 
 
 # Common spellings of environments. A production node that is mistaken for a test node would start test
 # services.
-_MEANT = {
+_ENVIRONMENT_ALIASES = {
     "PRODUCTION": "PRD",
     "PROD": "PRD",
     "PREPRODUCTION": "PPRD",
@@ -48,11 +48,11 @@ class NodeConfiguration(NamedTuple):
     """
 
     environment: str = "TST"
-    status_look: str = LOOKS[0]
+    status_look: str = STATUS_STYLES[0]
     is_environment_set: bool = False
     reservation_key: Optional[int] = None
-    wrong: Tuple[ConfigurationError, ...] = ()
-    wrong_key: Optional[ConfigurationError] = None
+    errors: tuple[ConfigurationError, ...] = ()
+    key_error: Optional[ConfigurationError] = None
 
 
 def read_node_configuration(root: Root) -> NodeConfiguration:
@@ -61,53 +61,53 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
         return NodeConfiguration()
     from opensvc_hb.agent.service_file.sections import ENVIRONMENTS
 
-    file, unread = read_some(path)
-    values: Dict[str, str] = {}
-    ours = {f"{SECTION}.{keyword}" for keyword in ("host_mode", "env", "status_look", KEY)}
+    file, parse_errors = read_tolerant(path)
+    values: dict[str, str] = {}
+    our_keys = {f"{SECTION}.{keyword}" for keyword in ("host_mode", "env", "status_look", PRKEY)}
     # An error without a keyword concerns the whole file, or a line that may have been one of ours.
-    wrong: List[ConfigurationError] = [error for error in unread if error.where in ("", *ours)]
-    for target, keyword, allowed in (
+    errors: list[ConfigurationError] = [error for error in parse_errors if error.where in ("", *our_keys)]
+    for field, keyword, allowed in (
         ("environment", "host_mode", ENVIRONMENTS),
         ("environment", "env", ENVIRONMENTS),
-        ("status_look", "status_look", LOOKS),
+        ("status_look", "status_look", STATUS_STYLES),
     ):
         entry = file.lookup(SECTION, keyword)
-        if entry is None or any(error.line == entry.line for error in wrong):
+        if entry is None or any(error.line == entry.line for error in errors):
             continue
-        text = meant(entry.value, Kind.WORD).text
+        text = parse_value(entry.value, Kind.WORD).text
         value = text if text in allowed else text.upper()
-        value = _MEANT.get(value.replace("-", ""), value)
+        value = _ENVIRONMENT_ALIASES.get(value.replace("-", ""), value)
         if value in allowed:
-            values[target] = value
+            values[field] = value
             continue
-        what = f"'{text}' is not allowed (one of {', '.join(allowed)}){stranger(text)}"
-        wrong.append(ConfigurationError(file.path, entry.line, f"{SECTION}.{keyword}", what))
-    key, wrong_key = None, next((error for error in wrong if error.where in ("", f"{SECTION}.{KEY}")), None)
-    if wrong_key is None:
+        problem = f"'{text}' is not allowed (one of {', '.join(allowed)}){non_ascii_hint(text)}"
+        errors.append(ConfigurationError(file.path, entry.line, f"{SECTION}.{keyword}", problem))
+    key, key_err = None, next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
+    if key_err is None:
         try:
             key = _reservation_key(file)
         except ConfigurationError as error:
-            wrong_key = error
-            wrong.append(error)
+            key_err = error
+            errors.append(error)
     return NodeConfiguration(
         **values,
         is_environment_set="environment" in values,
         reservation_key=key,
-        wrong=tuple(wrong),
-        wrong_key=wrong_key,
+        errors=tuple(errors),
+        key_error=key_err,
     )
 
 
 def _reservation_key(file: Configuration) -> Optional[int]:
     """Return `prkey`, None if unset; raises ConfigurationError unless it is 1 to 8 bytes of hex, not 0."""
-    entry = file.lookup(SECTION, KEY)
+    entry = file.lookup(SECTION, PRKEY)
     if entry is None:
         return None
     try:
-        key = int(meant(entry.value, Kind.WORD).text, 16)
+        key = int(parse_value(entry.value, Kind.WORD).text, 16)
     except ValueError:
         key = 0
     if not 0 < key < 1 << 64:
-        what = f"'{entry.value}' is no reservation key (1 to 16 hexadecimal digits, not all zero)"
-        raise ConfigurationError(file.path, entry.line, f"{SECTION}.{KEY}", what)
+        problem = f"'{entry.value}' is no reservation key (1 to 16 hexadecimal digits, not all zero)"
+        raise ConfigurationError(file.path, entry.line, f"{SECTION}.{PRKEY}", problem)
     return key

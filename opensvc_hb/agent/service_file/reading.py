@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import functools
 import re
-from typing import Optional, Sequence, Tuple
+from typing import Optional, Sequence
 
 from opensvc_hb.agent.service_file.keywords import PROSE, Keyword, kind_of, node_list
 from opensvc_hb.agent.service_file.scopes import scopes_of
 from opensvc_hb.ini import DEFAULT, Configuration, Entry
-from opensvc_hb.values import SIMPLE, Kind, Meant, is_impossible, meant
+from opensvc_hb.values import SIMPLE, Kind, Parsed, parse_value, value_error
 
 ENV = "env"  # the section of user-defined variables, for references
 
@@ -24,11 +24,11 @@ ALL_NODES = ("*", "{clusternodes}")  # values of `nodes` that mean every node of
 
 _REFERENCE = re.compile(r"\{(?P<name>#?[A-Za-z_][\w#.-]*)(\[(?P<item>\d+)\])?\}")
 _DEPTH_MAX = 10
-_LONG = 4096  # a value that references expand beyond this length is taken to be recursive
+_EXPANDED_MAX = 4096  # a value that references expand beyond this length is taken to be recursive
 # The most characters that the references of one file may expand to, nested ones included: about a second's
 # work.
-_REFERRED_MAX = 2 << 20
-_REFERENCE_COSTS = 100  # the fixed cost of one reference, in characters
+_EXPANSION_BUDGET = 2 << 20
+_REFERENCE_COST = 100  # the fixed cost of one reference, in characters
 VALUE_MAX = 128 << 10  # the longest argument that the kernel gives a program: execve(2)
 
 
@@ -50,10 +50,10 @@ class ResolvedConfig:
         self.svcname = svcname
         self.node = node
         self.cluster_nodes = tuple(cluster_nodes)
-        self._referred_letters = 0
+        self._expanded_chars = 0
 
     @functools.cached_property
-    def nodes(self) -> Tuple[str, ...]:
+    def nodes(self) -> tuple[str, ...]:
         """The nodes that may run the service, the primary first.
 
         Without the keyword, this is only the local node, as with the agents. A heartbeat service defaults to
@@ -66,19 +66,19 @@ class ResolvedConfig:
         return self._node_list("nodes")
 
     @functools.cached_property
-    def drpnodes(self) -> Tuple[str, ...]:
+    def drpnodes(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys((*self._node_list("drpnode"), *self._node_list("drpnodes"))))
 
     @functools.cached_property
-    def encapnodes(self) -> Tuple[str, ...]:
+    def encapnodes(self) -> tuple[str, ...]:
         return self._node_list("encapnodes")
 
     @functools.cached_property
-    def scopes(self) -> Tuple[str, ...]:
+    def scopes(self) -> tuple[str, ...]:
         """Return the scopes `key@...` that apply here, the most specific first."""
         return scopes_of(self.node, self.nodes, self.drpnodes, self.encapnodes)
 
-    def _node_list(self, keyword: str) -> Tuple[str, ...]:
+    def _node_list(self, keyword: str) -> tuple[str, ...]:
         """Return a node list; its references are resolved without scopes, which depend on the lists."""
         entry = self.file.own(DEFAULT, keyword)
         if entry is None:
@@ -86,7 +86,7 @@ class ResolvedConfig:
         if entry.value.strip().strip("\"'") in ALL_NODES:
             return self.cluster_nodes or (self.node,)
         try:
-            return node_list(self._put_in(entry.value, DEFAULT, Kind.NODES, (), 0))
+            return node_list(self._expand(entry.value, DEFAULT, Kind.NODES, (), 0))
         except (UnresolvedError, TooManyReferencesError):
             return ()  # reported when [DEFAULT] is validated
 
@@ -104,87 +104,87 @@ class ResolvedConfig:
         entries = [entry for entry in (self.file.lookup(section, name, scopes) for name in names) if entry]
         return min(entries, key=lambda entry: entry.section != section, default=None)
 
-    def text(self, entry: Entry, keyword: Keyword) -> Meant:
+    def text(self, entry: Entry, keyword: Keyword) -> Parsed:
         """Resolve an entry on this node; raises ValueError, or UnresolvedError for a bad reference."""
         if SIMPLE.match(entry.value) and not entry.value.startswith("-"):
-            return Meant(entry.value)
+            return Parsed(entry.value)
         if len(entry.value) > VALUE_MAX:
             raise ValueError(f"is longer than {VALUE_MAX >> 10} KiB, which no program takes")
         kind = kind_of(keyword)
-        found = meant(entry.value, kind)
-        text = found.text
+        parsed = parse_value(entry.value, kind)
+        text = parsed.text
         if keyword.name == "nodes" and text in ALL_NODES:
-            return Meant(" ".join(self.nodes))
+            return Parsed(" ".join(self.nodes))
         if "{" in text or "$(" in text:
-            text = self._put_in(text, entry.section, kind, self.scopes, 0)
-        reason = is_impossible(text, kind, found.is_quoted) or _like_an_option(text, kind)
+            text = self._expand(text, entry.section, kind, self.scopes, 0)
+        reason = value_error(text, kind, parsed.is_quoted) or _leading_dash_error(text, kind)
         if reason:
             raise ValueError(reason)
-        return found._replace(text=text)
+        return parsed._replace(text=text)
 
-    def _put_in(
-        self, text: str, section: str, kind: Optional[Kind], scopes: Tuple[str, ...], depth: int
+    def _expand(
+        self, text: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], depth: int
     ) -> str:
-        is_free = kind in (Kind.COMMAND, Kind.CALL, Kind.TEXT, None)
+        is_free_text = kind in (Kind.COMMAND, Kind.CALL, Kind.TEXT, None)
 
-        def found(match: re.Match[str]) -> str:
-            if not is_free and text[: match.start()].endswith("$"):
+        def substitute(match: re.Match[str]) -> str:
+            if not is_free_text and text[: match.start()].endswith("$"):
                 raise UnresolvedError(f"${match[0]} is written without $ here: {match[0]}")
             try:
-                value = self._referred(match["name"], section, kind, scopes, depth)
+                value = self._resolve_reference(match["name"], section, kind, scopes, depth)
                 if match["item"] is None:
                     return value
                 return value.split()[int(match["item"])]
             except (UnresolvedError, IndexError) as error:
-                if is_free:
+                if is_free_text:
                     return match[0]  # braces of a shell, of awk, of a template
                 reason = str(error) if isinstance(error, UnresolvedError) else "has no such item"
                 # a nested reference is already named in the reason
                 raise UnresolvedError(reason if "{" in reason else f"{match[0]} {reason}") from None
 
-        text = _REFERENCE.sub(found, text)
-        if len(text) > _LONG and depth:
+        text = _REFERENCE.sub(substitute, text)
+        if len(text) > _EXPANDED_MAX and depth:
             raise UnresolvedError("refers to itself")
-        if is_free or "$(" not in text:
+        if is_free_text or "$(" not in text:
             return text
-        from opensvc_hb.agent.service_file.sums import with_sums
+        from opensvc_hb.agent.service_file.sums import expand_arithmetic
 
-        return with_sums(text)
+        return expand_arithmetic(text)
 
-    def _referred(
-        self, name: str, section: str, kind: Optional[Kind], scopes: Tuple[str, ...], depth: int
+    def _resolve_reference(
+        self, name: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], depth: int
     ) -> str:
         if depth >= _DEPTH_MAX:
             raise UnresolvedError(f"refers to itself, or to words in words, more than {_DEPTH_MAX} deep")
-        place, _, key = name.rpartition(".")
-        counts = (key if place else name).startswith("#")
-        key = key.lstrip("#") if counts else key
-        if not place:
-            known = self._word(key)
-            if known is not None:
-                return str(len(known.split())) if counts else known
-        places = (place,) if place else (DEFAULT, section)
+        ref_section, _, key = name.rpartition(".")
+        wants_count = (key if ref_section else name).startswith("#")
+        key = key.lstrip("#") if wants_count else key
+        if not ref_section:
+            builtin = self._builtin_value(key)
+            if builtin is not None:
+                return str(len(builtin.split())) if wants_count else builtin
+        sections = (ref_section,) if ref_section else (DEFAULT, section)
         entry = next(
-            (entry for entry in (self.file.lookup(p, key.lower(), scopes) for p in places) if entry), None
+            (entry for entry in (self.file.lookup(p, key.lower(), scopes) for p in sections) if entry), None
         )
-        if place and place not in self.file.sections:
-            raise UnresolvedError(f"cannot be put in: there is no section [{place}]")
-        if entry is None or (place == ENV and entry.section != ENV):
-            where = f"[{place}]" if place else f"[{DEFAULT}]"
+        if ref_section and ref_section not in self.file.sections:
+            raise UnresolvedError(f"cannot be put in: there is no section [{ref_section}]")
+        if entry is None or (ref_section == ENV and entry.section != ENV):
+            where = f"[{ref_section}]" if ref_section else f"[{DEFAULT}]"
             raise UnresolvedError(f"cannot be put in: {where} has no keyword '{key}'")
-        self._referred_letters += _REFERENCE_COSTS + len(entry.value)
-        if self._referred_letters > _REFERRED_MAX:
+        self._expanded_chars += _REFERENCE_COST + len(entry.value)
+        if self._expanded_chars > _EXPANSION_BUDGET:
             raise TooManyReferencesError("this file has too many references to references")
-        written_as = kind if entry.section == ENV or entry.keyword in PROSE else Kind.WORD
+        value_kind = kind if entry.section == ENV or entry.keyword in PROSE else Kind.WORD
         if entry.keyword in ("nodes", "drpnodes", "encapnodes"):
-            written_as = Kind.NODES
-        value = self._put_in(
-            meant(entry.value, written_as).text, entry.section, written_as, scopes, depth + 1
+            value_kind = Kind.NODES
+        value = self._expand(
+            parse_value(entry.value, value_kind).text, entry.section, value_kind, scopes, depth + 1
         )
-        return str(len(value.split())) if counts else value
+        return str(len(value.split())) if wants_count else value
 
-    def _word(self, name: str) -> Optional[str]:
-        words = {
+    def _builtin_value(self, name: str) -> Optional[str]:
+        builtins = {
             "svcname": self.svcname.partition("@")[0],
             "short_svcname": self.svcname.partition("@")[0].partition(".")[0],
             "nodename": self.node,
@@ -193,15 +193,15 @@ class ResolvedConfig:
             "svcmgr": "svcmgr",
             "nodemgr": "nodemgr",
         }
-        return words.get(name.lower())
+        return builtins.get(name.lower())
 
 
-_NAMES = (Kind.WORD, Kind.WORDS, Kind.NODES, Kind.PATH, Kind.PATHS, Kind.DEVICE, Kind.ADDRESS)
+_NAME_KINDS = (Kind.WORD, Kind.WORDS, Kind.NODES, Kind.PATH, Kind.PATHS, Kind.DEVICE, Kind.ADDRESS)
 
 
-def _like_an_option(text: str, kind: Optional[Kind]) -> str:
+def _leading_dash_error(text: str, kind: Optional[Kind]) -> str:
     """Return an error for a name that a command would mistake for an option."""
-    if kind not in _NAMES or "-" not in text:
+    if kind not in _NAME_KINDS or "-" not in text:
         return ""
     words = text.split()
     if kind is Kind.PATH and len(words) > 1 and words[0].startswith("/"):

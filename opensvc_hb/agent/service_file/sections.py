@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from typing import Tuple
 
 from opensvc_hb.agent.service_file.agents import all_names
 from opensvc_hb.agent.service_file.keywords import (
@@ -24,7 +23,7 @@ from opensvc_hb.agent.service_file.keywords import (
     words,
 )
 from opensvc_hb.agent.sync import schedule
-from opensvc_hb.ini import Words
+from opensvc_hb.ini import Keywords
 from opensvc_hb.values import Kind, seconds
 
 # What `service_type` may be, in the order the agents name them.
@@ -37,12 +36,12 @@ ENVIRONMENTS = (*SERVICE_TYPES, "PRJ", "STG", "UAT")  # what `env` may be: the l
 READY_LIMIT_S = 60.0
 
 
-def patience(text: str) -> float:
+def seconds_or_zero(text: str) -> float:
     """Convert a number of seconds, which may be 0."""
     return 0.0 if text.strip() == "0" else seconds(text)
 
 
-def moves(text: str) -> int:
+def move_count(text: str) -> int:
     """Parse the maximum number of moves of a service, 0 to 100."""
     value = integer(text)
     if not 0 <= value <= 100:
@@ -62,7 +61,7 @@ def data_directory(text: str) -> str:
 
 
 # Options of dockerd that the operator may not give, each with what sets it.
-_OF_THE_AGENT = {
+_RESERVED_OPTIONS = {
     "-g": "docker_data_dir",
     "--graph": "docker_data_dir",
     "--data-root": "docker_data_dir",
@@ -73,7 +72,7 @@ _OF_THE_AGENT = {
 }
 
 
-def daemon_arguments(text: str) -> Tuple[str, ...]:
+def daemon_arguments(text: str) -> tuple[str, ...]:
     """Split dockerd's arguments; refuse the options that the agent sets to find that daemon again."""
     try:
         arguments = tuple(shlex.split(text))
@@ -82,14 +81,14 @@ def daemon_arguments(text: str) -> Tuple[str, ...]:
     for argument in arguments:
         # a short option's value may stand in the same word: -g/srv
         name = argument.partition("=")[0] if argument.startswith("--") else argument[:2]
-        owner = _OF_THE_AGENT.get(name)
+        owner = _RESERVED_OPTIONS.get(name)
         if owner is not None:
             raise ValueError(f"option {argument} is set by {owner}")
     return arguments
 
 
 # The keywords of [DEFAULT] that have an effect here, except those common to all resources.
-DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
+DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     Keyword(
         "nodes",
         "Nodes that may run the service, the primary first; * for all nodes of the cluster.",
@@ -202,7 +201,7 @@ DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
     scoped(
         "max_moves",
         "How often the monitors of all nodes together may move the service within move_window.",
-        convert=moves,
+        convert=move_count,
         kind=Kind.NUMBER,
         default=2,
     ),
@@ -211,9 +210,9 @@ DEFAULT_KEYWORDS: Tuple[Keyword, ...] = (
 )
 
 _TRIGGER_ACTIONS = ("start", "stop", "syncnodes", "syncdrp", "syncresync")
-_LATER_NAMES = {"syncnodes": "sync_nodes", "syncdrp": "sync_drp", "syncresync": "sync_resync"}
+_NAMES_IN_1_8 = {"syncnodes": "sync_nodes", "syncdrp": "sync_drp", "syncresync": "sync_resync"}
 
-TRIGGERS: Tuple[Keyword, ...] = tuple(
+TRIGGERS: tuple[Keyword, ...] = tuple(
     scoped(
         f"{moment}_{action}",
         f"Command run {when} this action on the resource; its exit code is ignored."
@@ -221,7 +220,7 @@ TRIGGERS: Tuple[Keyword, ...] = tuple(
         else "Not used here.",
         convert=command,
         default=(),
-        aliases=(f"{moment}_{_LATER_NAMES[action]}",) if action in _LATER_NAMES else (),
+        aliases=(f"{moment}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
         kind=Kind.COMMAND,
     )
     for moment, when in (("pre", "before"), ("post", "after"))
@@ -240,7 +239,7 @@ TRIGGERS: Tuple[Keyword, ...] = tuple(
 )
 
 # Keywords of every resource section.
-RESOURCE_KEYWORDS: Tuple[Keyword, ...] = (
+RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     scoped("disable", "All actions skip the resource, and its status is n/a.", boolean, default=False),
     Keyword(
         "enable_on",
@@ -265,7 +264,7 @@ RESOURCE_KEYWORDS: Tuple[Keyword, ...] = (
     scoped(
         "ready_timeout",
         "Seconds after the end of a start in which the resource must be up; otherwise the start has failed.",
-        patience,
+        seconds_or_zero,
         default=READY_LIMIT_S,
         kind=Kind.NUMBER,
     ),
@@ -281,7 +280,7 @@ RESOURCE_KEYWORDS: Tuple[Keyword, ...] = (
 )
 
 # Keywords of every resource section whose resource is on disks; [DEFAULT] gives them to all.
-RESERVATION_KEYWORDS: Tuple[Keyword, ...] = (
+RESERVATION_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "scsireserv",
         "Reserve the disks of the resource (SCSI-3 persistent reservations), so that no other "
@@ -298,7 +297,7 @@ RESERVATION_KEYWORDS: Tuple[Keyword, ...] = (
     ),
 )
 
-SUBSET_KEYWORDS: Tuple[Keyword, ...] = (
+SUBSET_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "parallel", "Start and stop the resources of the subset at the same time.", boolean, default=False
     ),
@@ -306,7 +305,7 @@ SUBSET_KEYWORDS: Tuple[Keyword, ...] = (
 
 STONITH = "stonith"  # the family of sections that configure fencing
 
-STONITH_KEYWORDS: Tuple[Keyword, ...] = (
+STONITH_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "type",
         "callout for a command, or a fence agent such as fence_ipmilan, whose options are "
@@ -329,7 +328,7 @@ INTERNAL_SYNCS = ("sync#i0", "sync#i1")
 _RESOURCE_ID = re.compile(r"[a-z]+#[A-Za-z0-9_][A-Za-z0-9_.-]*\Z")
 
 
-def misnamed(section: str) -> str:
+def section_name_error(section: str) -> str:
     """Return why a section is no resource; "" if its name is [family#N], where N may be a word."""
     if _RESOURCE_ID.match(section):
         return ""
@@ -347,7 +346,7 @@ def subset_name(section: str) -> str:
 _ALL = (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS, *SUBSET_KEYWORDS, *STONITH_KEYWORDS)
 # The known keywords, which tell an indented keyword from a continuation line. A keyword of a site's own
 # driver is recognised only with blanks around its `=`.
-WORDS = Words(
+KEYS = Keywords(
     keywords=all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)),
     prose=PROSE,
 )

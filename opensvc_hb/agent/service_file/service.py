@@ -6,7 +6,7 @@ Records only; `building` makes them of a file.
 from __future__ import annotations
 
 from types import MappingProxyType
-from typing import Any, FrozenSet, Mapping, NamedTuple, Optional, Tuple
+from typing import Any, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service_file.sections import READY_LIMIT_S
@@ -38,10 +38,10 @@ class ServiceResource(NamedTuple):
     standby: bool = False  # this node is one of `always_on`
     restart_count_max: int = 0
     ready_limit_s: float = READY_LIMIT_S  # how long it may take to be up after the start
-    tags: Tuple[str, ...] = ()
-    former: bool = False  # started, but since removed from the file: the resource is only stopped
+    tags: tuple[str, ...] = ()
+    removed: bool = False  # started, but since removed from the file: the resource is only stopped
     # the trigger commands that are set, by keyword (`pre_start`, `post_stop` ...)
-    triggers: Mapping[str, Tuple[str, ...]] = MappingProxyType({})
+    triggers: Mapping[str, tuple[str, ...]] = MappingProxyType({})
 
     @property
     def rid(self) -> str:
@@ -62,15 +62,15 @@ class Service(NamedTuple):
     name: str
     path: str
     node: str
-    nodes: Tuple[str, ...]
-    drpnodes: Tuple[str, ...]
+    nodes: tuple[str, ...]
+    drpnodes: tuple[str, ...]
     service_type: str
-    members: Tuple[ServiceResource, ...]  # in display order: by set, inside a set by the driver's sort key
-    parallel_sets: FrozenSet[str]
+    members: tuple[ServiceResource, ...]  # in display order: by set, inside a set by the driver's sort key
+    parallel_sets: frozenset[str]
     defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
-    notices: Tuple[Notice, ...] = ()
+    notices: tuple[Notice, ...] = ()
     # the fence commands, one for each [stonith#N]
-    fences: Tuple[Tuple[str, ...], ...] = ()
+    fences: tuple[tuple[str, ...], ...] = ()
 
     @property
     def mode(self) -> str:
@@ -81,61 +81,61 @@ class Service(NamedTuple):
         return str(self.defaults["app"])
 
     @property
-    def autostart_nodes(self) -> Tuple[str, ...]:
+    def autostart_nodes(self) -> tuple[str, ...]:
         return tuple(self.defaults["autostart_node"])
 
     @property
-    def reservations(self) -> Tuple[ServiceResource, ...]:
+    def reservations(self) -> tuple[ServiceResource, ...]:
         """The enabled SCSI reservations, except standby ones, which belong to no instance."""
-        reserving = (member for member in self.members if member.resource.type_name == RESERVATIONS)
-        return tuple(member for member in reserving if not (member.disable or member.standby))
+        reservations = (member for member in self.members if member.resource.type_name == RESERVATIONS)
+        return tuple(member for member in reservations if not (member.disable or member.standby))
 
     @property
-    def replicas(self) -> Tuple[ServiceResource, ...]:
+    def replicas(self) -> tuple[ServiceResource, ...]:
         """The service's enabled replicated disks."""
-        return tuple(each for each in self.members if each.resource.replicates and not each.disable)
+        return tuple(member for member in self.members if member.resource.replicates and not member.disable)
 
-    def of_group(self, *groups: str) -> Tuple[ServiceResource, ...]:
+    def of_group(self, *groups: str) -> tuple[ServiceResource, ...]:
         return tuple([member for member in self.members if member.resource.group in groups])
 
 
-def replicated_by(service: Optional[Service]) -> Tuple[str, ...]:
+def replica_names(service: Optional[Service]) -> tuple[str, ...]:
     replicas = () if service is None else service.replicas
     return tuple(str(member.resource.options["res"]) for member in replicas)
 
 
-def asks_ahead(service: Optional[Service]) -> bool:
+def has_prefetch(service: Optional[Service]) -> bool:
     """Tell whether a driver of the service has checks to run in advance of a start."""
     members = () if service is None else service.members
     return any(type(member.resource).ask_ahead is not Resource.ask_ahead for member in members)
 
 
-def with_former(now: Service, started: Service) -> Service:
+def with_former(latest: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
-    there = [member for member in now.members if not member.disable]
-    former = [
-        member._replace(former=True)
+    enabled = [member for member in latest.members if not member.disable]
+    gone = [
+        member._replace(removed=True)
         for member in started.members
-        if not member.disable and not any(_stops(other, member) for other in there)
+        if not member.disable and not any(_covers_stop(other, member) for other in enabled)
     ]
-    members = sorted([*now.members, *former], key=lambda member: (member.set_name, member.resource.sort_key))
-    return now._replace(members=tuple(members)) if former else now
+    members = sorted([*latest.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key))
+    return latest._replace(members=tuple(members)) if gone else latest
 
 
-def _stops(now: ServiceResource, started: ServiceResource) -> bool:
+def _covers_stop(current: ServiceResource, started: ServiceResource) -> bool:
     """Tell whether stopping one resource also stops everything that the other resource started."""
-    one, other = now.resource, started.resource
-    if (one.rid, one.type_name) != (other.rid, other.type_name):
+    new, old = current.resource, started.resource
+    if (new.rid, new.type_name) != (old.rid, old.type_name):
         return False
-    if (now.standby, "noaction" in now.tags) != (started.standby, "noaction" in started.tags):
+    if (current.standby, "noaction" in current.tags) != (started.standby, "noaction" in started.tags):
         return False
     # the same start script or unit stops the same things, even if other options differ
-    is_launcher = one.group == "app" and not one.takes_more
-    is_same_program = is_launcher and one.programs() == other.programs() != ()
-    is_same_unit = is_launcher and one.options.get("unit") == other.options.get("unit") is not None
+    is_launcher = new.group == "app" and not new.takes_more
+    is_same_program = is_launcher and new.programs() == old.programs() != ()
+    is_same_unit = is_launcher and new.options.get("unit") == old.options.get("unit") is not None
     if is_same_program or is_same_unit:
-        return set(other.options.get("containers") or ()) <= set(one.options.get("containers") or ())
-    return one.options == other.options
+        return set(old.options.get("containers") or ()) <= set(new.options.get("containers") or ())
+    return new.options == old.options
 
 
 def log_name(rid: str, type_name: str, subset: str) -> str:
@@ -145,6 +145,6 @@ def log_name(rid: str, type_name: str, subset: str) -> str:
     return f"{type_name}:{subset}#{rid.partition('#')[2]}".upper()
 
 
-def subset_names(member: ServiceResource) -> Tuple[str, ...]:
+def subset_names(member: ServiceResource) -> tuple[str, ...]:
     """Return the NAMEs by which a [subset#NAME] configures this set: `type:subset`, `family:subset`."""
     return (member.set_name, f"{member.group}:{member.subset}") if member.subset else (member.set_name,)

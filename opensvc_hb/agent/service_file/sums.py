@@ -8,11 +8,11 @@ from __future__ import annotations
 import ast
 import operator
 import re
-from typing import Callable, Mapping, Type
+from typing import Callable, Mapping
 
-_LONG = 200  # a longer expression is left unevaluated
-_SUM = re.compile(r"\$\((?P<sum>[\d\s.+*/%()-]+)\)")
-_OPERATORS: Mapping[Type[ast.operator], Callable[[float, float], float]] = {
+_EXPRESSION_MAX = 200  # a longer expression is left unevaluated
+_EXPRESSION = re.compile(r"\$\((?P<sum>[\d\s.+*/%()-]+)\)")
+_OPERATORS: Mapping[type[ast.operator], Callable[[float, float], float]] = {
     ast.Add: operator.add,
     ast.Sub: operator.sub,
     ast.Mult: operator.mul,
@@ -22,25 +22,25 @@ _OPERATORS: Mapping[Type[ast.operator], Callable[[float, float], float]] = {
 }
 
 
-def with_sums(text: str) -> str:
-    return _SUM.sub(_computed, text)
+def expand_arithmetic(text: str) -> str:
+    return _EXPRESSION.sub(_substitute, text)
 
 
-def _computed(match: re.Match[str]) -> str:
-    if len(match["sum"]) > _LONG:
+def _substitute(match: re.Match[str]) -> str:
+    if len(match["sum"]) > _EXPRESSION_MAX:
         return match[0]
     try:
-        value = _result(ast.parse(match["sum"].strip(), mode="eval").body)
+        value = _evaluate(ast.parse(match["sum"].strip(), mode="eval").body)
         return str(int(value)) if value == int(value) else f"{value:g}"
     except (SyntaxError, ValueError, ArithmeticError, RecursionError):
         return match[0]
 
 
-def _result(node: ast.expr) -> float:
+def _evaluate(node: ast.expr) -> float:
     if isinstance(node, ast.Constant) and isinstance(node.value, (int, float)):
         return node.value
     if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.USub):
-        return -_result(node.operand)
+        return -_evaluate(node.operand)
     if isinstance(node, ast.BinOp) and type(node.op) in _OPERATORS:
-        return _OPERATORS[type(node.op)](_result(node.left), _result(node.right))
+        return _OPERATORS[type(node.op)](_evaluate(node.left), _evaluate(node.right))
     raise ValueError("no sum")

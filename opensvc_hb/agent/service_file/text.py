@@ -10,16 +10,16 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from itertools import takewhile
-from typing import Container, Dict, List, Mapping, Sequence, Tuple
+from typing import Container, Mapping, Sequence
 
-from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.agent.service_file.sections import KEYS
 from opensvc_hb.errors import HbError
-from opensvc_hb.ini import Configuration, Role, lines_of, parse, section_name
+from opensvc_hb.ini import Configuration, LineKind, classify_lines, parse, section_name
 
 _ASSIGNMENT = re.compile(r"(?P<key>\s*[^=:]*?)(?P<sign>\s*[=:][ \t]*)")
 _INDENT = "    "
 
-Values = Dict[Tuple[str, str], str]  # a file's values, by section and key
+Values = dict[tuple[str, str], str]  # a file's values, by section and key
 
 
 class MissingSectionError(HbError):
@@ -47,12 +47,12 @@ class _Line:
     text: str
     section: str
     key: str = ""
-    begins: bool = False
-    heads: bool = False
+    is_key: bool = False
+    is_header: bool = False
 
     @property
-    def counts(self) -> bool:
-        return self.heads or bool(self.key)
+    def is_content(self) -> bool:
+        return self.is_header or bool(self.key)
 
 
 def set_value(text: str, section: str, key: str, value: str, may_add_section: bool = False) -> str:
@@ -62,33 +62,33 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
     """
     lines = _lines(text)
     section, key = section_name(section), key.strip().lower()
-    end = "\r\n" if "\r\n" in text else "\n"
-    new = _value_lines(value, end)
-    places = [at for at, line in enumerate(lines) if (line.section, line.key) == (section, key)]
-    begins = [at for at in places if lines[at].begins]
-    if begins:
-        found = _ASSIGNMENT.match(lines[begins[-1]].text)
-        assert found is not None, "a line that begins a value has a sign"
-        sign = found.group("sign")
+    newline = "\r\n" if "\r\n" in text else "\n"
+    value_text = _value_lines(value, newline)
+    indexes = [index for index, line in enumerate(lines) if (line.section, line.key) == (section, key)]
+    starts = [index for index in indexes if lines[index].is_key]
+    if starts:
+        match = _ASSIGNMENT.match(lines[starts[-1]].text)
+        assert match is not None, "a line that begins a value has a sign"
+        sign = match.group("sign")
         sign = sign if sign.endswith((" ", "\t")) or not sign.startswith((" ", "\t")) else f"{sign} "
-        texts: List[str] = []
-        for at, line in enumerate(lines):
-            if at == begins[-1]:
-                texts.append(found.group("key") + sign + new)
-            elif at < begins[-1] or at not in places:
+        texts: list[str] = []
+        for index, line in enumerate(lines):
+            if index == starts[-1]:
+                texts.append(match.group("key") + sign + value_text)
+            elif index < starts[-1] or index not in indexes:
                 texts.append(line.text)
-        return _checked(text, "".join(texts), {(section, key): value})
-    of_section = [at for at, line in enumerate(lines) if line.section == section and line.counts]
-    if not of_section and not may_add_section:
+        return _verified(text, "".join(texts), {(section, key): value})
+    section_lines = [index for index, line in enumerate(lines) if line.section == section and line.is_content]
+    if not section_lines and not may_add_section:
         raise MissingSectionError(section)
     texts = [line.text for line in lines]
-    at = of_section[-1] + 1 if of_section else len(texts)
-    if texts and at == len(texts) and not texts[-1].endswith("\n"):
-        texts[-1] += end
-    gap = end if texts and texts[-1].strip() else ""
-    head = "" if of_section else f"{gap}[{section}]{end}"
-    texts.insert(at, f"{head}{key} = {new}")
-    return _checked(text, "".join(texts), {(section, key): value})
+    index = section_lines[-1] + 1 if section_lines else len(texts)
+    if texts and index == len(texts) and not texts[-1].endswith("\n"):
+        texts[-1] += newline
+    gap = newline if texts and texts[-1].strip() else ""
+    header = "" if section_lines else f"{gap}[{section}]{newline}"
+    texts.insert(index, f"{header}{key} = {value_text}")
+    return _verified(text, "".join(texts), {(section, key): value})
 
 
 def unset(text: str, section: str, key: str) -> str:
@@ -100,7 +100,7 @@ def unset(text: str, section: str, key: str) -> str:
     kept = [line.text for line in lines if (line.section, line.key) != (section, key)]
     if len(kept) == len(lines):
         raise MissingKeyError(section, key)
-    return _checked(text, "".join(kept), {}, {(section, key)})
+    return _verified(text, "".join(kept), {}, {(section, key)})
 
 
 def delete_sections(text: str, sections: Sequence[str]) -> str:
@@ -109,39 +109,45 @@ def delete_sections(text: str, sections: Sequence[str]) -> str:
     for section in sections:
         if not any(line.section == section for line in lines):
             raise MissingSectionError(section)
-    kept: List[str] = []
-    goes = False  # True from a deleted section's header to its last keyword
-    for at, line in enumerate(lines):
+    kept: list[str] = []
+    deletes = False  # True from a deleted section's header to its last keyword
+    for i, line in enumerate(lines):
         if line.section not in sections:
             kept.append(line.text)
             continue
-        if line.counts:
-            goes = True
-        elif goes and not any(each.counts for each in takewhile(lambda it: not it.heads, lines[at:])):
-            goes = False
+        if line.is_content:
+            deletes = True
+        elif deletes and not any(each.is_content for each in takewhile(lambda x: not x.is_header, lines[i:])):
+            deletes = False
             if not line.text.strip() and (not kept or not kept[-1].strip()):
                 continue  # the blank line after the section: there is one already
-        if not goes:
+        if not deletes:
             kept.append(line.text)
-    if [line.section for line in lines if line.counts][-1] in sections:
+    if [line.section for line in lines if line.is_content][-1] in sections:
         while kept and not kept[-1].strip():
             kept.pop()  # the blank line before the deleted last section
-    gone = {place for place in _values(parse(text, "", WORDS)) if place[0] in sections}
-    return _checked(text, "".join(kept), {}, gone)
+    removed = {address for address in _values(parse(text, "", KEYS)) if address[0] in sections}
+    return _verified(text, "".join(kept), {}, removed)
 
 
-def _lines(text: str) -> List[_Line]:
+def _lines(text: str) -> list[_Line]:
     pieces = re.findall(r"[^\n]*\n|[^\n]+", text)
     return [
-        _Line(raw, line.section, line.key, begins=line.role is Role.KEY, heads=line.role is Role.HEAD)
-        for raw, line in zip(pieces, lines_of(text, WORDS))
+        _Line(
+            raw,
+            line.section,
+            line.key,
+            is_key=line.kind is LineKind.KEY,
+            is_header=line.kind is LineKind.HEADER,
+        )
+        for raw, line in zip(pieces, classify_lines(text, KEYS))
     ]
 
 
-def _value_lines(value: str, end: str) -> str:
+def _value_lines(value: str, newline: str) -> str:
     """Format a value as it follows `=`, with its continuation lines indented."""
     first, *others = [part.strip() for part in value.split("\n")]
-    return "".join([first, end, *(f"{_INDENT}{other}{end}" for other in others)])
+    return "".join([first, newline, *(f"{_INDENT}{other}{newline}" for other in others)])
 
 
 def _values(file: Configuration) -> Values:
@@ -152,19 +158,19 @@ def _values(file: Configuration) -> Values:
     }
 
 
-def _checked(
-    before: str, after: str, changed: Mapping[Tuple[str, str], str], gone: Container[Tuple[str, str]] = ()
+def _verified(
+    before: str, after: str, changed: Mapping[tuple[str, str], str], gone: Container[tuple[str, str]] = ()
 ) -> str:
     """Return the new text; raises UnwritableError if it does not contain the requested change."""
-    wanted = {place: value for place, value in _values(parse(before, "", WORDS)).items() if place not in gone}
-    stripped = {place: "\n".join(part.strip() for part in v.split("\n")) for place, v in changed.items()}
-    wanted.update(stripped)
+    expected = {addr: value for addr, value in _values(parse(before, "", KEYS)).items() if addr not in gone}
+    stripped = {addr: "\n".join(part.strip() for part in v.split("\n")) for addr, v in changed.items()}
+    expected.update(stripped)
     try:
-        says = _values(parse(after, "", WORDS))
+        actual = _values(parse(after, "", KEYS))
     except HbError:
-        says = {}
-    if says != wanted:
+        actual = {}
+    if actual != expected:
         section, key = next(iter(changed), ("", ""))
-        what = f"'[{section}] {key} = {changed[section, key]}'" if changed else "the rest"
-        raise UnwritableError(f"{what} cannot be written into a service's file")
+        subject = f"'[{section}] {key} = {changed[section, key]}'" if changed else "the rest"
+        raise UnwritableError(f"{subject} cannot be written into a service's file")
     return after

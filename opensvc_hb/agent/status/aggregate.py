@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import functools
-from typing import Dict, Iterable, Mapping, NamedTuple, Tuple
+from typing import Iterable, Mapping, NamedTuple
 
 from opensvc_hb.agent.resource import Status
 
@@ -35,14 +35,14 @@ class Merged(enum.IntEnum):
 
 
 _SHOWN = (*(Status(int(merged)) for merged in Merged if merged < 8), Status.UP, Status.STDBY_UP)
-_MERGED = tuple(Merged)
+_BY_VALUE = tuple(Merged)
 
 _U, _D, _W, _T = Merged.UP, Merged.DOWN, Merged.WARN, Merged.TODO
 _SU, _SD, _8, _9 = Merged.STDBY_UP, Merged.STDBY_DOWN, Merged.STDBY_UP_WITH_UP, Merged.STDBY_UP_WITH_DOWN
 
 _ORDER = (_U, _D, _T, _SU, _SD, _8, _9)
 # The result of merging two statuses; rows and columns are in the order of `_ORDER`.
-_TABLE: Mapping[Merged, Tuple[Merged, ...]] = {
+_TABLE: Mapping[Merged, tuple[Merged, ...]] = {
     _U: (_U, _W, _W, _8, _W, _8, _W),
     _D: (_W, _D, _W, _9, _SD, _W, _9),
     _T: (_W, _W, _T, _T, _T, _T, _T),
@@ -53,27 +53,27 @@ _TABLE: Mapping[Merged, Tuple[Merged, ...]] = {
 }
 
 
-def merge(one: Merged, other: Merged) -> Merged:
-    return _MERGES[one][other]
+def merge(first: Merged, second: Merged) -> Merged:
+    return _MERGE_CACHE[first][second]
 
 
-def _merge(one: Merged, other: Merged) -> Merged:
+def _merge(first: Merged, second: Merged) -> Merged:
     """Merge two statuses by the agents' table; undef and n/a are neutral, but n/a with todo is warn."""
-    if one is Merged.UNDEF:
-        return other
-    if other is Merged.UNDEF:
-        return one
-    if _W in (one, other):
+    if first is Merged.UNDEF:
+        return second
+    if second is Merged.UNDEF:
+        return first
+    if _W in (first, second):
         return _W
-    if Merged.NA in (one, other):
-        rest = other if one is Merged.NA else one
-        return _W if rest is _T else rest
-    return _TABLE[one][_ORDER.index(other)]
+    if Merged.NA in (first, second):
+        remaining = second if first is Merged.NA else first
+        return _W if remaining is _T else remaining
+    return _TABLE[first][_ORDER.index(second)]
 
 
 # Precomputed: a service's status takes dozens of merges, and a poll of all services has thousands of
 # statuses.
-_MERGES = tuple(tuple(_merge(one, other) for other in Merged) for one in Merged)
+_MERGE_CACHE = tuple(tuple(_merge(first, second) for second in Merged) for first in Merged)
 
 
 def merge_all(statuses: Iterable[Merged], start: Merged = Merged.UNDEF) -> Merged:
@@ -89,12 +89,12 @@ class ResourceStatus(NamedTuple):
     set_name: str  # `type`, or `type:subset`
     status: Status  # as shown, standby included
     label: str
-    messages: Tuple[str, ...] = ()
+    messages: tuple[str, ...] = ()
     monitor: bool = False
     disable: bool = False
     optional: bool = False
     encap: bool = False
-    tags: Tuple[str, ...] = ()
+    tags: tuple[str, ...] = ()
     known: bool = True  # False if the probe hung or crashed: the status is then a guess
     # the resource stays up on this node wherever the service runs; `status` does not always show that
     standby: bool = False
@@ -117,58 +117,58 @@ class ServiceStatus(NamedTuple):
     mode: str
     app_code: str
     frozen: bool
-    resources: Tuple[ResourceStatus, ...]
+    resources: tuple[ResourceStatus, ...]
     totals: Aggregate
 
     @property
-    def unknown(self) -> Tuple[str, ...]:
+    def unknown(self) -> tuple[str, ...]:
         return tuple(resource.rid for resource in self.resources if not resource.known)
 
 
-_Part = Tuple[str, str, Status, bool, bool]  # a resource's group, set_name, status, disable, encap
+_ResourceKey = tuple[str, str, Status, bool, bool]  # a resource's group, set_name, status, disable, encap
 
 
 def aggregate(resources: Iterable[ResourceStatus]) -> Aggregate:
     """Merge resource statuses in display order: by set, by group, then all groups except sync and hb."""
-    return _aggregated(tuple((r.group, r.set_name, r.status, r.disable, r.encap) for r in resources))
+    return _cached_aggregate(tuple((r.group, r.set_name, r.status, r.disable, r.encap) for r in resources))
 
 
 @functools.lru_cache(maxsize=64)
-def _aggregated(listed: Tuple[_Part, ...]) -> Aggregate:
+def _cached_aggregate(keys: tuple[_ResourceKey, ...]) -> Aggregate:
     """Compute `aggregate`; cached, because most services of a node have the same few inputs."""
-    merged = _groups(listed)
+    merged = _merge_groups(keys)
     avail = merge_all((merged[group] for group in AVAIL_GROUPS), start=Merged.NA)
     shown = {group: status.shown for group, status in merged.items()}
     if avail is Merged.STDBY_UP_WITH_UP:
         avail = Merged.UP
         shown = {g: Status.UP if s is Status.STDBY_UP and g in AVAIL_GROUPS else s for g, s in shown.items()}
     syncs = [
-        _MERGED[status] for group, _, status, is_disabled, _ in listed if group == "sync" and not is_disabled
+        _BY_VALUE[status] for group, _, status, is_disabled, _ in keys if group == "sync" and not is_disabled
     ]
     return Aggregate(avail.shown, overall_of(avail.shown, shown["hb"], (s.shown for s in syncs)), shown)
 
 
 def overall_of(avail: Status, hb: Status, syncs: Iterable[Status]) -> Status:
     """Return the overall status from avail, hb and syncs; a sync not up, n/a or undef counts as warn."""
-    result = merge(_MERGED[avail], _MERGED[hb])
+    result = merge(_BY_VALUE[avail], _BY_VALUE[hb])
     for sync in syncs:
         if sync in (Status.NA, Status.UNDEF):
-            result = merge(result, _MERGED[sync])
+            result = merge(result, _BY_VALUE[sync])
         elif sync is not Status.UP:
             result = merge(result, Merged.WARN)
     return result.shown
 
 
-def rest_of(resources: Iterable[ResourceStatus]) -> Status:
+def base_status(resources: Iterable[ResourceStatus]) -> Status:
     """Return the overall status without app, sync and hb, which all depend on the other resources."""
     return aggregate(r for r in resources if r.group not in ("app", "sync", "hb")).avail
 
 
-def _groups(listed: Tuple[_Part, ...]) -> Dict[str, Merged]:
-    sets: Dict[str, Dict[str, Merged]] = {group: {} for group in GROUPS}
-    for group, set_name, status, is_disabled, is_in_guest in listed:
+def _merge_groups(keys: tuple[_ResourceKey, ...]) -> dict[str, Merged]:
+    sets: dict[str, dict[str, Merged]] = {group: {} for group in GROUPS}
+    for group, set_name, status, is_disabled, is_in_guest in keys:
         members = sets[group]
-        before = members.setdefault(set_name, Merged.UNDEF)
+        previous = members.setdefault(set_name, Merged.UNDEF)
         if not is_disabled and not is_in_guest:
-            members[set_name] = merge(before, _MERGED[status])
+            members[set_name] = merge(previous, _BY_VALUE[status])
     return {group: merge_all(members.values(), start=Merged.NA) for group, members in sets.items()}

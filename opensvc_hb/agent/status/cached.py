@@ -7,9 +7,9 @@ and the overall status follows. Called by svcmon.
 from __future__ import annotations
 
 import os
-from typing import Any, Dict, Mapping, Tuple
+from typing import Any, Mapping
 
-from opensvc_hb.agent.drivers import DriverFinder, Missing
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver
 from opensvc_hb.agent.frozen import is_frozen
 from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext, Status
 from opensvc_hb.agent.service_file.names import service_file
@@ -22,14 +22,14 @@ def is_fresh(root: Root, svcname: str, document: Mapping[str, Any], age_s: float
     """Tell whether a cached status is known, and newer than the service's file and the last action."""
     if age_s > max_age_s or document.get("unknown"):
         return False
-    made_s = float(document.get("mtime", 0.0))
+    cached_at = float(document.get("mtime", 0.0))
     try:
-        if service_file(root, svcname).stat().st_mtime > made_s:
+        if service_file(root, svcname).stat().st_mtime > cached_at:
             return False
     except (HbError, OSError):
         return False
-    if document.get("in_hand") or _lock_used_at(root, svcname) > made_s:
-        return _is_as_good(root, svcname, document)
+    if document.get("in_hand") or _lock_used_at(root, svcname) > cached_at:
+        return _is_still_valid(root, svcname, document)
     return True
 
 
@@ -40,27 +40,27 @@ def _lock_used_at(root: Root, svcname: str) -> float:
         return 0.0
 
 
-def _is_as_good(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
+def _is_still_valid(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
     """Tell whether a cached status is still valid although the service's lock was used since.
 
     The imports are local, because svcmon must start fast and rarely gets here.
     """
-    from opensvc_hb.agent.lock import is_used_by_copy
-    from opensvc_hb.agent.resource_monitor import is_in_hand
+    from opensvc_hb.agent.lock import last_use_was_sync
+    from opensvc_hb.agent.resource_monitor import is_busy
 
-    return is_in_hand(root, svcname) or (not document.get("in_hand") and is_used_by_copy(root, svcname))
+    return is_busy(root, svcname) or (not document.get("in_hand") and last_use_was_sync(root, svcname))
 
 
-def made_current(
+def refresh_cached(
     root: Root, svcname: str, document: Mapping[str, Any], instance: Mapping[str, Any]
-) -> Dict[str, Any]:
+) -> dict[str, Any]:
     """Update a cached status with the current freeze flag, and the hb status from `instance`."""
-    heartbeats: Dict[str, Tuple[Status, Tuple[str, ...]]] = {}
+    heartbeats: dict[str, tuple[Status, tuple[str, ...]]] = {}
     finder = DriverFinder(None)
     for rid in heartbeat_rids(document):
         kind = str(document["resources"][rid].get("type", "hb.openha")).partition(".")[2]
         driver = finder.choose("hb", kind)
-        if isinstance(driver, Missing):
+        if isinstance(driver, NoDriver):
             continue  # a site's driver may need more context than we have: keep its cached status
         resource = driver(rid, {}, _context(svcname, instance))
         heartbeats[rid] = (resource.status(), tuple(resource.messages))

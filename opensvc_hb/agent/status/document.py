@@ -1,14 +1,14 @@
 """The JSON documents of a status: what is written, and what is read back.
 
 `status_document` is the shape of `print status --format json`, of the daemon's kept results and of what
-`svcmon` reads; `line_document` that of `json status`. The keys are those of the agents, but for `service`
+`svcmon` reads; `json_status_document` that of `json status`. The keys are those of the agents, but for `service`
 (type, mode, nodes that svcmon prints) and `unknown` (resources that could not tell). Pure.
 """
 
 from __future__ import annotations
 
 import time
-from typing import Any, Dict, Mapping, NamedTuple, Tuple
+from typing import Any, Mapping, NamedTuple
 
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.status.aggregate import (
@@ -23,16 +23,16 @@ from opensvc_hb.agent.status.aggregate import (
 _STATUS_OF_TEXT = {status.text: status for status in Status}
 
 
-def status_document(status: ServiceStatus, wall_clock_s: float) -> Dict[str, Any]:
+def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any]:
     """Return the agents' status document; `mtime` is when the evaluation began."""
-    document: Dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
+    document: dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
     document.update(
         avail=status.totals.avail.text,
         overall=status.totals.overall.text,
         encap={},
         frozen=status.frozen,
         mtime=wall_clock_s,
-        resources={resource.rid: _resource(resource) for resource in status.resources},
+        resources={resource.rid: _resource_document(resource) for resource in status.resources},
         service={
             "type": status.service_type,
             "mode": status.mode,
@@ -59,7 +59,7 @@ def message_level(resource: ResourceStatus) -> str:
     return "warn" if late or resource.status is Status.WARN else "info"
 
 
-def _resource(resource: ResourceStatus) -> Dict[str, Any]:
+def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
     level = message_level(resource)
     return {
         "disable": resource.disable,
@@ -75,9 +75,9 @@ def _resource(resource: ResourceStatus) -> Dict[str, Any]:
     }
 
 
-def line_document(status: ServiceStatus) -> Dict[str, Any]:
+def json_status_document(status: ServiceStatus) -> dict[str, Any]:
     """Return the document of `json status` in the format of June 2014: one raw `# text` line a message."""
-    document: Dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
+    document: dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
     document["avail"] = status.totals.avail.text
     document["overall"] = status.totals.overall.text
     document["resources"] = {
@@ -95,7 +95,7 @@ def line_document(status: ServiceStatus) -> Dict[str, Any]:
     return document
 
 
-class Row(NamedTuple):
+class ServiceRow(NamedTuple):
     """One service as svcmon's table shows it: texts of statuses by group, and frozen."""
 
     svcname: str
@@ -107,10 +107,10 @@ class Row(NamedTuple):
     frozen: bool
 
 
-def row_of_document(svcname: str, document: Mapping[str, Any]) -> Row:
+def row_of_document(svcname: str, document: Mapping[str, Any]) -> ServiceRow:
     """Convert a status document to a row; a status missing in another release's document is undef."""
     service = document.get("service", {})
-    return Row(
+    return ServiceRow(
         svcname=svcname,
         service_type=str(service.get("type", "")),
         mode=str(service.get("mode", "hosted")),
@@ -122,8 +122,8 @@ def row_of_document(svcname: str, document: Mapping[str, Any]) -> Row:
 
 
 def with_live_heartbeat(
-    document: Mapping[str, Any], heartbeats: Mapping[str, Tuple[Status, Tuple[str, ...]]]
-) -> Dict[str, Any]:
+    document: Mapping[str, Any], heartbeats: Mapping[str, tuple[Status, tuple[str, ...]]]
+) -> dict[str, Any]:
     """Return the document with the hb resources' current statuses and messages, and a new overall."""
     resources = {rid: dict(resource) for rid, resource in document.get("resources", {}).items()}
     for rid, (status, messages) in heartbeats.items():
@@ -141,7 +141,7 @@ def with_live_heartbeat(
     return {**document, "resources": resources, "hb": hb.text, "overall": overall.text}
 
 
-def heartbeat_rids(document: Mapping[str, Any]) -> Tuple[str, ...]:
+def heartbeat_rids(document: Mapping[str, Any]) -> tuple[str, ...]:
     resources = document.get("resources", {})
     return tuple(
         rid for rid, resource in resources.items() if rid.startswith("hb#") and not resource.get("disable")

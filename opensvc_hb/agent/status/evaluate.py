@@ -8,18 +8,18 @@ Called by `print status`, `svcmon` and the daemon's adapter.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Any, Callable, Iterable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.drivers import FAULTS, fault_text
-from opensvc_hb.agent.early_processes import is_due, note_asked, on_hidden_data, stands_on_data
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
+from opensvc_hb.agent.early_processes import has_storage, hidden_data_warning, is_probe_due, record_probe
 from opensvc_hb.agent.frozen import is_frozen
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.resource import UNREACHED, Resource, Status
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
-from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate, rest_of
-from opensvc_hb.agent.status.parallel import TaskAnswer, answer_all
-from opensvc_hb.linux.started_mark import is_marked
+from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate, base_status
+from opensvc_hb.agent.status.parallel import TaskResult, run_forked
+from opensvc_hb.linux.started_mark import is_started
 
 STATUS_LIMIT_S = 30.0  # time limit of one resource's probe
 
@@ -27,7 +27,7 @@ _NO_STANDBY = ("app", "container", "hb", "sync")  # groups never shown as standb
 
 
 # Runs many probes at once; a test may run them in its own process.
-Ask = Callable[[Sequence[Callable[[], Any]], float], List[TaskAnswer]]
+ProbeRunner = Callable[[Sequence[Callable[[], Any]], float], list[TaskResult]]
 
 
 def evaluate(
@@ -36,49 +36,49 @@ def evaluate(
     # if a service has only app resources, probe them even if the heartbeat says that nothing runs here
     evaluate_apps: bool = False,
     limit_s: float = STATUS_LIMIT_S,
-    ask: Ask = answer_all,
-    ask_heartbeat: bool = True,  # False leaves the hb undefined: the daemon may be waiting for us
+    run_probes: ProbeRunner = run_forked,
+    probe_hb: bool = True,  # False leaves the hb undefined: the daemon may be waiting for us
 ) -> ServiceStatus:
     """Evaluate a service; each resource has `limit_s` seconds."""
     log = loader.log(service.name)
-    known: Dict[str, ResourceStatus] = {}
+    by_rid: dict[str, ResourceStatus] = {}
 
     for member in service.members:
         member.resource.is_sought = evaluate_apps
 
-    def take(members: Sequence[ServiceResource]) -> None:
-        known.update(_ask_members(members, log, limit_s, ask))
+    def probe(members: Sequence[ServiceResource]) -> None:
+        by_rid.update(_probe_members(members, log, limit_s, run_probes))
 
-    first = [m for m in service.members if m.group not in ("app", "sync")]
-    if not ask_heartbeat:
-        beats = [m for m in first if m.group == "hb" and not m.disable]
-        known.update((member.rid, _shown(member, Status.UNDEF, ())) for member in beats)
-    take([member for member in first if member.rid not in known])
-    rest = rest_of(known[member.rid] for member in first)
+    basis = [m for m in service.members if m.group not in ("app", "sync")]
+    if not probe_hb:
+        hb_members = [m for m in basis if m.group == "hb" and not m.disable]
+        by_rid.update((member.rid, _result(member, Status.UNDEF, ())) for member in hb_members)
+    probe([member for member in basis if member.rid not in by_rid])
+    base = base_status(by_rid[member.rid] for member in basis)
     apps = service.of_group("app")
-    may_run = evaluate_apps or is_marked(loader.root, service.name)  # it may have been started by hand
-    asks_apps = apps_are_asked(service, _needed(known[member.rid] for member in first), may_run)
-    take([member for member in apps if asks_apps or member.standby])  # standby apps run on every node
-    apps = tuple(member for member in apps if member.rid not in known)
-    if not asks_apps and not evaluate_apps:
-        asked = [member for member in apps if member.resource.tells_elsewhere]
+    may_run = evaluate_apps or is_started(loader.root, service.name)  # it may have been started by hand
+    probe_apps = probes_apps(service, _base_status(by_rid[member.rid] for member in basis), may_run)
+    probe([member for member in apps if probe_apps or member.standby])  # standby apps run on every node
+    apps = tuple(member for member in apps if member.rid not in by_rid)
+    if not probe_apps and not evaluate_apps:
+        probed = [member for member in apps if member.resource.tells_elsewhere]
         # any other app may still be up from when the service ran here
-        others = apps if stands_on_data(service.members) and is_due(loader.root, service.name) else ()
-        stopped = [m for m in others if m not in asked and m.resource.options.get("stop") is not None]
-        for member in (*asked, *stopped):
+        others = apps if has_storage(service.members) and is_probe_due(loader.root, service.name) else ()
+        stoppable = [m for m in others if m not in probed and m.resource.options.get("stop") is not None]
+        for member in (*probed, *stoppable):
             member.resource.is_elsewhere = True
-        take([*asked, *stopped])
-        strays = [member.rid for member in (*asked, *stopped) if known[member.rid].status is Status.UP]
-        if stopped:
-            note_asked(loader.root, service.name, any(member.rid in strays for member in stopped))
+        probe([*probed, *stoppable])
+        strays = [member.rid for member in (*probed, *stoppable) if by_rid[member.rid].status is Status.UP]
+        if stoppable:
+            record_probe(loader.root, service.name, any(member.rid in strays for member in stoppable))
         apps = tuple(member for member in apps if member.rid not in strays)
-    if not asks_apps:
-        known.update((it.rid, _shown(it, Status.NA, tuple(_alarms(known.get(it.rid))))) for it in apps)
-    runs_here = _by_launchers(loader, service, known) if rest is Status.NA else rest
+    if not probe_apps:
+        by_rid.update((app.rid, _result(app, Status.NA, tuple(_alarms(by_rid.get(app.rid))))) for app in apps)
+    runs_here = _status_by_scripts(loader, service, by_rid) if base is Status.NA else base
     for member in service.of_group("sync"):
         member.resource.rest = runs_here
-        known[member.rid] = _in_process(member, log)
-    resources = tuple(known[member.rid] for member in service.members)
+        by_rid[member.rid] = _probe_in_process(member, log)
+    resources = tuple(by_rid[member.rid] for member in service.members)
     return ServiceStatus(
         svcname=service.name,
         node=service.node,
@@ -91,30 +91,30 @@ def evaluate(
     )
 
 
-def _needed(rest: Iterable[ResourceStatus]) -> Status:
+def _base_status(resources: Iterable[ResourceStatus]) -> Status:
     """Return the overall status of the resources that start scripts need."""
-    needed = [resource for resource in rest if not resource.optional and resource.group != "hb"]
-    needed = [r._replace(status=Status.UP) if _is_unreached(r) else r for r in needed]
-    sure = [resource for resource in needed if resource.status is not Status.WARN or not resource.known]
-    return rest_of(sure if any(r.status is Status.UP for r in sure) else needed)
+    needed = [resource for resource in resources if not resource.optional and resource.group != "hb"]
+    needed = [r._replace(status=Status.UP) if _is_unreachable(r) else r for r in needed]
+    certain = [resource for resource in needed if resource.status is not Status.WARN or not resource.known]
+    return base_status(certain if any(r.status is Status.UP for r in certain) else needed)
 
 
-def _is_unreached(resource: ResourceStatus) -> bool:
+def _is_unreachable(resource: ResourceStatus) -> bool:
     return any(message.startswith(UNREACHED) for message in resource.messages)
 
 
-def _by_launchers(loader: Loader, service: Service, known: Mapping[str, ResourceStatus]) -> Status:
+def _status_by_scripts(loader: Loader, service: Service, statuses: Mapping[str, ResourceStatus]) -> Status:
     """Return the status that decides whether a service with only launchers is synced from this node.
 
     The agents' rule ignores launchers, so by that rule such a service is never up and never synced.
     """
-    by_launchers = aggregate(known[member.rid] for member in service.of_group("app")).avail
-    if by_launchers is Status.NA and is_marked(loader.root, service.name):
+    app_status = aggregate(statuses[member.rid] for member in service.of_group("app")).avail
+    if app_status is Status.NA and is_started(loader.root, service.name):
         return Status.UP
-    return by_launchers
+    return app_status
 
 
-def apps_are_asked(service: Service, rest: Status, evaluate_apps: bool) -> bool:
+def probes_apps(service: Service, base: Status, evaluate_apps: bool) -> bool:
     """Tell whether to run the launchers' status, given the status of the other resources.
 
     As with the agents, they are skipped if the service has several nodes and its other resources are not up.
@@ -123,111 +123,111 @@ def apps_are_asked(service: Service, rest: Status, evaluate_apps: bool) -> bool:
     if len(service.nodes) + len(service.drpnodes) < 2:
         return True
     others = [m for m in service.members if m.group not in ("app", "sync", "hb")]
-    if rest is not Status.NA and any(not m.disable and not m.optional for m in others):
-        return rest is Status.UP
+    if base is not Status.NA and any(not m.disable and not m.optional for m in others):
+        return base is Status.UP
     if evaluate_apps:
         return True
     return not any(m.resource.passive for m in service.of_group("hb") if not m.disable)
 
 
-def _ask_members(
-    members: Sequence[ServiceResource], log: ServiceLog, limit_s: float, ask: Ask
+def _probe_members(
+    members: Sequence[ServiceResource], log: ServiceLog, limit_s: float, run_probes: ProbeRunner
 ) -> Mapping[str, ResourceStatus]:
     """Probe slow resources, and those that may hang, in child processes; probe the rest in this one."""
-    found: Dict[str, ResourceStatus] = {}
-    outside: List[ServiceResource] = []
+    results: dict[str, ResourceStatus] = {}
+    forked: list[ServiceResource] = []
     for member in members:
         if member.disable or member.group == "hb":
-            found[member.rid] = _in_process(member, log)
+            results[member.rid] = _probe_in_process(member, log)
         else:
-            outside.append(member)
-    if len(outside) == 1 and _keeps(outside[0].resource, limit_s):
-        found[outside[0].rid] = _in_process(outside[0], log)
-        return found
-    together = _asked_together(outside)
-    answers = ask([partial(_reports, some) for some in together], limit_s) if outside else []
-    for some, answer in zip(together, answers):
+            forked.append(member)
+    if len(forked) == 1 and _ends_within(forked[0].resource, limit_s):
+        results[forked[0].rid] = _probe_in_process(forked[0], log)
+        return results
+    batches = _probe_batches(forked)
+    answers = run_probes([partial(_probe_batch, batch) for batch in batches], limit_s) if forked else []
+    for batch, answer in zip(batches, answers):
         if answer.trace:
             log.trace(answer.trace)
-        for place, member in enumerate(some):
+        for index, member in enumerate(batch):
             if answer.problem:
-                found[member.rid] = _unknown(member, answer.problem)
+                results[member.rid] = _unknown_status(member, answer.problem)
             else:
-                status, messages, label = answer.value[place]
-                found[member.rid] = _shown(member, Status(status), tuple(messages))._replace(label=label)
-    return found
+                status, messages, label = answer.value[index]
+                results[member.rid] = _result(member, Status(status), tuple(messages))._replace(label=label)
+    return results
 
 
-def _keeps(resource: Resource, limit_s: float) -> bool:
+def _ends_within(resource: Resource, limit_s: float) -> bool:
     """Tell whether a resource's check always ends within this limit."""
-    own_s = resource.status_limit_s
-    return own_s is not None and own_s <= limit_s
+    driver_limit_s = resource.status_limit_s
+    return driver_limit_s is not None and driver_limit_s <= limit_s
 
 
-def _asked_together(members: Sequence[ServiceResource]) -> List[List[ServiceResource]]:
+def _probe_batches(members: Sequence[ServiceResource]) -> list[list[ServiceResource]]:
     """Group the resources by the process that checks them: usually one each."""
-    groups: Dict[object, List[ServiceResource]] = {}
-    for at, member in enumerate(members):
-        groups.setdefault(member.resource.type_name if member.resource.asked_together else at, []).append(
+    groups: dict[object, list[ServiceResource]] = {}
+    for index, member in enumerate(members):
+        groups.setdefault(member.resource.type_name if member.resource.asked_together else index, []).append(
             member
         )
     return list(groups.values())
 
 
-def _reports(members: Sequence[ServiceResource]) -> List[Tuple[int, List[str], str]]:
-    return [(int(_asked(member)), member.resource.messages, member.resource.label) for member in members]
+def _probe_batch(members: Sequence[ServiceResource]) -> list[tuple[int, list[str], str]]:
+    return [(int(_probe(member)), member.resource.messages, member.resource.label) for member in members]
 
 
-def _in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
+def _probe_in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
     """Probe a resource in this process; only for resources whose check has a bounded time."""
     if member.disable:
-        return _shown(member, Status.NA, ("disabled",))._replace(disable=True)
+        return _result(member, Status.NA, ("disabled",))._replace(disable=True)
     try:
-        status = _asked(member)
-    except FAULTS as error:  # a driver may raise anything
+        status = _probe(member)
+    except DRIVER_ERRORS as error:  # a driver may raise anything
         import traceback
 
         log.trace(traceback.format_exc())
-        return _unknown(member, f"{type(error).__name__}: {error}")
-    return _shown(member, status, tuple(member.resource.messages))
+        return _unknown_status(member, f"{type(error).__name__}: {error}")
+    return _result(member, status, tuple(member.resource.messages))
 
 
-def _asked(member: ServiceResource) -> Status:
+def _probe(member: ServiceResource) -> Status:
     resource = member.resource
     resource.messages.clear()  # left over from an earlier action
     status = resource.status()
     for danger in () if member.standby else _dangers(member):
-        from opensvc_hb.core.health import ALARM
+        from opensvc_hb.core.health import ALARM_PREFIX
 
-        resource.say(f"{ALARM}{danger}")
+        resource.say(f"{ALARM_PREFIX}{danger}")
     return status
 
 
-def _alarms(asked: Optional[ResourceStatus]) -> Iterator[str]:
+def _alarms(probed: Optional[ResourceStatus]) -> Iterator[str]:
     """Yield the alarms of an application that is shown as n/a, as its service does not run here."""
-    for message in asked.messages if asked is not None else ():
-        from opensvc_hb.core.health import ALARM
+    for message in probed.messages if probed is not None else ():
+        from opensvc_hb.core.health import ALARM_PREFIX
 
-        yield from [message] if message.startswith(ALARM) else []
-
-
-def _dangers(member: ServiceResource) -> Tuple[str, ...]:
-    early = on_hidden_data(member)
-    return (*member.resource.dangers(), *([early] if early else []))
+        yield from [message] if message.startswith(ALARM_PREFIX) else []
 
 
-def _unknown(member: ServiceResource, problem: str) -> ResourceStatus:
-    return _shown(member, Status.WARN, (f"unable to determine status: {problem}",))._replace(known=False)
+def _dangers(member: ServiceResource) -> tuple[str, ...]:
+    warning = hidden_data_warning(member)
+    return (*member.resource.dangers(), *([warning] if warning else []))
 
 
-def _label_of(member: ServiceResource) -> str:
+def _unknown_status(member: ServiceResource, problem: str) -> ResourceStatus:
+    return _result(member, Status.WARN, (f"unable to determine status: {problem}",))._replace(known=False)
+
+
+def _safe_label(member: ServiceResource) -> str:
     try:
         return member.resource.label
-    except FAULTS as error:  # a driver may raise anything
+    except DRIVER_ERRORS as error:  # a driver may raise anything
         return fault_text(error)
 
 
-def _shown(member: ServiceResource, status: Status, messages: Tuple[str, ...]) -> ResourceStatus:
+def _result(member: ServiceResource, status: Status, messages: tuple[str, ...]) -> ResourceStatus:
     if member.standby and member.group not in _NO_STANDBY and member.resource.type_name != "disk.loop":
         status = {Status.UP: Status.STDBY_UP, Status.DOWN: Status.STDBY_DOWN}.get(status, status)
     return ResourceStatus(
@@ -236,7 +236,7 @@ def _shown(member: ServiceResource, status: Status, messages: Tuple[str, ...]) -
         type=member.resource.type_name,
         set_name=member.set_name,
         status=status,
-        label=_label_of(member),
+        label=_safe_label(member),
         messages=messages,
         monitor=member.monitor,
         optional=member.optional,

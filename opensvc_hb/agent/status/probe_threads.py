@@ -11,39 +11,39 @@ from __future__ import annotations
 
 import queue
 import threading
-from typing import Dict, List, Sequence, Tuple
+from typing import Sequence
 
-from opensvc_hb.agent.status.parallel import Task, TaskAnswer, answer_of
+from opensvc_hb.agent.status.parallel import Task, TaskResult, run_task
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 
 PARALLEL_MAX = 32
 
 
-def answer_in_threads(
+def run_in_threads(
     tasks: Sequence[Task], limit_s: float, parallel_max: int = PARALLEL_MAX
-) -> List[TaskAnswer]:
+) -> list[TaskResult]:
     """Run each task in a thread; a thread that does not answer in time is abandoned."""
-    answers: List[TaskAnswer] = [TaskAnswer(problem="not asked")] * len(tasks)
-    waiting = list(range(len(tasks)))
-    deadlines: Dict[int, float] = {}
-    finished: TimedQueue[Tuple[int, TaskAnswer]] = TimedQueue()
-    while waiting or deadlines:
-        while waiting and len(deadlines) < parallel_max:
-            index = waiting.pop(0)
+    results: list[TaskResult] = [TaskResult(problem="not asked")] * len(tasks)
+    pending = list(range(len(tasks)))
+    deadlines: dict[int, float] = {}
+    finished: TimedQueue[tuple[int, TaskResult]] = TimedQueue()
+    while pending or deadlines:
+        while pending and len(deadlines) < parallel_max:
+            index = pending.pop(0)
             deadlines[index] = boottime() + limit_s
-            threading.Thread(target=_answer, args=(index, tasks[index], finished), daemon=True).start()
+            threading.Thread(target=_run_one, args=(index, tasks[index], finished), daemon=True).start()
         try:
-            index, answer = finished.get(timeout=max(0.0, min(deadlines.values()) - boottime()))
+            index, result = finished.get(timeout=max(0.0, min(deadlines.values()) - boottime()))
         except queue.Empty:
             for index in [index for index, deadline in deadlines.items() if deadline <= boottime()]:
                 del deadlines[index]
-                answers[index] = TaskAnswer(problem=f"no answer within {limit_s:g} s")
+                results[index] = TaskResult(problem=f"no answer within {limit_s:g} s")
         else:
             if deadlines.pop(index, None) is not None:
-                answers[index] = answer
-    return answers
+                results[index] = result
+    return results
 
 
-def _answer(index: int, task: Task, finished: TimedQueue[Tuple[int, TaskAnswer]]) -> None:
-    finished.put((index, answer_of(task)))
+def _run_one(index: int, task: Task, finished: TimedQueue[tuple[int, TaskResult]]) -> None:
+    finished.put((index, run_task(task)))

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, List, Sequence, Tuple
+from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.status.aggregate import AVAIL_GROUPS, GROUPS, ResourceStatus, ServiceStatus
-from opensvc_hb.printable import visible
+from opensvc_hb.printable import sanitize
 
 if TYPE_CHECKING:
-    from opensvc_hb.agent.status.document import Row
+    from opensvc_hb.agent.status.document import ServiceRow
 
 FLAGS_AT, STATUS_AT, LABEL_AT, TREE_COLUMNS = 21, 26, 35, 78
 STATUS_WIDTH = 8
 
-TABLE_WIDTHS: Tuple[int, ...] = (7, 9, 9, 9, 10, 10, 10, 10, 9, 9, 10, 10, 6)
+TABLE_WIDTHS: tuple[int, ...] = (7, 9, 9, 9, 10, 10, 10, 10, 9, 9, 10, 10, 6)
 # For each column after the service's name: first header row, second header row, dashes.
-TABLE_HEADS: Tuple[Tuple[str, str, str], ...] = (
+TABLE_HEADS: tuple[tuple[str, str, str], ...] = (
     ("service", "type", "-------"),
     ("container", "type", "---------"),
     ("container", "status", "---------"),
@@ -46,7 +46,7 @@ def render_tree(status: ServiceStatus) -> str:
         members = [resource for resource in status.resources if resource.group in names]
         for number, resource in enumerate(members, start=1):
             lines.extend(_resource_lines(resource, indent, number == len(members)))
-    return visible("".join(f"{line}\n" for line in lines))
+    return sanitize("".join(f"{line}\n" for line in lines))
 
 
 def _group_line(head: str, status: Status) -> str:
@@ -55,20 +55,20 @@ def _group_line(head: str, status: Status) -> str:
 
 def flags(resource: ResourceStatus) -> str:
     """Return the four characters: monitored, disabled, optional, encap."""
-    marks = (resource.monitor, resource.disable, resource.optional, resource.encap)
-    return "".join(letter if there else "." for letter, there in zip("MDOE", marks))
+    values = (resource.monitor, resource.disable, resource.optional, resource.encap)
+    return "".join(letter if is_set else "." for letter, is_set in zip("MDOE", values))
 
 
-def _resource_lines(resource: ResourceStatus, indent: str, is_last: bool) -> List[str]:
+def _resource_lines(resource: ResourceStatus, indent: str, is_last: bool) -> list[str]:
     head = f"{indent}{chr(39) if is_last else '|'}- {resource.rid}"
     line = f"{head:<{FLAGS_AT}}{flags(resource)} {resource.status.text:<{STATUS_WIDTH}} {resource.label}"
-    under = f"{indent}{'   ' if is_last else '|  '}"
+    prefix = f"{indent}{'   ' if is_last else '|  '}"
     if resource.group == "container" and not is_last:
-        under += "|  "
-    return [line, *message_lines(resource.messages, under)]
+        prefix += "|  "
+    return [line, *message_lines(resource.messages, prefix)]
 
 
-def message_lines(messages: Sequence[str], under: str) -> List[str]:
+def message_lines(messages: Sequence[str], prefix: str) -> list[str]:
     """Return a resource's messages as one paragraph, wrapped at 78 columns, long words cut."""
     if not messages:
         return []
@@ -77,20 +77,20 @@ def message_lines(messages: Sequence[str], under: str) -> List[str]:
     paragraph = " ".join(f"# {message}" for message in messages)
     width = TREE_COLUMNS - LABEL_AT
     return [
-        f"{under:<{LABEL_AT}}{part}"
+        f"{prefix:<{LABEL_AT}}{part}"
         for part in textwrap.wrap(paragraph, width=width, break_on_hyphens=False, break_long_words=True)
     ]
 
 
-def render_table(rows: Sequence[Row]) -> str:
+def render_table(rows: Sequence[ServiceRow]) -> str:
     """Return svcmon's table, including its trailing blanks."""
     name_width = max([7, *(len(row.svcname) for row in rows)])
     first = ("service", "name", "-------")
     heads = [_table_line(name_width, name, cells) for name, cells in zip(first, zip(*TABLE_HEADS))]
-    return visible("".join(f"{line}\n" for line in [*heads, *(_table_row(name_width, row) for row in rows)]))
+    return sanitize("".join(f"{line}\n" for line in [*heads, *(_table_row(name_width, row) for row in rows)]))
 
 
-def _table_row(name_width: int, row: Row) -> str:
+def _table_row(name_width: int, row: ServiceRow) -> str:
     statuses = [row.statuses[group] for group in GROUPS]
     cells = [row.service_type, row.mode, *statuses, row.avail, row.overall, str(row.frozen)]
     return _table_line(name_width, row.svcname, cells)

@@ -4,7 +4,7 @@ Only the node on which the service is up sends. Every node is first asked who it
 sent to all of them at the same time; at last the stamps that tell both sides, and `postsync` on the other
 node, which judges what has arrived. A node that fails holds no other one back, and makes the exit status 1.
 
-An hour's copy must not hold a stop back: the service's lock is given up when asked for (`lock.YIELDING`).
+An hour's copy must not hold a stop back: the service's lock is given up when asked for (`lock.PREEMPTIBLE`).
 Runs in: the main thread of a command.
 """
 
@@ -16,21 +16,21 @@ import signal
 import tempfile
 from pathlib import Path
 from types import FrameType
-from typing import Any, Callable, Dict, Iterator, List, Mapping, Optional, Sequence, Tuple, Union
+from typing import Any, Callable, Iterator, Mapping, Optional, Sequence, Union
 
-from opensvc_hb.agent.acting import reason_of
+from opensvc_hb.agent.acting import os_error_text
 from opensvc_hb.agent.actions import is_refused
 from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.lock import LockHeldError, service_lock
 from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.agent.marking import marked
+from opensvc_hb.agent.marking import tagged
 from opensvc_hb.agent.progress import Progress
 from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, SyncResource
 from opensvc_hb.agent.sequences import START, Options
 from opensvc_hb.agent.service_file.sections import INTERNAL_SYNCS
 from opensvc_hb.agent.service_file.service import Service, ServiceResource
 from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.agent.status.parallel import TaskAnswer, answer_all
+from opensvc_hb.agent.status.parallel import TaskResult, run_forked
 from opensvc_hb.agent.sync import remote
 from opensvc_hb.agent.sync.schedule import TOO_SOON, last_sent_name, stamp_name
 from opensvc_hb.agent.triggers import run_triggers
@@ -38,21 +38,21 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.files import replace_file
 
 # Each action: the kinds of nodes that get copies, in this order.
-KINDS_OF_ACTION: Mapping[str, Tuple[str, ...]] = {
+KINDS_OF_ACTION: Mapping[str, tuple[str, ...]] = {
     "syncnodes": ("nodes",),
     "syncdrp": ("drpnodes",),
     "syncall": ("nodes", "drpnodes"),
 }
 
 # The triggers (`pre_syncnodes` ...) around the copies to each kind.
-TRIGGERED: Mapping[str, str] = {"nodes": "syncnodes", "drpnodes": "syncdrp"}
+TRIGGER_ACTIONS: Mapping[str, str] = {"nodes": "syncnodes", "drpnodes": "syncdrp"}
 
 VAR = "var/lib/opensvc"  # relative to each node's root
 
 GRACE_S = 5.0  # how much longer a child may take than the command that it runs
 
 
-class _EndedError(BaseException):
+class _PreemptedError(BaseException):
     """Another action needs the service, so the sync ends; inner code must not catch this."""
 
 
@@ -72,29 +72,29 @@ def run_sync(
     log = loader.log(service.name)
     if is_refused(loader, service, action, options, log):
         return 1
-    shown = Progress() if progress is None else progress
+    display = Progress() if progress is None else progress
     try:
         with (
             service_lock(loader.root, service.name, options.wait_lock_s, action) as lock,
-            marked(loader.root, service.name, START),
-            _ended_by_signal(),
-            shown.shown(),
+            tagged(loader.root, service.name, START),
+            _raise_on_sigterm(),
+            display.display(),
         ):
-            return _Copies(loader, service, log, options, quiet, lock, shown).do(action)
+            return _SyncRun(loader, service, log, options, quiet, lock, display).run(action)
     except LockHeldError as error:
         log.info(f"{action} action is already running")
         if error.holder.action not in ("", action):
             log.info(f"the service's lock is held by {error.holder}")
         return 0
-    except _EndedError:
+    except _PreemptedError:
         log.warning(f"'{action}' ended, another action needs the service: not every copy was sent")
         return 1
     except OSError as error:
-        log.error(f"'{action}' not done: {reason_of(error)}")
+        log.error(f"'{action}' not done: {os_error_text(error)}")
         return 1
 
 
-def judge_arrived(loader: Loader, svcname: str) -> int:
+def validate_received(loader: Loader, svcname: str) -> int:
     """Validate the service's file here, for `presync` and `postsync`; return 1 if it has errors, else 0."""
     errors, _ = loader.validate(svcname)
     for error in errors:
@@ -103,20 +103,20 @@ def judge_arrived(loader: Loader, svcname: str) -> int:
 
 
 @contextlib.contextmanager
-def _ended_by_signal() -> Iterator[None]:
+def _raise_on_sigterm() -> Iterator[None]:
     """Turn SIGTERM into an exception, so that running children are killed and the lock is released."""
 
-    def end(_number: int, _frame: Optional[FrameType]) -> None:
-        raise _EndedError
+    def on_sigterm(_number: int, _frame: Optional[FrameType]) -> None:
+        raise _PreemptedError
 
-    before = signal.signal(signal.SIGTERM, end)
+    old_handler = signal.signal(signal.SIGTERM, on_sigterm)
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, before)
+        signal.signal(signal.SIGTERM, old_handler)
 
 
-class _Copies:
+class _SyncRun:
     """The copies of one action, under the service's lock."""
 
     def __init__(
@@ -139,24 +139,24 @@ class _Copies:
         self.failed = False
         self._was_refused = False
 
-    def do(self, action: str) -> int:
+    def run(self, action: str) -> int:
         kinds = KINDS_OF_ACTION[action]
         evaluate(self.loader, self.service)  # sets `rest` of each sync: is the service up here?
         for member in self.service.of_group("container"):
             if not (self.options.dry_run or member.disable):
                 member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
-        wanted = [
+        due = [
             member
             for member in self._selected()
-            if any(_sync(member).targets(kind) for kind in kinds) and self._may_send(member)
+            if any(_as_sync(member).targets(kind) for kind in kinds) and self._may_send(member)
         ]
-        if self._was_refused and not wanted and not self.quiet:
+        if self._was_refused and not due and not self.quiet:
             return 1
         for kind in kinds:
-            self._to_kind(kind, [member for member in wanted if _sync(member).targets(kind)])
+            self._sync_to(kind, [member for member in due if _as_sync(member).targets(kind)])
         return 1 if self.failed else 0
 
-    def _selected(self) -> List[ServiceResource]:
+    def _selected(self) -> list[ServiceResource]:
         rids, tags = self.options.rids, self.options.tags
         return [
             member
@@ -170,8 +170,8 @@ class _Copies:
 
     def _may_send(self, member: ServiceResource) -> bool:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
-        resource = _sync(member)
-        reasons: List[str] = []
+        resource = _as_sync(member)
+        reasons: list[str] = []
         if not self.options.force:
             held_back = resource.held_back()
             if held_back and not held_back.startswith(TOO_SOON) and resource.rest is Status.UP:
@@ -184,60 +184,60 @@ class _Copies:
                 reasons.append("won't sync this resource for a service not up")
             elif self.service.node in self.service.drpnodes:
                 reasons.append("service up on drp node, sync disabled")
-        said = [reason for reason in reasons if reason]
-        self._was_refused = self._was_refused or any(not reason.startswith(TOO_SOON) for reason in said)
-        for reason in said if not self.quiet else ():
+        skips = [reason for reason in reasons if reason]
+        self._was_refused = self._was_refused or any(not reason.startswith(TOO_SOON) for reason in skips)
+        for reason in skips if not self.quiet else ():
             resource.context.info(reason)
-        return not said
+        return not skips
 
-    def _to_kind(self, kind: str, members: Sequence[ServiceResource]) -> None:
+    def _sync_to(self, kind: str, members: Sequence[ServiceResource]) -> None:
         """Send resources to all `nodes` or all `drpnodes`, then write the stamps on both sides."""
-        nodes = sorted({node for member in members for node in _sync(member).targets(kind)})
+        nodes = sorted({node for member in members for node in _as_sync(member).targets(kind)})
         if self.options.dry_run:
             for member in members:
-                self._triggers("pre", kind, member)
-                for node in _sync(member).targets(kind):
+                self._run_triggers("pre", kind, member)
+                for node in _as_sync(member).targets(kind):
                     member.resource.context.info(f"send {member.resource.label} to {node}")
-                self._triggers("post", kind, member)
+                self._run_triggers("post", kind, member)
             return
-        peers = self._introduced(nodes)
-        sent: Dict[str, Dict[str, str]] = {peer.node: {} for peer in peers}
+        peers = self._identify_peers(nodes)
+        sent: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
         for member in members:
             for node, stamp in self._send(kind, member, peers).items():
                 sent[node][member.rid] = stamp
-        self._tell([(peer, sent[peer.node]) for peer in peers if sent[peer.node]])
+        self._finish_on_peers([(peer, sent[peer.node]) for peer in peers if sent[peer.node]])
         for member in members:
-            targets = _sync(member).targets(kind)
+            targets = _as_sync(member).targets(kind)
             if all(member.rid in sent.get(node, ()) for node in targets):
                 name = last_sent_name(self.service.name, member.rid)
-                self._write(self.loader.root.var / name, sent[targets[0]][member.rid])
+                self._write_stamp(self.loader.root.var / name, sent[targets[0]][member.rid])
 
     # -- the three exchanges with other nodes -----------------------------------------------
 
-    def _introduced(self, nodes: Sequence[str]) -> List[Peer]:
+    def _identify_peers(self, nodes: Sequence[str]) -> list[Peer]:
         """Ask each node for its identity; nodes that cannot get a copy are logged."""
 
-        def question(node: str) -> Callable[[], Any]:
-            return lambda: self._on(node, remote.WHO_ARE_YOU).stdout
+        def identify(node: str) -> Callable[[], Any]:
+            return lambda: self._ssh(node, remote.WHO_ARE_YOU).stdout
 
-        peers: List[Peer] = []
-        answers = self._together([question(node) for node in nodes], remote.ANSWER_LIMIT_S)
-        for node, answer in zip(nodes, answers):
-            peer = self._peer_of(node, answer)
+        peers: list[Peer] = []
+        results = self._run_parallel([identify(node) for node in nodes], remote.ANSWER_LIMIT_S)
+        for node, result in zip(nodes, results):
+            peer = self._peer_of(node, result)
             if isinstance(peer, Peer):
                 peers.append(peer)
             else:
                 self._fail(peer)
         return peers
 
-    def _peer_of(self, node: str, answer: TaskAnswer) -> Union[Peer, str]:
+    def _peer_of(self, node: str, result: TaskResult) -> Union[Peer, str]:
         """Return the peer, or the reason why nothing is sent to it."""
-        facts = answer.problem or remote.read_facts(str(answer.value))
+        facts = result.problem or remote.read_facts(str(result.value))
         if isinstance(facts, str):
-            return _failure(node, facts)
+            return _failure_text(node, facts)
         if facts.node != node:
             reason = f"it says that it is '{facts.node}': compare its name with `nodes`, and its address"
-            return _failure(node, reason)
+            return _failure_text(node, reason)
         kind = self.service.service_type
         if facts.environment not in ("", kind):
             return (
@@ -245,11 +245,11 @@ class _Copies:
             )
         return Peer(node, facts.top)
 
-    def _send(self, kind: str, member: ServiceResource, peers: Sequence[Peer]) -> Dict[str, str]:
+    def _send(self, kind: str, member: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
         """Send one resource to its nodes in parallel; return the stamp of each node that received it."""
-        resource = _sync(member)
-        mine = [peer for peer in peers if peer.node in resource.targets(kind)]
-        if not mine or not self._triggers("pre", kind, member):
+        resource = _as_sync(member)
+        targets = [peer for peer in peers if peer.node in resource.targets(kind)]
+        if not targets or not self._run_triggers("pre", kind, member):
             return {}
         stamp = resource.stamp()  # taken first: later changes may not be in the copy
 
@@ -257,78 +257,78 @@ class _Copies:
             return lambda: resource.send(peer)
 
         limit_s = 2 * resource.transfer_limit_s + remote.ANSWER_LIMIT_S
-        arrived: Dict[str, str] = {}
-        with self.progress.working(f"{member.rid} to {', '.join(peer.node for peer in mine)}"):
-            answers = self._together([task(peer) for peer in mine], limit_s)
-        for peer, answer in zip(mine, answers):
-            if answer.problem:
-                resource.context.error(_failure(peer.node, answer.problem, resource.route))
+        arrived: dict[str, str] = {}
+        with self.progress.step(f"{member.rid} to {', '.join(peer.node for peer in targets)}"):
+            results = self._run_parallel([task(peer) for peer in targets], limit_s)
+        for peer, result in zip(targets, results):
+            if result.problem:
+                resource.context.error(_failure_text(peer.node, result.problem, resource.route))
                 self.failed = self.failed or not member.optional
                 continue
             arrived[peer.node] = stamp
-            if answer.value:
-                resource.context.info(str(answer.value))
-        if len(arrived) == len(mine):
-            self._triggers("post", kind, member)
+            if result.value:
+                resource.context.info(str(result.value))
+        if len(arrived) == len(targets):
+            self._run_triggers("post", kind, member)
         return arrived
 
-    def _tell(self, reached: Sequence[Tuple[Peer, Mapping[str, str]]]) -> None:
+    def _finish_on_peers(self, reached: Sequence[tuple[Peer, Mapping[str, str]]]) -> None:
         """Write the stamps on both sides, and run `postsync` on each peer to validate the received file."""
         command = ("svcmgr", "-s", self.service.name, "--waitlock", "3600", "postsync")
 
         def task(peer: Peer, stamps: Mapping[str, str]) -> Callable[[], Any]:
-            def tell() -> str:
+            def finish() -> str:
                 self._push_stamps(peer, stamps)
                 try:
-                    self._on(peer.node, command)
+                    self._ssh(peer.node, command)
                 except ActionError as error:
                     return str(error)  # the peer still has the files
                 return ""
 
-            return tell
+            return finish
 
         for peer, _ in reached:
             self.log.info(f"exec '{' '.join(command)}' on node {peer.node}")
-        answers = self._together(
+        results = self._run_parallel(
             [task(peer, stamps) for peer, stamps in reached], 3 * remote.ANSWER_LIMIT_S + GRACE_S
         )
-        for (peer, stamps), answer in zip(reached, answers):
-            if answer.problem:
-                self._fail(_failure(peer.node, answer.problem))
+        for (peer, stamps), result in zip(reached, results):
+            if result.problem:
+                self._fail(_failure_text(peer.node, result.problem))
                 continue
-            if answer.value:
-                self._fail(f"postsync on node {peer.node} failed: {answer.value}")
+            if result.value:
+                self._fail(f"postsync on node {peer.node} failed: {result.value}")
             for rid, stamp in stamps.items():
                 for node in (peer.node, self.service.node):
-                    self._write(self.loader.root.var / self._stamp_place(node, rid), stamp)
+                    self._write_stamp(self.loader.root.var / self._stamp_path(node, rid), stamp)
 
     def _push_stamps(self, peer: Peer, stamps: Mapping[str, str]) -> None:
         self.loader.root.var.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".sync-", dir=self.loader.root.var) as folder:
             for rid, stamp in stamps.items():
                 for node in (peer.node, self.service.node):
-                    place = Path(folder) / VAR / self._stamp_place(node, rid)
-                    place.parent.mkdir(parents=True, exist_ok=True)
-                    place.write_text(stamp, encoding="ascii")
+                    path = Path(folder) / VAR / self._stamp_path(node, rid)
+                    path.parent.mkdir(parents=True, exist_ok=True)
+                    path.write_text(stamp, encoding="ascii")
             destination = f"{peer.node}:{peer.top.rstrip('/')}/"
             flags = ["-rR", "--no-implied-dirs", "--protect-args", "-e", " ".join(remote.SSH)]
             argv = ["rsync", *flags, "--", f"{folder}/./{VAR}/sync", destination]
-            self._must(self.loader.run(argv, remote.ANSWER_LIMIT_S))
+            self._require_success(self.loader.run(argv, remote.ANSWER_LIMIT_S))
 
-    def _stamp_place(self, node: str, rid: str) -> str:
+    def _stamp_path(self, node: str, rid: str) -> str:
         return f"sync/{node}/{stamp_name(self.service.name, rid)}"
 
-    def _on(self, node: str, words: Sequence[str]) -> CommandResult:
-        return self._must(self.loader.run(remote.ssh_argv(node, words), remote.ANSWER_LIMIT_S))
+    def _ssh(self, node: str, argv: Sequence[str]) -> CommandResult:
+        return self._require_success(self.loader.run(remote.ssh_argv(node, argv), remote.ANSWER_LIMIT_S))
 
-    def _must(self, result: CommandResult) -> CommandResult:
+    def _require_success(self, result: CommandResult) -> CommandResult:
         if result.status != 0:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
         return result
 
     # -- helpers ----------------------------------------------------------------------------
 
-    def _together(self, tasks: Sequence[Callable[[], Any]], limit_s: float) -> List[TaskAnswer]:
+    def _run_parallel(self, tasks: Sequence[Callable[[], Any]], limit_s: float) -> list[TaskResult]:
         """Run tasks in parallel children; return their values, or reasons."""
 
         def guarded(task: Callable[[], Any]) -> Callable[[], Any]:
@@ -341,21 +341,21 @@ class _Copies:
 
             return run
 
-        answers = answer_all([guarded(task) for task in tasks], limit_s + GRACE_S) if tasks else []
-        for answer in answers:
-            if answer.trace:
-                self.log.trace(answer.trace)
-        return [answer if answer.problem else TaskAnswer(*answer.value) for answer in answers]
+        results = run_forked([guarded(task) for task in tasks], limit_s + GRACE_S) if tasks else []
+        for result in results:
+            if result.trace:
+                self.log.trace(result.trace)
+        return [result if result.problem else TaskResult(*result.value) for result in results]
 
-    def _triggers(self, moment: str, kind: str, member: ServiceResource) -> bool:
+    def _run_triggers(self, phase: str, kind: str, member: ServiceResource) -> bool:
         if member.rid in INTERNAL_SYNCS:
             return True
-        if run_triggers(member, moment, TRIGGERED[kind], self.options.dry_run):
+        if run_triggers(member, phase, TRIGGER_ACTIONS[kind], self.options.dry_run):
             return True
         self.failed = self.failed or not member.optional
         return False
 
-    def _write(self, path: Path, text: str) -> None:
+    def _write_stamp(self, path: Path, text: str) -> None:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             replace_file(path, text.encode("ascii"), mode=0o644)
@@ -367,11 +367,11 @@ class _Copies:
         self.failed = True
 
 
-def _sync(member: ServiceResource) -> SyncResource:
+def _as_sync(member: ServiceResource) -> SyncResource:
     assert isinstance(member.resource, SyncResource), "only these are selected"
     return member.resource
 
 
-def _failure(node: str, reason: str, what: str = "") -> str:
+def _failure_text(node: str, reason: str, route: str = "") -> str:
     """Return the agents' message for a failed sync, extended with the reason."""
-    return f"node {node} synchronization failed{f' ({what})' if what else ''}: {reason}"
+    return f"node {node} synchronization failed{f' ({route})' if route else ''}: {reason}"

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import json
 import shlex
-from typing import NamedTuple, Optional, Sequence, Tuple, Union
+from typing import NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.printable import printable
 
 # A dead node is noticed within 10 s while connecting, and within a minute afterwards.
-SSH: Tuple[str, ...] = (
+SSH: tuple[str, ...] = (
     "ssh",
     *("-o", "BatchMode=yes"),
     *("-o", "ConnectTimeout=10"),
@@ -42,7 +42,7 @@ class NodeFacts(NamedTuple):
     environment: str
 
 
-def ssh_argv(node: str, words: Sequence[str]) -> Tuple[str, ...]:
+def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
     """Return the command line of ssh, quoted for the shell of the other node."""
     return (*SSH, "--", node, shlex.join(words))
 

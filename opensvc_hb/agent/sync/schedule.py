@@ -10,10 +10,10 @@ from __future__ import annotations
 import json
 import re
 import time
-from typing import Any, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.service_file.keywords import Keyword, scoped
-from opensvc_hb.values import Kind, number_of
+from opensvc_hb.values import Kind, parse_number
 
 STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # a stamp's time; a dot, six digits of microseconds and the zone follow
 
@@ -30,18 +30,18 @@ PERIOD = ("03:59", "05:59")
 _HOUR = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)\Z")
 _WINDOW = re.compile(r"(?P<hours>[^@]*)(?:@(?P<interval>.+))?\Z")
 
-Period = Tuple[str, str]  # begin and end as written, `HH:MM`; an end before the begin is on the next day
+Period = tuple[str, str]  # begin and end as written, `HH:MM`; an end before the begin is on the next day
 
 
 class Window(NamedTuple):
     """When a copy may be sent."""
 
-    periods: Tuple[Period, ...] = ()  # hours of the day; () for the whole day
-    days: Tuple[int, ...] = ()  # indexes into `DAY_NAMES`; () for every day
+    periods: tuple[Period, ...] = ()  # hours of the day; () for the whole day
+    days: tuple[int, ...] = ()  # indexes into `DAY_NAMES`; () for every day
     interval_min: float = INTERVAL_MIN  # minutes between two copies
 
 
-Schedule = Tuple[Window, ...]  # a copy may be sent if any window allows it
+Schedule = tuple[Window, ...]  # a copy may be sent if any window allows it
 
 
 def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
@@ -50,7 +50,7 @@ def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
     open_now = [window for window in schedule if _in_periods(window.periods, local)]
     if not open_now:
         periods = [period for window in schedule for period in window.periods]
-        return f"skip sync: not in allowed period ({_shown(periods)})"
+        return f"skip sync: not in allowed period ({_format_periods(periods)})"
     today = [window for window in open_now if not window.days or local.tm_wday in window.days]
     if not today:
         days = sorted({day for window in open_now for day in window.days})
@@ -76,12 +76,12 @@ def stamp_time(text: str) -> Optional[float]:
     moment, _, rest = text.partition(".")
     zone = "".join(rest.split()[1:])
     try:
-        read = time.strptime(moment.strip() + zone, STAMP_FORMAT + "%z" * bool(zone))
+        parsed = time.strptime(moment.strip() + zone, STAMP_FORMAT + "%z" * bool(zone))
         if not zone:
-            return time.mktime(read)
+            return time.mktime(parsed)
         from calendar import timegm  # already imported by strptime
 
-        return timegm(read) - read.tm_gmtoff
+        return timegm(parsed) - parsed.tm_gmtoff
     except (ValueError, OverflowError):
         return None
 
@@ -99,45 +99,45 @@ def last_sent_name(svcname: str, rid: str) -> str:
 
 
 def minutes(text: str) -> float:
-    value = number_of(text, "minutes")
+    value = parse_number(text, "minutes")
     if not 0 < value < 1e9:
         raise ValueError(f"'{text}' is not a positive number of minutes")
     return value
 
 
-def periods(text: str) -> Tuple[Period, ...]:
+def periods(text: str) -> tuple[Period, ...]:
     """Convert `sync_period`: a JSON list `["03:59", "05:59"]`, a list of such lists, or 03:59-05:59."""
     reason = f'malformed parameter value \'{text}\' (write ["03:59", "05:59"], or a list of such lists)'
     if text.startswith("["):
         value = _json_list(text, reason)
-        found = value if all(isinstance(item, list) for item in value) else [value]
+        pairs = value if all(isinstance(item, list) for item in value) else [value]
     else:
-        found = [part.replace("-", " ").split() for part in text.split(",")]
-    if not all(len(item) == 2 and all(_is_hour(hour) for hour in item) for item in found):
+        pairs = [part.replace("-", " ").split() for part in text.split(",")]
+    if not all(len(item) == 2 and all(_is_hour(hour) for hour in item) for item in pairs):
         raise ValueError(reason)
-    return tuple((begin, end) for begin, end in found)
+    return tuple((begin, end) for begin, end in pairs)
 
 
-def days(text: str) -> Tuple[int, ...]:
+def days(text: str) -> tuple[int, ...]:
     """Convert `sync_days`: a JSON list of names of days, or names separated by commas."""
     reason = f'malformed parameter value \'{text}\' (write ["monday", "friday"])'
     try:
-        given = _json_list(text, reason) if text.startswith("[") else text.replace(",", " ").split()
-        return tuple(_day(name) for name in given)
+        names = _json_list(text, reason) if text.startswith("[") else text.replace(",", " ").split()
+        return tuple(_day_index(name) for name in names)
     except (ValueError, AttributeError):
         raise ValueError(reason) from None
 
 
 def schedule(text: str) -> Schedule:
     """Convert the later agents' `schedule`: `04:00-06:00@121 mon-fri`, or a JSON list of such texts."""
-    given = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
-    if not given or not all(isinstance(item, str) and item.strip() for item in given):
+    items = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
+    if not items or not all(isinstance(item, str) and item.strip() for item in items):
         raise ValueError("a schedule is HH:MM-HH:MM@MINUTES DAYS, or a JSON list of such texts")
-    return tuple(window for item in given for window in _windows(item))
+    return tuple(window for item in items for window in _parse_windows(item))
 
 
 # When copies are sent, and when they are late: in [DEFAULT], and in each [sync#N].
-KEYWORDS: Tuple[Keyword, ...] = (
+KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "sync_max_delay",
         "Minutes after which a copy on another node is late.",
@@ -176,46 +176,46 @@ KEYWORDS: Tuple[Keyword, ...] = (
 )
 
 
-def _windows(text: str) -> List[Window]:
+def _parse_windows(text: str) -> list[Window]:
     hours, _, rest = text.strip().partition(" ")
     if len(rest.split()) > 1:
         raise ValueError(f"'{text}': weeks and months are not available, hours@minutes and days are")
     allowed = _day_ranges(rest) if rest.strip() not in ("", "*") else ()
-    return [_window(part)._replace(days=allowed) for part in hours.split(",")]
+    return [_parse_window(part)._replace(days=allowed) for part in hours.split(",")]
 
 
-def _window(text: str) -> Window:
+def _parse_window(text: str) -> Window:
     """Read `04:00-06:00@121`, `*@60`, `@60` or `04:00-06:00`."""
-    found = _WINDOW.match(text)
-    assert found is not None, "the pattern takes any text"
+    match = _WINDOW.match(text)
+    assert match is not None, "the pattern takes any text"
     interval_min = INTERVAL_MIN
-    if found["interval"] is not None:
+    if match["interval"] is not None:
         try:
-            interval_min = float(found["interval"])
+            interval_min = float(match["interval"])
         except ValueError:
             interval_min = 0.0
         if not 0 < interval_min < 1e9:
-            raise ValueError(f"'{found['interval']}' is not a positive number of minutes")
-    if found["hours"] in ("", "*"):
+            raise ValueError(f"'{match['interval']}' is not a positive number of minutes")
+    if match["hours"] in ("", "*"):
         return Window(interval_min=interval_min)
-    begin, dash, end = found["hours"].partition("-")
+    begin, dash, end = match["hours"].partition("-")
     if not dash or not _is_hour(begin) or not _is_hour(end):
-        raise ValueError(f"'{found['hours']}' is no range of hours (04:00-06:00)")
+        raise ValueError(f"'{match['hours']}' is no range of hours (04:00-06:00)")
     return Window(((begin, end),), (), interval_min)
 
 
-def _day_ranges(text: str) -> Tuple[int, ...]:
+def _day_ranges(text: str) -> tuple[int, ...]:
     """Read `mon-fri,sunday`; a range may go over the end of the week."""
-    found: List[int] = []
+    indexes: list[int] = []
     for part in text.split(","):
         first, dash, last = part.partition("-")
-        begin = _day(first)
-        length = (_day(last) - begin) % 7 if dash else 0
-        found += [(begin + step) % 7 for step in range(length + 1)]
-    return tuple(sorted(set(found)))
+        begin = _day_index(first)
+        length = (_day_index(last) - begin) % 7 if dash else 0
+        indexes += [(begin + step) % 7 for step in range(length + 1)]
+    return tuple(sorted(set(indexes)))
 
 
-def _day(name: str) -> int:
+def _day_index(name: str) -> int:
     word = name.strip().lower()
     for number, day in enumerate(DAY_NAMES):
         if word in (day, day[:3]):
@@ -223,7 +223,7 @@ def _day(name: str) -> int:
     raise ValueError(f"'{name}' is no day of the week")
 
 
-def _json_list(text: str, reason: str) -> List[Any]:
+def _json_list(text: str, reason: str) -> list[Any]:
     try:
         value = json.loads(text)
     except (ValueError, RecursionError):
@@ -242,16 +242,16 @@ def _minutes_of(hour: str) -> int:
     return int(hours) * 60 + int(minutes)
 
 
-def _in_periods(given: Sequence[Period], local: time.struct_time) -> bool:
+def _in_periods(spans: Sequence[Period], local: time.struct_time) -> bool:
     minute = local.tm_hour * 60 + local.tm_min
-    return not given or any(_holds(_minutes_of(begin), _minutes_of(end), minute) for begin, end in given)
+    return not spans or any(_in_period(_minutes_of(begin), _minutes_of(end), minute) for begin, end in spans)
 
 
-def _holds(begin: int, end: int, minute: int) -> bool:
+def _in_period(begin: int, end: int, minute: int) -> bool:
     """Tell whether a minute of the day is in a period, which may span midnight."""
     return begin <= minute <= end if begin <= end else minute >= begin or minute <= end
 
 
-def _shown(given: Sequence[Period]) -> List[Any]:
-    lists = [list(period) for period in given]
+def _format_periods(ranges: Sequence[Period]) -> list[Any]:
+    lists = [list(period) for period in ranges]
     return lists[0] if len(lists) == 1 else lists

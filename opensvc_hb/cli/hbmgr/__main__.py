@@ -10,22 +10,22 @@ import os
 import sys
 from typing import NoReturn
 
-from opensvc_hb.cli.command_end import run_to_end
+from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.ownership import LAUNCHER_MARK, UNIT_KINDS
+from opensvc_hb.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES
 
 
 def main() -> NoReturn:
     """Run the command line and exit; if called through a link named after a unit, act as its launcher."""
-    sys.argv[0] = os.environ.pop(LAUNCHER_MARK, sys.argv[0])
-    if sys.argv[0].endswith(UNIT_KINDS):
+    sys.argv[0] = os.environ.pop(LAUNCHER_VARIABLE, sys.argv[0])
+    if sys.argv[0].endswith(UNIT_SUFFIXES):
         from opensvc_hb.cli.unit_launcher import main as launch
 
         launch()
     if sys.argv[1:] == ["daemon"]:
         from opensvc_hb.cli.hbmgr.daemon import run_here
 
-        run_to_end("hbmgr", run_here, int(ExitCode.FAILED), lambda error: int(error.exit_code))
+        run_and_exit("hbmgr", run_here, int(ExitCode.FAILED), lambda error: int(error.exit_code))
     from opensvc_hb.cli.hbmgr.command import main as run_command
 
     run_command()

@@ -2,32 +2,32 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, List
+from typing import Any
 
 from opensvc_hb.cli.hbmgr import agent_driver
-from opensvc_hb.installed_agent import Driver, choose
+from opensvc_hb.installed_agent import Driver, choose_agent
 from opensvc_hb.paths import Root
 
 
-def agent_document(root: Root) -> Dict[str, Any]:
+def agent_document(root: Root) -> dict[str, Any]:
     """Return which agent drives the services, what is installed, and whether it has our driver."""
-    choice = choose(root)
+    choice = choose_agent(root)
     agent = choice.agent
-    document: Dict[str, Any] = {"drives": choice.driver.value, "why": choice.why, "installed": None}
+    document: dict[str, Any] = {"drives": choice.driver.value, "why": choice.reason, "installed": None}
     if agent is not None:
         document["installed"] = {
             "name": agent.name,
             "tree": str(agent.tree),
             "command": str(agent.command),
             "actions_max": agent.actions_max,
-            "shows_heartbeat": agent_driver.is_ours(agent, root),
+            "shows_heartbeat": agent_driver.has_our_driver(agent, root),
         }
     return document
 
 
-def agent_text(document: Dict[str, Any]) -> str:
+def agent_text(document: dict[str, Any]) -> str:
     agent = document["installed"]
-    lines: List[str] = [f"{document['drives']}: {document['why']}"]
+    lines: list[str] = [f"{document['drives']}: {document['why']}"]
     if document["drives"] == Driver.EMBEDDED.value:
         lines.append("services are started and stopped by the agent of this package (svcmgr)")
     elif document["drives"] == Driver.INSTALLED.value:
@@ -38,8 +38,8 @@ def agent_text(document: Dict[str, Any]) -> str:
     else:
         lines.append("nobody starts or stops services but those of scripts alone (the services file)")
     if agent is not None and document["drives"] == Driver.INSTALLED.value:
-        shows = "its outputs show the heartbeat: our driver is in it"
+        shown_text = "its outputs show the heartbeat: our driver is in it"
         lines.append(
-            shows if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install"
+            shown_text if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install"
         )
     return "\n".join(lines) + "\n"

@@ -19,32 +19,39 @@ import shutil
 import subprocess
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import List, Mapping, Optional, Sequence
+from typing import Mapping, Optional, Sequence
 
 import opensvc_hb
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.files import replace_file
-from opensvc_hb.installed_agent import BY_ITSELF, TREES, Family, InstalledAgent, find_agent, last_driver
-from opensvc_hb.linux.limited import finished
+from opensvc_hb.installed_agent import (
+    AGENT_DIRS,
+    AUTO_FROZEN,
+    Family,
+    InstalledAgent,
+    find_agent,
+    last_driver,
+)
+from opensvc_hb.linux.limited import run_bounded
 from opensvc_hb.paths import Root
 
 LEGACY = Path(opensvc_hb.__file__).parent / "drivers/legacy"
 DRIVER = "resHbOpenHA.py"
 SITE_FILE = "opensvc-hb-agent.pth"
-KEPT = ".opensvc-hb-kept"  # appended to the name of the agent's own driver while ours replaces it
-RECORD = "hb.agent-driver"
+BACKUP_SUFFIX = ".opensvc-hb-kept"  # appended to the name of the agent's own driver while ours replaces it
+RECORD_NAME = "hb.agent-driver"
 OWNER = "opensvc-hb"  # the package in whose name dpkg diverts
 UNIT = "opensvc-hb.service"
-RUN_S = 60.0
-RESTART_S = 300.0
-_LOADS_DRIVER = """
+COMMAND_LIMIT_S = 60.0
+RESTART_LIMIT_S = 300.0
+_DRIVER_TEST = """
 import sys
 sys.path.insert(0, sys.argv[1])
 import resHbOpenHA
 sys.exit(0 if hasattr(resHbOpenHA, "DAEMON") else "it loads its own driver: run hbmgr agent install")
 """
-_LOADS_HOOK = """
+_HOOK_TEST = """
 import sys
 sys.path.insert(0, sys.argv[1])
 import core.objects.builder, core.objects.svc, core.objects.svcdict
@@ -63,7 +70,7 @@ class AgentRefused(HbError):
 
 
 @dataclass(frozen=True)
-class Changed:
+class DriverChanges:
     """The record of the changes that installing our driver made on this node."""
 
     path: str  # the link, or the file in the site directory
@@ -78,44 +85,44 @@ def install(root: Root) -> str:
     try:
         return _install(root, agent)
     finally:
-        if agent is not None and last_driver(root) not in ("", agent.name) and drop_in.runs_here(root):
-            _run(["systemctl", "try-restart", UNIT], limit_s=RESTART_S)
+        if agent is not None and last_driver(root) not in ("", agent.name) and drop_in.has_systemd(root):
+            _run(["systemctl", "try-restart", UNIT], limit_s=RESTART_LIMIT_S)
 
 
 def _install(root: Root, agent: Optional[InstalledAgent]) -> str:
-    before = _recorded(root)
-    drop_in.take_away(root, UNIT)  # earlier releases made our unit wait for the whole boot
+    previous = _read_record(root)
+    drop_in.remove(root, UNIT)  # earlier releases made our unit wait for the whole boot
     if agent is None:
         remove(root)
         return "no OpenSVC agent is installed: there is nothing to put the driver into"
     if agent.family is Family.OTHER:
         raise AgentRefused(f"{agent.name} is not known here, and was left as it is: see docs/agents.md")
-    done = _replace_driver(agent) if agent.family is Family.ONE else _write_site_file(agent)
-    if before is not None and before.path != done.path:  # an earlier agent had another place for it
-        _take_out(before, agent)
-    _record(root, done)
+    changes = _replace_driver(agent) if agent.family is Family.V1 else _write_site_file(agent)
+    if previous is not None and previous.path != changes.path:  # an earlier agent had another place for it
+        _undo_changes(previous, agent)
+    _write_record(root, changes)
     problem = check(agent)
     if problem:
         remove(root)
         raise AgentRefused(f"{agent.name} does not load our driver, so it was taken out again: {problem}")
     _share_services(root, agent)
-    return f"{agent.name}: our driver for [hb#N] is in {done.path}"
+    return f"{agent.name}: our driver for [hb#N] is in {changes.path}"
 
 
 def remove(root: Root) -> str:
     """Remove our driver, even if the agent is gone; return a one-line summary."""
     agent = find_agent(root.top)
     if agent is not None and not agent.node_flag.exists():  # a later install must know who set the flag
-        agent.node_flag.with_name(f"{agent.node_flag.name}{BY_ITSELF}").unlink(missing_ok=True)
-    done = _recorded(root) or _found(root)
-    if done is None:
+        agent.node_flag.with_name(f"{agent.node_flag.name}{AUTO_FROZEN}").unlink(missing_ok=True)
+    changes = _read_record(root) or _find_installed(root)
+    if changes is None:
         return "our driver is in no OpenSVC agent"
-    _take_out(done, agent)
-    (root.var / RECORD).unlink(missing_ok=True)
-    return f"{done.path}: our driver is gone, and the agent is as it was"
+    _undo_changes(changes, agent)
+    (root.var / RECORD_NAME).unlink(missing_ok=True)
+    return f"{changes.path}: our driver is gone, and the agent is as it was"
 
 
-def _take_out(done: Changed, agent: Optional[InstalledAgent]) -> None:
+def _undo_changes(done: DriverChanges, agent: Optional[InstalledAgent]) -> None:
     path = Path(done.path)
     if path.is_symlink() or path.suffix == ".pth":
         path.unlink(missing_ok=True)
@@ -126,11 +133,11 @@ def _take_out(done: Changed, agent: Optional[InstalledAgent]) -> None:
             Path(done.kept).unlink()  # the agent is gone, or an upgrade has put a newer one in place
         else:
             Path(done.kept).rename(path)
-    _forget_byte_code(path)
+    _remove_byte_code(path)
     _remove_empty(path.parent)
 
 
-def checked(root: Root) -> str:
+def verify(root: Root) -> str:
     """Check that the agent loads our driver, and return a one-line confirmation."""
     # Raises AgentRefused: the agent does not load our driver.
     agent = find_agent(root.top)
@@ -144,21 +151,21 @@ def checked(root: Root) -> str:
 
 def check(agent: InstalledAgent) -> str:
     """Load our driver with the agent's own Python; return the error text, "" on success."""
-    words = _LOADS_DRIVER if agent.family is Family.ONE else _LOADS_HOOK
-    argv = [*_python(agent), "-W", "ignore", "-c", words, str(agent.library)]
+    script = _DRIVER_TEST if agent.family is Family.V1 else _HOOK_TEST
+    argv = [*_python(agent), "-W", "ignore", "-c", script, str(agent.library)]
     try:
-        answer = _run(argv, {"PYTHONPATH": f"{agent.tree}:"})
+        result = _run(argv, {"PYTHONPATH": f"{agent.tree}:"})
     except AgentRefused as error:
         return str(error)
-    return answer.stderr.strip().partition("\n")[0]
+    return result.stderr.strip().partition("\n")[0]
 
 
-def is_ours(agent: InstalledAgent, root: Root) -> bool:
+def has_our_driver(agent: InstalledAgent, root: Root) -> bool:
     """Tell whether the agent finds our driver."""
-    if agent.family is Family.ONE:
+    if agent.family is Family.V1:
         return (agent.library / DRIVER).is_symlink()
-    done = _recorded(root)
-    return done is not None and done.path.endswith(SITE_FILE) and Path(done.path).exists()
+    changes = _read_record(root)
+    return changes is not None and changes.path.endswith(SITE_FILE) and Path(changes.path).exists()
 
 
 # -- agents 1.5 to 1.8 ----------------------------------------------------------------------
@@ -183,24 +190,24 @@ def _share_services(root: Root, agent: InstalledAgent) -> None:
     etc.symlink_to(os.path.relpath(agent.etc, etc.parent))
 
 
-def _replace_driver(agent: InstalledAgent) -> Changed:
+def _replace_driver(agent: InstalledAgent) -> DriverChanges:
     path = agent.library / DRIVER
-    kept = path.with_name(path.name + KEPT)
-    ours = LEGACY / DRIVER
-    if not os.path.lexists(path) and not kept.exists():
+    backup = path.with_name(path.name + BACKUP_SUFFIX)
+    our_driver = LEGACY / DRIVER
+    if not os.path.lexists(path) and not backup.exists():
         raise AgentRefused(f"{agent.name} has no {DRIVER} in {agent.library}: it cannot show a heartbeat")
     diverted = _is_packaged(path)
     if diverted:
-        _run(["dpkg-divert", "--package", OWNER, "--rename", "--divert", str(kept), "--add", str(path)])
+        _run(["dpkg-divert", "--package", OWNER, "--rename", "--divert", str(backup), "--add", str(path)])
     elif not path.is_symlink():
-        path.replace(kept)
-    if not path.is_symlink() or path.readlink() != ours:
+        path.replace(backup)
+    if not path.is_symlink() or path.readlink() != our_driver:
         new = path.with_name(f".{path.name}.new")
         new.unlink(missing_ok=True)
-        new.symlink_to(ours)
+        new.symlink_to(our_driver)
         new.replace(path)
-    _forget_byte_code(path)
-    return Changed(str(path), str(kept), diverted)
+    _remove_byte_code(path)
+    return DriverChanges(str(path), str(backup), diverted)
 
 
 def _is_packaged(path: Path) -> bool:
@@ -212,7 +219,7 @@ def _is_packaged(path: Path) -> bool:
     return True
 
 
-def _forget_byte_code(path: Path) -> None:
+def _remove_byte_code(path: Path) -> None:
     """Remove the cached bytecode of the previous driver."""
     stem = path.name.partition(".")[0]
     for compiled in (*path.parent.glob(f"{stem}.py[co]"), *path.parent.glob(f"__pycache__/{stem}.*.pyc")):
@@ -234,64 +241,64 @@ def _remove_empty(directory: Path) -> None:
 # -- agent 2.1 ------------------------------------------------------------------------------
 
 
-def _write_site_file(agent: InstalledAgent) -> Changed:
+def _write_site_file(agent: InstalledAgent) -> DriverChanges:
     """Write the site file that loads our hook, only in the agent's own processes."""
-    words = "import site, sys; print(sys.version_info[0]); print('\\n'.join(site.getsitepackages()))"
-    version, *places = _run([*_python(agent), "-c", words]).stdout.split("\n")
+    script = "import site, sys; print(sys.version_info[0]); print('\\n'.join(site.getsitepackages()))"
+    version, *directories = _run([*_python(agent), "-c", script]).stdout.split("\n")
     if version != "3":
         remedy = "OSVC_PYTHON=python3 in /etc/default/opensvc, then hbmgr agent install"
         raise AgentRefused(f"{agent.name} runs on Python {version}, and our driver in it needs 3: {remedy}")
-    directory = next((Path(place) for place in places if place and Path(place).is_dir()), None)
+    directory = next((Path(d) for d in directories if d and Path(d).is_dir()), None)
     if directory is None:
-        raise AgentRefused(f"{agent.name}: its Python has no site directory ({', '.join(places)})")
+        raise AgentRefused(f"{agent.name}: its Python has no site directory ({', '.join(directories)})")
     is_agent = f'os.environ.get("PYTHONPATH", "").startswith("{agent.tree}:")'
     load = '(sys.path.append(hb), __import__("opensvc_hb_hook"))'
     line = f'import os, sys; hb = "{LEGACY}"; {is_agent} and os.path.isdir(hb) and {load}\n'
     replace_file(directory / SITE_FILE, line.encode(), 0o644)
-    return Changed(str(directory / SITE_FILE))
+    return DriverChanges(str(directory / SITE_FILE))
 
 
 # -- both -----------------------------------------------------------------------------------
 
 
-def _python(agent: InstalledAgent) -> List[str]:
+def _python(agent: InstalledAgent) -> list[str]:
     """Return the command that runs the agent's Python: a link in agent 1.5, a wrapper in later ones."""
     names = ("python", "opensvc")
-    found = [agent.tree / "bin" / name for name in names if (agent.tree / "bin" / name).exists()]
-    return [str(found[0])] if found else ["python"]
+    paths = [agent.tree / "bin" / name for name in names if (agent.tree / "bin" / name).exists()]
+    return [str(paths[0])] if paths else ["python"]
 
 
 def _run(
-    argv: Sequence[str], variables: Optional[Mapping[str, str]] = None, limit_s: float = RUN_S
+    argv: Sequence[str], variables: Optional[Mapping[str, str]] = None, limit_s: float = COMMAND_LIMIT_S
 ) -> subprocess.CompletedProcess[str]:
     """Run a program; if it fails, raise AgentRefused with the last line of its output."""
     environment = {**os.environ, "LC_ALL": "C", **(variables or {})}
     try:
-        done = finished(argv, limit_s, env=environment, cwd="/")
+        result = run_bounded(argv, limit_s, env=environment, cwd="/")
     except subprocess.TimeoutExpired:
         raise AgentRefused(f"{argv[0]} did not end within {limit_s:g} s") from None
     except OSError as error:
         raise AgentRefused(f"{argv[0]}: {error}") from error
-    if done.returncode != 0:
-        words = (done.stderr or done.stdout).strip().splitlines()
-        raise AgentRefused(words[-1] if words else f"{argv[0]} ended with status {done.returncode}")
-    return done
+    if result.returncode != 0:
+        lines = (result.stderr or result.stdout).strip().splitlines()
+        raise AgentRefused(lines[-1] if lines else f"{argv[0]} ended with status {result.returncode}")
+    return result
 
 
-def _recorded(root: Root) -> Optional[Changed]:
+def _read_record(root: Root) -> Optional[DriverChanges]:
     try:
-        return Changed(**json.loads((root.var / RECORD).read_text(encoding="utf-8")))
+        return DriverChanges(**json.loads((root.var / RECORD_NAME).read_text(encoding="utf-8")))
     except (OSError, ValueError, TypeError):
         return None
 
 
-def _found(root: Root) -> Optional[Changed]:
+def _find_installed(root: Root) -> Optional[DriverChanges]:
     """Search for our installed driver if its record is missing because the agent was purged."""
-    for tree in TREES:
+    for tree in AGENT_DIRS:
         path = root.top / tree / "lib" / DRIVER
         if path.is_symlink() and path.readlink().parts[-2:] == (LEGACY.name, DRIVER):
-            kept = path.with_name(path.name + KEPT)
-            return Changed(str(path), str(kept), _is_diverted(path))
+            backup = path.with_name(path.name + BACKUP_SUFFIX)
+            return DriverChanges(str(path), str(backup), _is_diverted(path))
     return None
 
 
@@ -302,6 +309,6 @@ def _is_diverted(path: Path) -> bool:
         return False
 
 
-def _record(root: Root, done: Changed) -> None:
+def _write_record(root: Root, changes: DriverChanges) -> None:
     root.var.mkdir(parents=True, exist_ok=True)
-    replace_file(root.var / RECORD, json.dumps(asdict(done)).encode() + b"\n", 0o644)
+    replace_file(root.var / RECORD_NAME, json.dumps(asdict(changes)).encode() + b"\n", 0o644)

@@ -9,7 +9,7 @@ import argparse
 import difflib
 import textwrap
 from pathlib import Path
-from typing import Any, Callable, Collection, List, Mapping, Sequence, Tuple
+from typing import Any, Callable, Collection, Mapping, Sequence
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
@@ -17,7 +17,7 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.paths import Root
 
 Run = Callable[[argparse.Namespace, Root], ExitCode]
-Add = Callable[[str, str], Any]  # adds a command with its text, and returns its parser
+AddCommandParser = Callable[[str, str], Any]  # adds a command with its text, and returns its parser
 
 VERBS: Mapping[str, str] = {
     "on": "have a service run, also a new one, on any of its nodes",
@@ -35,7 +35,7 @@ VERBS: Mapping[str, str] = {
 }
 
 # Verbs that apply to a service on all its nodes; they have no --force.
-WISHES = ("on", "off", "hold", "retry")
+TARGET_VERBS = ("on", "off", "hold", "retry")
 
 EPILOGUE = """\
 exit status:
@@ -44,7 +44,7 @@ exit status:
 """
 
 # The commands that most people need on most days, grouped by purpose.
-DAILY: Sequence[Tuple[str, Sequence[str]]] = (
+DAILY: Sequence[tuple[str, Sequence[str]]] = (
     ("show the state", ("status", "links", "check", "web")),
     ("show the history", ("events", "report")),
     ("run a service", ("add", "on", "retry", "remove")),
@@ -53,12 +53,12 @@ DAILY: Sequence[Tuple[str, Sequence[str]]] = (
     ("work on this node", ("leave", "reload")),
 )
 
-WHICH_ENDS = (
+STOP_VERBS_HELP = (
     "Which word ends a service? off, on all nodes. freeze-stop: on this node alone. stop: here, and it may "
     "start again at once. hold lets it run; force-stop, after a repair by hand, runs nothing."
 )
 
-OTHERS: Sequence[Tuple[str, Sequence[str]]] = (
+OTHER_GROUPS: Sequence[tuple[str, Sequence[str]]] = (
     ("on this node alone", ("stop", "start", "freeze-stop", "freeze-start", "unfreeze")),
     ("after a repair by hand", ("force-stop", "force-start")),
     ("make sure that a silent node is dead", ("confirm-dead", "guard", "fence")),
@@ -67,7 +67,7 @@ OTHERS: Sequence[Tuple[str, Sequence[str]]] = (
 )
 
 # Commands of other cluster programs, and ours for the same purpose.
-MEANT: Mapping[str, str] = {
+SYNONYMS: Mapping[str, str] = {
     "freeze": "hold",
     "thaw": "unfreeze",
     "enable": "on",
@@ -90,7 +90,7 @@ MEANT: Mapping[str, str] = {
 WIDTH = 80
 
 
-class Words(argparse.ArgumentParser):
+class HbmgrParser(argparse.ArgumentParser):
     """The parser of the whole command line, whose help is an overview."""
 
     texts: Mapping[str, str] = {}
@@ -104,10 +104,10 @@ class Words(argparse.ArgumentParser):
             "",
             "Show and control the services of the cluster from this node.",
         ]
-        lines += [*self._grouped(DAILY), "", *textwrap.wrap(WHICH_ENDS, WIDTH, break_on_hyphens=False)]
-        return "\n".join([*lines, *self._grouped(OTHERS), "", EPILOGUE])
+        lines += [*self._grouped(DAILY), "", *textwrap.wrap(STOP_VERBS_HELP, WIDTH, break_on_hyphens=False)]
+        return "\n".join([*lines, *self._grouped(OTHER_GROUPS), "", EPILOGUE])
 
-    def _grouped(self, groups: Sequence[Tuple[str, Sequence[str]]]) -> List[str]:
+    def _grouped(self, groups: Sequence[tuple[str, Sequence[str]]]) -> list[str]:
         lines = []
         for title, names in groups:
             lines += ["", f"{title}:"]
@@ -119,10 +119,10 @@ class Words(argparse.ArgumentParser):
         return lines
 
 
-def make_parser(runs: Mapping[str, Run]) -> Words:
+def make_parser(runs: Mapping[str, Run]) -> HbmgrParser:
     """Return the parser of the command line."""
     # `runs`: the function for each command; the verbs on services share one, under the key `verb`.
-    parser = Words(prog="hbmgr")
+    parser = HbmgrParser(prog="hbmgr")
     parser.add_argument("--version", action="version", version=f"hbmgr {__version__}")
     commands = parser.add_subparsers(
         dest="command", metavar="COMMAND", required=True, parser_class=argparse.ArgumentParser
@@ -136,13 +136,13 @@ def make_parser(runs: Mapping[str, Run]) -> Words:
         texts[name] = text
         return command
 
-    for commands_of in _GROUPS:
-        commands_of(add)
+    for add_group in _GROUPS:
+        add_group(add)
     parser.texts = texts
     return parser
 
 
-def _to_see(add: Add) -> None:
+def _add_display(add: AddCommandParser) -> None:
     add("daemon", "run this node's daemon in the foreground")
     status = add("status", "show alarms, peers, links and services")
     status.add_argument("services", nargs="?", metavar="SVC[,SVC...]", help="only these, with their alarms")
@@ -189,7 +189,7 @@ def _to_see(add: Add) -> None:
     web.add_argument("--certificate-key", type=Path, metavar="FILE", help="if it has a file of its own")
 
 
-def _to_run_a_service(add: Add) -> None:
+def _add_service(add: AddCommandParser) -> None:
     new = add("add", "write the file of a new service on all nodes; asks for what no option says")
     new.add_argument("service", metavar="SVC")
     new.add_argument("--unit", metavar="UNIT", help="a systemd unit")
@@ -209,17 +209,17 @@ def _to_run_a_service(add: Add) -> None:
     )
     new.add_argument("--start", action="store_true", help="start it, too")
     new.add_argument("--dry-run", action="store_true", help="show the file and the steps; write nothing")
-    gone = add("remove", "stop a service on all nodes and remove its file; its data stay")
-    gone.add_argument("service", metavar="SVC")
-    trial = add("drill", "move a service to another node and back, and tell how long it was away")
-    trial.add_argument("service", nargs="?", metavar="SVC")
-    trial.add_argument("--all", action="store_true", help="each service that runs, one after the other")
-    trial.add_argument("--yes", action="store_true", help="begin without a question")
+    remove = add("remove", "stop a service on all nodes and remove its file; its data stay")
+    remove.add_argument("service", metavar="SVC")
+    drill = add("drill", "move a service to another node and back, and tell how long it was away")
+    drill.add_argument("service", nargs="?", metavar="SVC")
+    drill.add_argument("--all", action="store_true", help="each service that runs, one after the other")
+    drill.add_argument("--yes", action="store_true", help="begin without a question")
     for name, text in VERBS.items():
         verb = add(name, text)
         verb.add_argument("services", nargs="?", metavar="SVC[,SVC...]", help="service names or hb names")
         verb.add_argument("--all", action="store_true", help="every service of this node")
-        if name in WISHES:
+        if name in TARGET_VERBS:
             verb.set_defaults(force=False)
         else:
             verb.add_argument("--force", action="store_true", help="do it although it is refused as unsafe")
@@ -228,11 +228,11 @@ def _to_run_a_service(add: Add) -> None:
         verb.add_argument("--reason", default="", help="why, for the journal and the next colleague")
 
 
-def _to_steer_nodes(add: Add) -> None:
-    dead = add("confirm-dead", "confirm that a silent node is dead: takeovers go on")
-    dead.add_argument("node", metavar="NODE")
-    dead.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
-    dead.add_argument("--force", action="store_true", help="although beats arrive that our key does not open")
+def _add_node(add: AddCommandParser) -> None:
+    sub = add("confirm-dead", "confirm that a silent node is dead: takeovers go on")
+    sub.add_argument("node", metavar="NODE")
+    sub.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
+    sub.add_argument("--force", action="store_true", help="although beats arrive that our key does not open")
     leave = add("leave", "hand the services to the other nodes, and end the daemon")
     leave.add_argument("--force", action="store_true", help="although a service does not stop")
     reload = add("reload", "have the daemon read its files again")
@@ -241,7 +241,7 @@ def _to_steer_nodes(add: Add) -> None:
     )
 
 
-def _to_check(add: Add) -> None:
+def _add_check(add: AddCommandParser) -> None:
     config = add("config", "check nodes, monitor, key, hb.conf and the services' files")
     config.add_argument("what", choices=("check",))
     check = add("check", "report problems, and how to fix them")
@@ -265,16 +265,16 @@ def _to_check(add: Add) -> None:
     simulation.add_argument("--save", type=Path, metavar="FILE", help="write a failing schedule there")
 
 
-def _from_openha(add: Add) -> None:
+def _add_openha(add: AddCommandParser) -> None:
     importing = add("import", "take over the configuration and states of an OpenHA installation")
     importing.add_argument("directory", nargs="?", type=Path, metavar="DIR", help="/usr/local/cluster, or /")
     importing.add_argument("--dry-run", action="store_true", help="show what would be written; write nothing")
     importing.add_argument(
         "--unfreeze", action="store_true", help="later, with the daemon: unfreeze what was not frozen there"
     )
-    moving = add("migrate", "move this node from OpenHA to here, or back; services run on")
-    moving.add_argument("directory", type=Path, metavar="DIR", help="OpenHA's: /usr/local/cluster, or /")
-    moving.add_argument("--back", action="store_true", help="from our daemon to OpenHA")
+    migrate = add("migrate", "move this node from OpenHA to here, or back; services run on")
+    migrate.add_argument("directory", type=Path, metavar="DIR", help="OpenHA's: /usr/local/cluster, or /")
+    migrate.add_argument("--back", action="store_true", help="from our daemon to OpenHA")
     compat = add("compat", "create or remove a directory with OpenHA's layout and commands")
     compat.add_argument("what", choices=("install", "remove"))
     compat.add_argument("--prefix", type=Path, metavar="DIR", help="where (/usr/local/cluster)")
@@ -284,7 +284,7 @@ def _from_openha(add: Add) -> None:
     )
 
 
-def _to_fence(add: Add) -> None:
+def _add_fence(add: AddCommandParser) -> None:
     fence = add("fence", "show and test the devices that switch other nodes off")
     fence.add_argument("what", choices=("list", "describe", "test"))
     fence.add_argument("name", nargs="?", metavar="AGENT|NODE", help="describe AGENT, test NODE")
@@ -296,10 +296,10 @@ def _to_fence(add: Add) -> None:
     )
 
 
-def _to_set_up(add: Add) -> None:
-    clearing = add("clear-disk", "erase a disk that the heartbeat will use")
-    clearing.add_argument("device", metavar="DEVICE", help="as the monitor file names it")
-    clearing.add_argument("--force", action="store_true", help="do not ask: what is on the disk is lost")
+def _add_setup(add: AddCommandParser) -> None:
+    clear = add("clear-disk", "erase a disk that the heartbeat will use")
+    clear.add_argument("device", metavar="DEVICE", help="as the monitor file names it")
+    clear.add_argument("--force", action="store_true", help="do not ask: what is on the disk is lost")
     setup = add("setup", "make two nodes a cluster, or add a node to one")
     setup.add_argument("node", nargs="?", metavar="NODE", help="the other node, as ssh reaches it")
     setup.add_argument(
@@ -338,7 +338,7 @@ def _to_set_up(add: Add) -> None:
     keygen.add_argument("--force", action="store_true", help="rotate although a node may have missed a step")
 
 
-_GROUPS = (_to_see, _to_run_a_service, _to_steer_nodes, _to_check, _from_openha, _to_fence, _to_set_up)
+_GROUPS = (_add_display, _add_service, _add_node, _add_check, _add_openha, _add_fence, _add_setup)
 
 
 def _count(text: str) -> int:
@@ -364,25 +364,25 @@ _seconds.__name__ = "number of seconds"
 _WITH_VALUE = frozenset({"--format", "--reason", "--last", "--since", "--interval", "--journal", "--prefix"})
 
 
-def understood(words: Sequence[str], commands: Collection[str]) -> List[str]:
+def reorder_arguments(argv: Sequence[str], commands: Collection[str]) -> list[str]:
     """Return the arguments in the order that the parser expects: first the command."""
     # Raises WrongInvocation, with a suggestion, if there is no such command.
-    at = 0
-    while at < len(words) and words[at].startswith("-") and words[at] not in ("-h", "--help", "--version"):
-        at += 2 if words[at] in _WITH_VALUE else 1
-    if at >= len(words) or words[at].startswith("-"):
-        return list(words)
-    command, before, behind = words[at], words[:at], words[at + 1 :]
+    i = 0
+    while i < len(argv) and argv[i].startswith("-") and argv[i] not in ("-h", "--help", "--version"):
+        i += 2 if argv[i] in _WITH_VALUE else 1
+    if i >= len(argv) or argv[i].startswith("-"):
+        return list(argv)
+    command, before, after = argv[i], argv[:i], argv[i + 1 :]
     if command == "help":
-        return [*(understood(behind[:1], commands) if behind else ()), "--help"]
+        return [*(reorder_arguments(after[:1], commands) if after else ()), "--help"]
     if command not in commands:
-        raise WrongInvocation(_suggestion(command, behind, commands))
-    return [command, *before, *behind]
+        raise WrongInvocation(_suggestion(command, after, commands))
+    return [command, *before, *after]
 
 
-def _suggestion(word: str, behind: Sequence[str], commands: Collection[str]) -> str:
-    if behind and behind[0] in commands:
-        return f"'{word}' is no command; did you mean: hbmgr {behind[0]} {word}"
-    close = [MEANT[word]] if word in MEANT else difflib.get_close_matches(word, sorted(commands), 3, 0.6)
-    meant = f"; did you mean {' or '.join(close)}?" if close else ";"
-    return f"'{word}' is no command{meant} All commands: hbmgr help"
+def _suggestion(word: str, after: Sequence[str], commands: Collection[str]) -> str:
+    if after and after[0] in commands:
+        return f"'{word}' is no command; did you mean: hbmgr {after[0]} {word}"
+    near = [SYNONYMS[word]] if word in SYNONYMS else difflib.get_close_matches(word, sorted(commands), 3, 0.6)
+    hint = f"; did you mean {' or '.join(near)}?" if near else ";"
+    return f"'{word}' is no command{hint} All commands: hbmgr help"

@@ -6,7 +6,7 @@ import argparse
 import json
 import re
 import sys
-from typing import Any, Dict, List, Mapping, TextIO
+from typing import Any, Mapping, TextIO
 
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
@@ -16,7 +16,7 @@ COMMAND_LIMIT_S = 7 * 86400.0
 
 
 NO_CLUSTER = "this node is in no cluster yet: hbmgr setup NODE"
-WIDTH, NARROWEST = 80, 50
+WIDTH, MIN_WIDTH = 80, 50
 
 
 class NoCluster(HbError):
@@ -34,26 +34,26 @@ class WrongInvocation(HbError):
     exit_code = ExitCode.USAGE
 
 
-def ask(place: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> Dict[str, Any]:
+def query_daemon(root: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> dict[str, Any]:
     """Send a request to the daemon and return the answer, even if the daemon refuses."""
     from opensvc_hb.client import DaemonDown, request
 
     try:
-        return request(str(place.socket), dict(message), timeout_s, str(place.lock))
+        return request(str(root.socket), dict(message), timeout_s, str(root.lock))
     except DaemonDown as error:
-        if is_new(place):
+        if is_unconfigured(root):
             error.args = (NO_CLUSTER,)
         raise
 
 
-def is_new(place: Root) -> bool:
+def is_unconfigured(root: Root) -> bool:
     """Tell whether this node has not been set up for a cluster yet."""
-    return not any((place.hb / name).exists() for name in ("nodes", "monitor"))
+    return not any((root.hb / name).exists() for name in ("nodes", "monitor"))
 
 
-def question(place: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> Dict[str, Any]:
+def query(root: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> dict[str, Any]:
     """Send a request to the daemon and return the answer; raise Refused if the daemon refuses."""
-    answer = ask(place, message, timeout_s)
+    answer = query_daemon(root, message, timeout_s)
     if not answer.get("ok"):
         raise Refused(answer)
     return answer
@@ -71,33 +71,33 @@ def print_json(value: object) -> None:
     print(json.dumps(value, indent=4, sort_keys=True))
 
 
-def order(options: argparse.Namespace, place: Root, message: Mapping[str, object]) -> ExitCode:
+def send_order(options: argparse.Namespace, root: Root, message: Mapping[str, object]) -> ExitCode:
     """Send an order, wait for its end, and print the result."""
-    answer = ask(place, message, COMMAND_LIMIT_S)
+    answer = query_daemon(root, message, COMMAND_LIMIT_S)
     code = ExitCode(int(answer.get("code", 0 if answer.get("ok") else 1)))
     text = str(answer.get("text") or answer.get("error") or "")
     if options.format == "json":
         print_json({"ok": code is ExitCode.DONE, "code": int(code), "text": text})
     elif text:
-        tell(text, sys.stdout if code is ExitCode.DONE else sys.stderr)
+        print_text(text, sys.stdout if code is ExitCode.DONE else sys.stderr)
     return code
 
 
-def tell(text: str, stream: TextIO) -> None:
+def print_text(text: str, stream: TextIO) -> None:
     """Print an answer; on a terminal, wrap its lines."""
-    print(folded(text, width_of(stream)) if stream.isatty() else text, file=stream, flush=True)
+    print(wrap_text(text, line_width(stream)) if stream.isatty() else text, file=stream, flush=True)
 
 
-def width_of(stream: TextIO) -> int:
+def line_width(stream: TextIO) -> int:
     """Return the line width to use: the terminal's width, up to a limit."""
     if not stream.isatty():
         return WIDTH
-    from opensvc_hb.agent.progress import columns_of
+    from opensvc_hb.agent.progress import width_getter
 
-    return max(NARROWEST, min(WIDTH, columns_of(stream.fileno())()))
+    return max(MIN_WIDTH, min(WIDTH, width_getter(stream.fileno())()))
 
 
-def folded(text: str, width: int = WIDTH) -> str:
+def wrap_text(text: str, width: int = WIDTH) -> str:
     """Return lines wrapped for a terminal; the text after the first column stays aligned."""
     import textwrap
 
@@ -114,14 +114,14 @@ def folded(text: str, width: int = WIDTH) -> str:
     )
 
 
-def named(options: argparse.Namespace) -> List[str]:
-    from opensvc_hb.cli.svcmgr_options import named_items
+def service_names(options: argparse.Namespace) -> list[str]:
+    from opensvc_hb.cli.svcmgr_options import split_names
 
     try:
-        return list(named_items(options.services))
+        return list(split_names(options.services))
     except ValueError as error:
-        meaning = "--all means all" if "all" in options else "without a name all are shown"
-        raise WrongInvocation(f"{options.command}: {error}; {meaning}") from None
+        hint = "--all means all" if "all" in options else "without a name all are shown"
+        raise WrongInvocation(f"{options.command}: {error}; {hint}") from None
 
 
 def print_result(options: argparse.Namespace, document: object, text: str) -> None:

@@ -12,22 +12,22 @@ import os
 import sys
 from functools import partial
 from importlib import import_module
-from typing import Any, ContextManager, Iterator, List, Mapping, NoReturn, Optional, Sequence
+from typing import Any, ContextManager, Iterator, Mapping, NoReturn, Optional, Sequence
 
-from opensvc_hb.cli.command_end import run_to_end
-from opensvc_hb.cli.hbmgr.arguments import Run, make_parser, understood
+from opensvc_hb.cli.command_end import run_and_exit
+from opensvc_hb.cli.hbmgr.arguments import Run, make_parser, reorder_arguments
 from opensvc_hb.cli.hbmgr.asking import (
     COMMAND_LIMIT_S,
     NoCluster,
     WrongInvocation,
-    ask,
-    is_new,
-    named,
-    order,
+    is_unconfigured,
     print_json,
     print_result,
-    question,
-    tell,
+    print_text,
+    query,
+    query_daemon,
+    send_order,
+    service_names,
 )
 from opensvc_hb.cli.hbmgr.history.events import show_events
 from opensvc_hb.cli.hbmgr.keygen import make_key
@@ -36,27 +36,27 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.paths import Root, node_name, root
 
 # Commands that would complain of each missing file on a new node; the others query the daemon first.
-_OF_A_CLUSTER = ("add", "check", "guard", "remove")
+_NEED_A_CLUSTER = ("add", "check", "guard", "remove")
 _STOPS = ("off", "stop", "freeze-stop")
 
 
 def main(argv: Optional[Sequence[str]] = None) -> NoReturn:
-    words = sys.argv[1:] if argv is None else argv
-    run_to_end("hbmgr", lambda: int(run(words)), int(ExitCode.FAILED), lambda error: int(error.exit_code))
+    args = sys.argv[1:] if argv is None else argv
+    run_and_exit("hbmgr", lambda: int(run(args)), int(ExitCode.FAILED), lambda error: int(error.exit_code))
 
 
 def run(argv: Sequence[str]) -> ExitCode:
     """Run one command; return its exit code or raise an HbError."""
-    parser = make_parser(RUNS)
+    parser = make_parser(HANDLERS)
     with _usage_as_json(argv):
-        options = parser.parse_args(understood(argv, parser.texts))
-    place = root()
-    if options.command in _OF_A_CLUSTER and options.format != "json" and is_new(place):
+        options = parser.parse_args(reorder_arguments(argv, parser.texts))
+    node_root = root()
+    if options.command in _NEED_A_CLUSTER and options.format != "json" and is_unconfigured(node_root):
         raise NoCluster
-    if options.run in (_verb, _leave):
+    if options.run in (_run_verb, _leave):
         os.chdir("/")  # the working directory would keep a service's file system busy
-    answer: ExitCode = options.run(options, place)
-    return answer
+    code: ExitCode = options.run(options, node_root)
+    return code
 
 
 @contextlib.contextmanager
@@ -64,36 +64,36 @@ def _usage_as_json(argv: Sequence[str]) -> Iterator[None]:
     """Print a document for a wrong command line, too, if the command promises one for each error."""
     try:
         yield
-    except SystemExit as end:
+    except SystemExit as system_exit:
         if (
-            end.code
+            system_exit.code
             and {"json", "--format=json"} & set(argv)
             and {"add", "remove", "drill", "setup"} & set(argv[:1])
         ):
-            why = "the command line is wrong: standard error says how"
-            print_json({"ok": False, "code": end.code, "changed": False, "error": why})
+            reason = "the command line is wrong: standard error says how"
+            print_json({"ok": False, "code": system_exit.code, "changed": False, "error": reason})
         raise
 
 
-def run_there(module: str, function: str, options: argparse.Namespace, place: Root) -> ExitCode:
+def run_lazily(module: str, function: str, options: argparse.Namespace, node_root: Root) -> ExitCode:
     """Import a command's module on demand, and run the command."""
-    code: ExitCode = getattr(import_module(f"opensvc_hb.cli.hbmgr.{module}"), function)(options, place)
+    code: ExitCode = getattr(import_module(f"opensvc_hb.cli.hbmgr.{module}"), function)(options, node_root)
     return code
 
 
 # -- the commands ---------------------------------------------------------------------------
 
 
-def _daemon(_options: argparse.Namespace, place: Root) -> ExitCode:
+def _daemon(_options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.daemon import run_daemon
 
-    return run_daemon(place)
+    return run_daemon(node_root)
 
 
-def _verb(options: argparse.Namespace, place: Root) -> ExitCode:
+def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.all == (options.services is not None):
         raise WrongInvocation(f"{options.command}: name SVC[,SVC...], or --all")
-    services = None if options.all else named(options)
+    services = None if options.all else service_names(options)
     message = {
         "request": "command",
         "verb": options.command,
@@ -106,125 +106,125 @@ def _verb(options: argparse.Namespace, place: Root) -> ExitCode:
             raise WrongInvocation("switch: the name of the node after --to is empty")
         message["to"] = options.to.strip()
     if options.command == "switch" or (options.command in _STOPS and sys.stdin.isatty()):
-        _check_stop(options, place, services)
+        _check_stop(options, node_root, services)
     if options.command in ("stop", "freeze-stop"):
-        _say_what_goes_down(options, place, services)
-    with _waiting_shown(options, place, services):
-        code = order(options, place, message)
+        _warn_of_downtime(options, node_root, services)
+    with _show_progress(options, node_root, services):
+        code = send_order(options, node_root, message)
     if code in (ExitCode.DONE, ExitCode.PARTLY):
-        from opensvc_hb.cli.hbmgr.forced import keep_forced
+        from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 
-        keep_forced(place, options.command, services)
+        persist_forced_state(node_root, options.command, services)
     return code
 
 
-def _check_stop(options: argparse.Namespace, place: Root, names: Optional[List[str]]) -> None:
+def _check_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> None:
     from opensvc_hb.cli.before_stop import check_stop
 
     if not options.force:
-        found = ask(place, {"request": "instances", "services": names}).get("instances", {})
-        svcnames = [one["service"] for one in found.values() if one["state"] in ("STARTED", "FROZEN_START")]
-        check_stop(place, svcnames, by_daemon=True, obstacles=options.command == "leave")
+        results = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
+        svcnames = [one["service"] for one in results.values() if one["state"] in ("STARTED", "FROZEN_START")]
+        check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command == "leave")
 
 
-def _waiting_shown(
-    options: argparse.Namespace, place: Root, services: Optional[List[str]]
+def _show_progress(
+    options: argparse.Namespace, root: Root, services: Optional[list[str]]
 ) -> ContextManager[None]:
     """Show what a slow order is waiting for, unless the output is JSON."""
     if options.format == "json":
         return contextlib.nullcontext()
-    from opensvc_hb.cli.hbmgr.status.waiting import shown
+    from opensvc_hb.cli.hbmgr.status.waiting import show_progress
 
-    return shown(lambda: question(place, {"request": "status"})["status"], services, os.environ)
+    return show_progress(lambda: query(root, {"request": "status"})["status"], services, os.environ)
 
 
-def _say_what_goes_down(options: argparse.Namespace, place: Root, services: Optional[List[str]]) -> None:
+def _warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:
     """Before an order, warn about the services that will stay down because no node can take them."""
     # The order is still sent: scripts rely on that.
     if options.format == "json":
         return
-    from opensvc_hb.cli.hbmgr.status.waiting import down_after
+    from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
 
-    status = ask(place, {"request": "status"}).get("status")
-    for line in down_after(status, options.command, services) if status else ():
-        tell(line, sys.stderr)
+    status = query_daemon(node_root, {"request": "status"}).get("status")
+    for line in downtime_warnings(status, options.command, services) if status else ():
+        print_text(line, sys.stderr)
 
 
-def _confirm_dead(options: argparse.Namespace, place: Root) -> ExitCode:
+def _confirm_dead(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if not options.node.strip():
         raise WrongInvocation("confirm-dead: the name of the node is empty")
     message = {"request": "confirm-dead", "node": options.node, "reason": options.reason}
     if options.force:
         message["force"] = True
-    return order(options, place, message)
+    return send_order(options, node_root, message)
 
 
-def _leave(options: argparse.Namespace, place: Root) -> ExitCode:
-    _check_stop(options, place, None)
-    _say_what_goes_down(options, place, None)
-    with _waiting_shown(options, place, None):
-        return order(options, place, {"request": "leave", "may_stay": not options.force})
+def _leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    _check_stop(options, node_root, None)
+    _warn_of_downtime(options, node_root, None)
+    with _show_progress(options, node_root, None):
+        return send_order(options, node_root, {"request": "leave", "may_stay": not options.force})
 
 
-def _reload(options: argparse.Namespace, place: Root) -> ExitCode:
-    return order(options, place, {"request": "reload", "force": options.force})
+def _reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    return send_order(options, node_root, {"request": "reload", "force": options.force})
 
 
-def _config_check(options: argparse.Namespace, place: Root) -> ExitCode:
+def _config_check(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.check.command import check_files
 
-    return _show_check(options, check_files(place, node_name(), with_machine=False), "hbmgr config check")
+    return _show_check(options, check_files(node_root, node_name(), with_machine=False), "hbmgr config check")
 
 
-def _check(options: argparse.Namespace, place: Root) -> ExitCode:
+def _check(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.check.command import check_files
 
-    return _show_check(options, check_files(place, node_name(), with_machine=True), "hbmgr check")
+    return _show_check(options, check_files(node_root, node_name(), with_machine=True), "hbmgr check")
 
 
-def _show_check(options: argparse.Namespace, found: Any, command: str) -> ExitCode:
-    from opensvc_hb.cli.hbmgr.check.verdict import further_lines, verdict_lines
+def _show_check(options: argparse.Namespace, result: Any, command: str) -> ExitCode:
+    from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
 
-    errors = [*found.errors, *found.obstacles]
-    code = ExitCode.CONFIGURATION if found.errors else ExitCode.FAILED if errors else ExitCode.DONE
+    errors = [*result.errors, *result.obstacles]
+    code = ExitCode.CONFIGURATION if result.errors else ExitCode.FAILED if errors else ExitCode.DONE
     if options.format == "json":
         document = {
             "ok": not errors,
             "errors": errors,
-            "notes": list(found.notes),
-            "warnings": found.warnings,
+            "notes": list(result.notes),
+            "warnings": result.warnings,
         }
-        print_json({**document, **({} if found.grade is None else {"grade": found.grade.as_json()})})
+        print_json({**document, **({} if result.forecast is None else {"grade": result.forecast.as_json()})})
         return code
-    for line in verdict_lines(found):
-        tell(line, sys.stdout)
+    for line in verdict_lines(result):
+        print_text(line, sys.stdout)
     for line in errors:
-        tell(line, sys.stderr)
-    for line in further_lines(found, command, options.all):
-        tell(line, sys.stdout)
+        print_text(line, sys.stderr)
+    for line in detail_lines(result, command, options.all):
+        print_text(line, sys.stdout)
     return code
 
 
-def _decode(options: argparse.Namespace, place: Root) -> ExitCode:
+def _decode(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.decode import decode_file, decoded_text
 
-    document = decode_file(options.file, place.hb / "key")
+    document = decode_file(options.file, node_root.hb / "key")
     print_result(options, document, decoded_text(document))
     return ExitCode.DONE
 
 
-def _simulate(options: argparse.Namespace, place: Root) -> ExitCode:
+def _simulate(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.simulate import simulate, simulated_text
     from opensvc_hb.sim.faults import Profile
 
-    tell = None if options.format == "json" else lambda text: print(text, file=sys.stderr)
+    report = None if options.format == "json" else lambda text: print(text, file=sys.stderr)
     faults = Profile(options.faults)
-    document = simulate(faults, options.seed, options.steps, options.save, tell, nodes=options.nodes)
+    document = simulate(faults, options.seed, options.steps, options.save, report, nodes=options.nodes)
     print_result(options, document, simulated_text(document))
     return ExitCode.DONE if document["ok"] else ExitCode.FAILED
 
 
-def _import(options: argparse.Namespace, place: Root) -> ExitCode:
+def _import(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.importing import command as hb_import
     from opensvc_hb.daemon.openha.beside import running_programs
 
@@ -232,36 +232,36 @@ def _import(options: argparse.Namespace, place: Root) -> ExitCode:
     if options.unfreeze:
         if options.directory is not None or options.dry_run:
             raise WrongInvocation("import --unfreeze: takes neither DIR nor --dry-run")
-        return hb_import.unfreeze(place, lambda message: ask(place, message), is_json)
+        return hb_import.unfreeze(node_root, lambda message: query_daemon(node_root, message), is_json)
     if options.directory is None:
         raise WrongInvocation(
             "import: name the directory of the OpenHA installation: /usr/local/cluster, or /"
         )
     return hb_import.run_import(
-        options.directory.absolute(), place, node_name(), running_programs, options.dry_run, is_json
+        options.directory.absolute(), node_root, node_name(), running_programs, options.dry_run, is_json
     )
 
 
-def _migrate(options: argparse.Namespace, place: Root) -> ExitCode:
-    from opensvc_hb.cli.hbmgr.importing.migrate import Migration, MoveFailed, move_here
-    from opensvc_hb.cli.hbmgr.importing.migrate_back import move_back
+def _migrate(options: argparse.Namespace, root: Root) -> ExitCode:
+    from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, migrate_from_openha
+    from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
     from opensvc_hb.cli.hbmgr.importing.source import find_source
 
     is_json = options.format == "json"
-    done: List[str] = []
+    done: list[str] = []
 
-    def tell(line: str) -> None:
+    def report(line: str) -> None:
         done.append(line)
         if not is_json:
             print(line, flush=True)
 
-    source = find_source(options.directory.absolute(), place, os.environ)
-    move = Migration(source, place, node_name(), lambda message: ask(place, message), tell)
+    source = find_source(options.directory.absolute(), root, os.environ)
+    migration = Migration(source, root, node_name(), lambda message: query_daemon(root, message), report)
     try:
-        steps = move_back(move) if options.back else move_here(move)
+        steps = migrate_to_openha(migration) if options.back else migrate_from_openha(migration)
     except KeyboardInterrupt:
-        again = f"{move.command}{' --back' if options.back else ''}"
-        raise MoveFailed(f"interrupted: the services run on. To go on where this was: {again}") from None
+        cmd = f"{migration.command}{' --back' if options.back else ''}"
+        raise MigrateFailed(f"interrupted: the services run on. To go on where this was: {cmd}") from None
     if is_json:
         print_json({"ok": True, "done": done, "next": list(steps)})
     else:
@@ -269,76 +269,76 @@ def _migrate(options: argparse.Namespace, place: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def _compat(options: argparse.Namespace, place: Root) -> ExitCode:
+def _compat(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.openha import compat as openha_compat
 
     if options.what == "install":
-        prefix = openha_compat.install(place, options.prefix).prefix
-        _reload_if_running(place)
+        prefix = openha_compat.install(node_root, options.prefix).prefix
+        _reload_if_running(node_root)
         lines = [f"{prefix}: laid out; in a shell: . {prefix}/env.sh"]
     else:
-        record = openha_compat.switch_off(place, options.prefix)
-        _reload_if_running(place)
-        lines = [f"{record.prefix}: taken away", *openha_compat.remove(place, record)]
+        record = openha_compat.disable_tree(node_root, options.prefix)
+        _reload_if_running(node_root)
+        lines = [f"{record.prefix}: taken away", *openha_compat.remove(node_root, record)]
     print_result(
         options, {"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines}, "\n".join(lines) + "\n"
     )
     return ExitCode.DONE
 
 
-def _agent(options: argparse.Namespace, place: Root) -> ExitCode:
+def _agent(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr import agent, agent_driver
 
     if options.what is None:
-        document = agent.agent_document(place)
+        document = agent.agent_document(node_root)
         print_result(options, document, agent.agent_text(document))
         return ExitCode.DONE
-    text = {"install": agent_driver.install, "remove": agent_driver.remove, "check": agent_driver.checked}[
+    text = {"install": agent_driver.install, "remove": agent_driver.remove, "check": agent_driver.verify}[
         options.what
-    ](place)
+    ](node_root)
     print_result(options, {"ok": True, "text": text}, f"{text}\n")
     return ExitCode.DONE
 
 
-def _reload_if_running(place: Root) -> None:
+def _reload_if_running(node_root: Root) -> None:
     """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
     from opensvc_hb.client import DaemonDown
 
     try:
-        answer = ask(place, {"request": "reload"}, COMMAND_LIMIT_S)
+        answer = query_daemon(node_root, {"request": "reload"}, COMMAND_LIMIT_S)
     except DaemonDown:
         return
     if not answer.get("ok"):
         print(f"hbmgr: the daemon goes on as before: {answer.get('error')}", file=sys.stderr)
 
 
-RUNS: Mapping[str, Run] = {
+HANDLERS: Mapping[str, Run] = {
     "daemon": _daemon,
     "status": show_status,
     "links": show_links,
     "metrics": show_metrics,
     "events": show_events,
-    "verb": _verb,
+    "verb": _run_verb,
     "confirm-dead": _confirm_dead,
     "leave": _leave,
     "reload": _reload,
     "config": _config_check,
     "check": _check,
-    "report": partial(run_there, "report.command", "show_report"),
-    "drill": partial(run_there, "drill", "drill"),
-    "add": partial(run_there, "add.command", "add"),
-    "remove": partial(run_there, "add.remove", "remove"),
-    "web": partial(run_there, "web.command", "serve"),
+    "report": partial(run_lazily, "report.command", "show_report"),
+    "drill": partial(run_lazily, "drill", "drill"),
+    "add": partial(run_lazily, "add.command", "add"),
+    "remove": partial(run_lazily, "add.remove", "remove"),
+    "web": partial(run_lazily, "web.command", "serve"),
     "decode": _decode,
     "simulate": _simulate,
     "import": _import,
     "migrate": _migrate,
     "compat": _compat,
     "agent": _agent,
-    "fence": partial(run_there, "fence", "run"),
-    "guard": partial(run_there, "check.guard_test", "run"),
-    "clear-disk": partial(run_there, "check.heartbeat_disks", "clear_disk"),
-    "replica": partial(run_there, "drbd_handler", "run"),
+    "fence": partial(run_lazily, "fence", "run"),
+    "guard": partial(run_lazily, "check.guard_test", "run"),
+    "clear-disk": partial(run_lazily, "check.heartbeat_disks", "clear_disk"),
+    "replica": partial(run_lazily, "drbd_handler", "run"),
     "keygen": make_key,
-    "setup": partial(run_there, "setup.run", "run"),
+    "setup": partial(run_lazily, "setup.run", "run"),
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux import lasting_mark
-from opensvc_hb.linux.priority import hurry_threads
+from opensvc_hb.linux.priority import renice_threads
 from opensvc_hb.paths import Root, node_name, root
 
 
@@ -12,11 +12,11 @@ def run_here() -> int:
     return int(run_daemon(root()))
 
 
-def run_daemon(place: Root) -> ExitCode:
+def run_daemon(node_root: Root) -> ExitCode:
     # Before all imports: services that the previous daemon left running are stopped if this one is late.
-    hurried = hurry_threads()
-    lasting_mark.wash()
+    thread_grant = renice_threads()
+    lasting_mark.reset_timer_slack()
     from opensvc_hb.daemon.main import run
 
-    run(place, node_name(), hurried)
+    run(node_root, node_name(), thread_grant)
     return ExitCode.DONE

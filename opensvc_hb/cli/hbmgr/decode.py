@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import datetime
 from pathlib import Path
-from typing import Any, Dict, List, Optional, Union
+from typing import Any, Optional, Union
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.links import keyring as keys
 from opensvc_hb.links import openha_packet
 from opensvc_hb.links.codec_native import MAGIC, ClearHeader, Rejected, open_captured, read_clear_header
 from opensvc_hb.links.keyring import Keyring
-from opensvc_hb.links.lease_block import LeaseSeal, NoLease, read_clear_lease
-from opensvc_hb.links.openha_packet import STRUCTURE_BYTES, Structure
+from opensvc_hb.links.lease_block import LeaseSeal, NoLease, parse_unverified
+from opensvc_hb.links.openha_packet import PACKET_BYTES, OpenHaPacket
 from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BYTES, SLOT_MAGIC, SlotBeat, decode_slot
 
 READ_MAX_BYTES = 1 << 24  # the most that is read of a file, or of a whole disk
@@ -30,7 +30,7 @@ class CannotDecode(HbError):
     """The file is not a beat or slot that we know, or cannot be read."""
 
 
-def decode_file(path: Path, key_path: Path) -> Dict[str, Any]:
+def decode_file(path: Path, key_path: Path) -> dict[str, Any]:
     """Return the contents of captured bytes: a datagram, a slot, or a piece of a disk."""
     # Raises CannotDecode, with the reason, if the bytes are none of these.
     try:
@@ -45,89 +45,89 @@ def decode_file(path: Path, key_path: Path) -> Dict[str, Any]:
         )
     keyring = keys.read(key_path) if key_path.exists() else None
     is_disk = data.startswith(SLOT_MAGIC) and len(data) > SLOT_BYTES
-    found = None if is_disk else _decode(data, key_path, keyring)
-    if found is None or isinstance(found, Rejected):
-        slots = _slots(data, key_path, keyring)
+    decoded = None if is_disk else _decode(data, key_path, keyring)
+    if decoded is None or isinstance(decoded, Rejected):
+        slots = _find_slots(data, key_path, keyring)
         if not slots:
-            reason = "no slot in it is whole" if found is None else found.text
+            reason = "no slot in it is whole" if decoded is None else decoded.text
             raise CannotDecode(
                 f"{path}: {len(data)} bytes, not a native beat or slot, nor OpenHA's structure: {reason}"
             )
-        found = slots[0]
+        decoded = slots[0]
         if len(slots) > 1:
-            found = {**found, "slots": slots[1:]}
-    return {"file": str(path), **found}
+            decoded = {**decoded, "slots": slots[1:]}
+    return {"file": str(path), **decoded}
 
 
-def _decode(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Union[Dict[str, Any], Rejected]:
+def _decode(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Union[dict[str, Any], Rejected]:
     """Decode bytes that are exactly one beat or slot; on failure return the most likely reason."""
     if data.startswith((MAGIC, SLOT_MAGIC)):
         return _decode_native(data, key_path, keyring)
-    structure_bytes, native = openha_packet.split(data)
+    packet_bytes, native = openha_packet.split(data)
     is_slot = len(data) in (openha_packet.SLOT_BYTES, openha_packet.SLOT_BYTES + SLOT_BYTES)
     if is_slot:
-        structure_bytes, native = data[:STRUCTURE_BYTES], data[openha_packet.SLOT_BYTES :] or None
-    structure = openha_packet.decode(structure_bytes)
-    if isinstance(structure, Rejected):
-        return structure
-    document = _structure_document(structure, is_slot, len(data))
+        packet_bytes, native = data[:PACKET_BYTES], data[openha_packet.SLOT_BYTES :] or None
+    packet = openha_packet.decode(packet_bytes)
+    if isinstance(packet, Rejected):
+        return packet
+    document = _packet_document(packet, is_slot, len(data))
     if native is not None:
-        behind = _decode_native(native, key_path, keyring)
-        document["native"] = {"problem": behind.text} if isinstance(behind, Rejected) else behind
+        payload = _decode_native(native, key_path, keyring)
+        document["native"] = {"problem": payload.text} if isinstance(payload, Rejected) else payload
     return document
 
 
-def _structure_document(structure: Structure, is_slot: bool, length: int) -> Dict[str, Any]:
-    port = structure.port
+def _packet_document(packet: OpenHaPacket, is_slot: bool, length: int) -> dict[str, Any]:
+    port = packet.port
     return {
         "kind": "slot" if is_slot else "beat",
         "codec": "openha",
         "bytes": length,
-        "node": structure.node,
-        "services": {name: state.name for name, state in structure.services},
-        "hostid": structure.hostid,
-        "elapsed": structure.elapsed,
-        "pid": structure.pid,
-        "address": structure.address,
+        "node": packet.node,
+        "services": {name: state.name for name, state in packet.services},
+        "hostid": packet.hostid,
+        "elapsed": packet.elapsed,
+        "pid": packet.pid,
+        "address": packet.address,
         "port": int(port) if port.isdigit() else port or None,
-        "up": structure.up,
+        "up": packet.up,
     }
 
 
-def _slots(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> List[Dict[str, Any]]:
+def _find_slots(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> list[dict[str, Any]]:
     """Return every slot in a piece of a disk, each with the block at which it begins."""
-    slots: List[Dict[str, Any]] = []
-    at = 0
-    while at + SLOT_BYTES <= len(data):
-        found: Union[Dict[str, Any], Rejected, None] = None
+    slots: list[dict[str, Any]] = []
+    offset = 0
+    while offset + SLOT_BYTES <= len(data):
+        decoded: Union[dict[str, Any], Rejected, None] = None
         length = BLOCK_BYTES
-        if data.startswith(SLOT_MAGIC, at):
+        if data.startswith(SLOT_MAGIC, offset):
             length = SLOT_BYTES
-            found = _decode_native(data[at : at + length], key_path, keyring)
-        elif data[at] and at + openha_packet.SLOT_BYTES <= len(data):
-            found = _decode(data[at : at + openha_packet.SLOT_BYTES], key_path, keyring)
+            decoded = _decode_native(data[offset : offset + length], key_path, keyring)
+        elif data[offset] and offset + openha_packet.SLOT_BYTES <= len(data):
+            decoded = _decode(data[offset : offset + openha_packet.SLOT_BYTES], key_path, keyring)
             # Any text may pass for a node's name, so also require a time and a pid.
-            if isinstance(found, dict) and found["elapsed"] and found["pid"] > 0:
+            if isinstance(decoded, dict) and decoded["elapsed"] and decoded["pid"] > 0:
                 length = openha_packet.SLOT_BYTES
             else:
-                found = None
-        if isinstance(found, dict):
-            slots.append({"block": at // BLOCK_BYTES, **found})
-        at += length
+                decoded = None
+        if isinstance(decoded, dict):
+            slots.append({"block": offset // BLOCK_BYTES, **decoded})
+        offset += length
     return slots
 
 
 def _decode_native(
     data: bytes, key_path: Path, keyring: Optional[Keyring]
-) -> Union[Dict[str, Any], Rejected]:
-    whole = data[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if data.startswith(SLOT_MAGIC) else data
-    slot = decode_slot(whole, None)  # etcd stores a slot without its trailing zeros
+) -> Union[dict[str, Any], Rejected]:
+    padded = data[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if data.startswith(SLOT_MAGIC) else data
+    slot = decode_slot(padded, None)  # etcd stores a slot without its trailing zeros
     if isinstance(slot, SlotBeat):
         data = slot.datagram
     header = read_clear_header(data)
     if isinstance(header, Rejected):
         return header
-    document: Dict[str, Any] = {
+    document: dict[str, Any] = {
         "kind": "slot" if isinstance(slot, SlotBeat) else "beat",
         "codec": "native",
         "bytes": len(data),
@@ -140,7 +140,7 @@ def _decode_native(
         "opened": False,
     }
     if isinstance(slot, SlotBeat):
-        document["lease"] = _lease(slot, header, keyring)
+        document["lease"] = _lease_document(slot, header, keyring)
     if keyring is None:
         document["sealed"] = f"no key at {key_path}: only what stands in clear is shown"
         return document
@@ -161,22 +161,22 @@ def _decode_native(
             "services": None if beat.table is None else {e.service: e.state.openha.name for e in beat.table},
             "hearings": [
                 {
-                    "node": h.node,
-                    "incarnation": h.incarnation,
-                    "sequence": h.sequence,
-                    "links": len(h.links),
-                    "lease_taken": h.taken,
+                    "node": ack.node,
+                    "incarnation": ack.incarnation,
+                    "sequence": ack.sequence,
+                    "links": len(ack.links),
+                    "lease_taken": ack.lease_acquired,
                 }
-                for h in beat.hearings
+                for ack in beat.acks
             ],
         }
     )
     return document
 
 
-def _lease(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> Dict[str, Any]:
+def _lease_document(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> dict[str, Any]:
     """Return the fields of the slot's lease block; `problem` says why they are missing or unverified."""
-    clear = read_clear_lease(slot.lease)
+    clear = parse_unverified(slot.lease)
     if isinstance(clear, NoLease):
         return {"problem": clear.reason}
     block = clear.block
@@ -184,9 +184,9 @@ def _lease(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> D
         "node": block.node,
         "incarnation": block.incarnation,
         "sequence": block.sequence,
-        "writes": block.writes,
+        "writes": block.write_count,
         "longest_timeout_s": block.longest_timeout_s,
-        "claims": block.claims,
+        "claims": block.claimed_node,
         "problem": "",
     }
     if keyring is None:
@@ -198,7 +198,7 @@ def _lease(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> D
     return document
 
 
-def _lease_line(lease: Dict[str, Any]) -> str:
+def _lease_line(lease: dict[str, Any]) -> str:
     if "node" not in lease:
         return f"lease none: {lease['problem']}"
     line = f"lease of {lease['node']!a}, "
@@ -208,34 +208,34 @@ def _lease_line(lease: Dict[str, Any]) -> str:
     return line + (f" ({lease['problem']})" if lease["problem"] else "")
 
 
-def decoded_text(document: Dict[str, Any]) -> str:
+def decoded_text(document: dict[str, Any]) -> str:
     """Return the document as lines of `name value`; nested values follow, indented."""
-    return "\n".join(_lines(document)) + "\n"
+    return "\n".join(_text_lines(document)) + "\n"
 
 
-def _lines(document: Dict[str, Any]) -> List[str]:
+def _text_lines(document: dict[str, Any]) -> list[str]:
     lines = []
     for name, value in document.items():
         if name == "services" and isinstance(value, dict):
             lines += [f"service {service:<32} {state}" for service, state in value.items()]
         elif name == "hearings":
             lines += [
-                f"hears {h['node']} on {h['links']} links, incarnation {h['incarnation']}, "
-                f"sequence {h['sequence']}{', has taken its lease' if h['lease_taken'] else ''}"
-                for h in value
+                f"hears {ack['node']} on {ack['links']} links, incarnation {ack['incarnation']}, "
+                f"sequence {ack['sequence']}{', has taken its lease' if ack['lease_taken'] else ''}"
+                for ack in value
             ]
         elif name == "lease":
             lines.append(_lease_line(value))
         elif name == "hostid":
             lines.append(f"hostid 0x{value:08x}")
         elif name == "elapsed":
-            when = datetime.datetime.fromtimestamp(value, datetime.timezone.utc)
-            lines.append(f"elapsed {value} ({when:%Y-%m-%d %H:%M:%S} UTC)")
+            time_utc = datetime.datetime.fromtimestamp(value, datetime.timezone.utc)
+            lines.append(f"elapsed {value} ({time_utc:%Y-%m-%d %H:%M:%S} UTC)")
         elif name == "native":
-            lines += ["native", *(f"  {line}" for line in _lines(value))]
+            lines += ["native", *(f"  {line}" for line in _text_lines(value))]
         elif name == "slots":
             for slot in value:
-                lines += ["slot", *(f"  {line}" for line in _lines(slot))]
+                lines += ["slot", *(f"  {line}" for line in _text_lines(slot))]
         elif value not in (None, ""):
             lines.append(f"{name} {value}")
     return lines

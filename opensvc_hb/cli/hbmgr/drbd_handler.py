@@ -21,58 +21,58 @@ import argparse
 import os
 import sys
 import time
-from typing import Any, Callable, Dict
+from typing import Any, Callable
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, ask, question
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root
 
-PAUSE_S = 0.2
+POLL_S = 0.2
 # If no daemon runs for this long, no service waits for the verdict: the guardian has stopped it.
-GIVES_UP_S = 60.0
+NO_DAEMON_LIMIT_S = 60.0
 # The same if the daemon knows no service with this disk for this long; it may have just started.
-UNKNOWN_S = 10.0
+UNKNOWN_DISK_LIMIT_S = 10.0
 
 
-def run(options: argparse.Namespace, place: Root) -> ExitCode:
+def run(options: argparse.Namespace, root: Root) -> ExitCode:
     resource = os.environ.get("DRBD_RESOURCE", "")
     if not resource and options.handler == "split-brain":
-        found = question(place, {"request": "replica"})["ways_out"]
-        print("\n".join(found) or "no disk of a service here has two copies that are apart for good")
+        commands = query(root, {"request": "replica"})["ways_out"]
+        print("\n".join(commands) or "no disk of a service here has two copies that are apart for good")
         return ExitCode.DONE
     if not resource:
         raise WrongInvocation("replica: DRBD calls this, with the name of its resource in DRBD_RESOURCE")
     if options.handler == "split-brain":
-        answer = ask(place, {"request": "split-brain", "resource": resource})
+        answer = query_daemon(root, {"request": "split-brain", "resource": resource})
         return ExitCode.DONE if answer.get("ok") else ExitCode.FAILED
-    return ExitCode(fence_peer(resource, lambda message: ask(place, message)))
+    return ExitCode(fence_peer(resource, lambda message: query_daemon(root, message)))
 
 
 def fence_peer(
     resource: str,
-    ask_daemon: Callable[[Dict[str, Any]], Dict[str, Any]],
+    query: Callable[[dict[str, Any]], dict[str, Any]],
     clock: Callable[[], float] = boottime,
-    pause: Callable[[float], None] = time.sleep,
+    sleep: Callable[[float], None] = time.sleep,
 ) -> int:
     """Poll the daemon until it knows whether to write without the peer; return DRBD's exit status."""
     answered_at = known_at = clock()
     while True:
         try:
-            answer = ask_daemon({"request": "replica", "resource": resource})
+            answer = query({"request": "replica", "resource": resource})
         except DaemonError as error:
-            if clock() >= answered_at + GIVES_UP_S:
+            if clock() >= answered_at + NO_DAEMON_LIMIT_S:
                 print(f"hbmgr: {resource}: {error}", file=sys.stderr)
                 return int(ExitCode.FAILED)
         else:
             answered_at = clock()
             is_unknown = answer.get("code") == ExitCode.NOT_RUNNING
             known_at = known_at if is_unknown else answered_at
-            if answered_at >= known_at + UNKNOWN_S:
+            if answered_at >= known_at + UNKNOWN_DISK_LIMIT_S:
                 print(f"hbmgr: {answer.get('error')}", file=sys.stderr)
                 return int(ExitCode.FAILED)
             if answer.get("status") is not None:
                 print(f"hbmgr: {resource}: {answer['proof']}", file=sys.stderr)
                 return int(answer["status"])
-        pause(PAUSE_S)  # the daemon's answer changes by itself
+        sleep(POLL_S)  # the daemon's answer changes by itself

@@ -11,15 +11,15 @@ import socket
 import sys
 import time
 from datetime import datetime
-from typing import Dict, List, Mapping, Sequence, Tuple
+from typing import Mapping, Sequence
 
 from opensvc_hb.agent.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
-from opensvc_hb.cli.hbmgr.add.node import service_in
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question
-from opensvc_hb.cli.hbmgr.history.events import have_written
-from opensvc_hb.cli.hbmgr.history.origin import known_here
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
+from opensvc_hb.cli.hbmgr.add.node import service_status
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
+from opensvc_hb.cli.hbmgr.history.events import flush_journal
+from opensvc_hb.cli.hbmgr.history.origin import local_histories
+from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure, Step
 from opensvc_hb.cli.hbmgr.setup import node_steps, questions
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.text import duration_text
@@ -32,26 +32,28 @@ from opensvc_hb.status_types import NodeStatus, states_of
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up
 PORTS_LIMIT_S, FIRST_RANDOM_PORT = 30.0, 32768  # a program that asks for any port gets one of the high ones
-LAST = 3
+DRILLS_SHOWN = 3
 NAMES_MAX = 5
 _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
 
 
-def drill(options: argparse.Namespace, place: Root) -> ExitCode:
+def drill(options: argparse.Namespace, root: Root) -> ExitCode:
     """Check the nodes and ask for confirmation, then move a service to another node and back."""
-    run = Procedure(options)
+    procedure = Procedure(options)
     if bool(options.service) is options.all:
         raise WrongInvocation("drill: name one service, or write --all")
 
     def drill_all() -> ExitCode:
-        for name, service in question(place, {"request": "status"})["status"]["services"].items():
-            if service["nodes"][1:] and "STARTED" in _states(place, name).values():
-                carry_out(name, options.yes, place, run)
+        for name, service in query(root, {"request": "status"})["status"]["services"].items():
+            if service["nodes"][1:] and "STARTED" in _states(root, name).values():
+                run_drill(name, options.yes, root, procedure)
             else:
-                run.say(f"{name} is left out: it has one node, or is not STARTED")
+                procedure.report(f"{name} is left out: it has one node, or is not STARTED")
         return ExitCode.DONE
 
-    return run.run(drill_all if options.all else lambda: carry_out(options.service, options.yes, place, run))
+    return procedure.run(
+        drill_all if options.all else lambda: run_drill(options.service, options.yes, root, procedure)
+    )
 
 
 def _answers(port: str, address: str) -> bool:
@@ -60,65 +62,65 @@ def _answers(port: str, address: str) -> bool:
     return False
 
 
-def _await_ports(ports: Sequence[Sequence[str]], node: str, left: str, run: Procedure) -> None:
+def _await_ports(ports: Sequence[Sequence[str]], node: str, left: str, procedure: Procedure) -> None:
     """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
-    ends_at = time.monotonic() + PORTS_LIMIT_S
+    deadline = time.monotonic() + PORTS_LIMIT_S
     for port, address in ports:
         text = f"port {port} of {address} answered before the move, and does not answer on {node}"
         while not _answers(port, address):
             if int(port) >= FIRST_RANDOM_PORT or _answers(port, left):
-                run.say(f"warning: {text}")
+                procedure.report(f"warning: {text}")
                 break
-            if time.monotonic() >= ends_at:
+            if time.monotonic() >= deadline:
                 raise SetupRefused(f"{text}; if the node owns it, add {port} to accept_differences")
             time.sleep(0.2)
 
 
-def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> ExitCode:
+def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> ExitCode:
     """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
-    status: NodeStatus = question(place, {"request": "status"})["status"]
-    home, other = _nodes_for(status, name)
-    ports = _check(place, status["node"], other, service_in(status, name)["service"], run)
+    status: NodeStatus = query(root, {"request": "status"})["status"]
+    origin, other = _choose_nodes(status, name)
+    ports = _check_target(root, status["node"], other, service_status(status, name)["service"], proc)
 
     def switch(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
-        question(place, message, COMMAND_LIMIT_S)
-        _await_ports(ports, node, other if node == home else home, run)
+        query(root, message, COMMAND_LIMIT_S)
+        _await_ports(ports, node, other if node == origin else origin, proc)
 
-    def come_back() -> None:
+    def move_back() -> None:
         # The daemon finishes a move that this command no longer waits for.
-        ends_at = time.monotonic() + COMMAND_LIMIT_S
-        while _UNDER_WAY.intersection(_states(place, name).values()) and time.monotonic() < ends_at:
+        deadline = time.monotonic() + COMMAND_LIMIT_S
+        while _UNDER_WAY.intersection(_states(root, name).values()) and time.monotonic() < deadline:
             time.sleep(0.2)
-        switch(home)
+        switch(origin)
 
     steps = [
-        Step(f"move {name} from {home} to {other}", lambda: switch(other), come_back),
-        Step(f"move it back to {home}", lambda: switch(home)),
+        Step(f"move {name} from {origin} to {other}", lambda: switch(other), move_back),
+        Step(f"move it back to {origin}", lambda: switch(origin)),
     ]
-    run.show(steps)
+    proc.show_plan(steps)
     if not is_confirmed:
         if not sys.stdin.isatty():
             raise WrongInvocation(f"drill: {name} is away for a moment, twice: --yes if that may be now")
-        if not questions.is_wanted(f"{name} is away for a moment, twice. Do this now?"):
+        if not questions.confirm(f"{name} is away for a moment, twice. Do this now?"):
             return ExitCode.DONE
     began_s = time.time()
     try:
-        run.carry_out(steps)
-    except Unfinished as error:
-        error.args = (f"{error}\n{name} is {_told(_states(place, name))}",)
+        proc.run_steps(steps)
+    except Incomplete as error:
+        error.args = (f"{error}\n{name} is {_states_text(_states(root, name))}",)
         raise
-    have_written(place)
-    outages = drills(place, name)
-    now = [outage for outage in outages if outage.begin.at_s >= began_s - 1]
-    run.result.update(nodes=[home, other, home], away_s=[round(it.away_s(time.time()), 3) for it in now])
-    run.say(
+    flush_journal(root)
+    outages = drill_outages(root, name)
+    moves = [outage for outage in outages if outage.begin.at_s >= began_s - 1]
+    proc.result.update(nodes=[origin, other, origin], away_s=[round(m.away_s(time.time()), 3) for m in moves])
+    proc.report(
         "\n".join(
             [
-                *map(_line, now),
-                *_compared(
-                    [outage for outage in outages if outage not in now and outage.source != outage.target]
+                *map(_outage_line, moves),
+                *_earlier_drill_lines(
+                    [outage for outage in outages if outage not in moves and outage.source != outage.target]
                 ),
             ]
         )
@@ -126,38 +128,44 @@ def carry_out(name: str, is_confirmed: bool, place: Root, run: Procedure) -> Exi
     return ExitCode.DONE
 
 
-def _check(place: Root, own: str, other: str, svcname: str, run: Procedure) -> List[Sequence[str]]:
+def _check_target(
+    root: Root, own_node: str, other: str, svcname: str, procedure: Procedure
+) -> list[Sequence[str]]:
     """Refuse a drill whose stop or start would fail; return the ports that answer, each with its address."""
-    check_stop(place, [svcname])
-    found = compare_nodes(place)
+    check_stop(root, [svcname])
+    found = compare_nodes(root)
     errors = [text for name, node, text in found.get("errors", ()) if (name, node) == (svcname, other)]
-    ask = node_steps.here(place, own) if other == own else node_steps.there(other)
+    client = node_steps.local_client(root, own_node) if other == own_node else node_steps.ssh_client(other)
     try:
-        errors += ask({"do": "service obstacles", "service": svcname})["errors"]
+        errors += client({"do": "service obstacles", "service": svcname})["errors"]
     except SetupRefused:
-        run.say(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
+        procedure.report(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
     if errors:
         raise SetupRefused(f"{other} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
-    for name, _node, text in (it for it in found["warnings"] if it[0] == svcname or "ports" not in found):
-        run.say(f"warning: {name}: {text}")
+    for name, _node, text in (
+        move for move in found["warnings"] if move[0] == svcname or "ports" not in found
+    ):
+        procedure.report(f"warning: {name}: {text}")
     ports = [each for each in found.get("ports", {}).get(svcname, ()) if _answers(*each)]
-    run.say(f"TCP ports that must answer after each move: {' '.join(it[0] for it in ports) or 'none known'}")
+    procedure.report(
+        f"TCP ports that must answer after each move: {' '.join(move[0] for move in ports) or 'none known'}"
+    )
     return ports
 
 
-def _nodes_for(status: NodeStatus, name: str) -> Tuple[str, str]:
+def _choose_nodes(status: NodeStatus, name: str) -> tuple[str, str]:
     """Return the node that runs a service, and the first one that could take it; raises SetupRefused."""
-    service = service_in(status, name)
+    service = service_status(status, name)
     if not service:
         raise SetupRefused(f"{name}: no such service here (have {', '.join(status['services']) or 'none'})")
     states = states_of(service)
     running = [node for node, state in states.items() if state == "STARTED"]
     if len(running) != 1:
-        raise SetupRefused(f"{name} must run on one node for this, and is {_told(states)}")
-    why = {node: service.get("cannot_start", {}).get(node) for node in states if node not in running}
-    ready = [node for node in why if states[node] == "STOPPED" and not why[node]]
+        raise SetupRefused(f"{name} must run on one node for this, and is {_states_text(states)}")
+    blockers = {node: service.get("cannot_start", {}).get(node) for node in states if node not in running}
+    ready = [node for node in blockers if states[node] == "STOPPED" and not blockers[node]]
     if not ready:
-        reasons = "; ".join(text or f"it is {states[node]} on {node}" for node, text in why.items())
+        reasons = "; ".join(text or f"it is {states[node]} on {node}" for node, text in blockers.items())
         raise SetupRefused(
             f"no other node can take {name}, so nothing was moved: {reasons or 'it has one node'}"
         )
@@ -165,43 +173,43 @@ def _nodes_for(status: NodeStatus, name: str) -> Tuple[str, str]:
     return running[0], status["node"] if status["node"] in ready else ready[0]
 
 
-def _states(place: Root, name: str) -> Dict[str, str]:
-    return states_of(service_in(question(place, {"request": "status"})["status"], name))
+def _states(root: Root, name: str) -> dict[str, str]:
+    return states_of(service_status(query(root, {"request": "status"})["status"], name))
 
 
-def _told(states: Mapping[str, str]) -> str:
+def _states_text(states: Mapping[str, str]) -> str:
     return ", ".join(f"{state} on {node}" for node, state in states.items())
 
 
-def drills(place: Root, name: str) -> Sequence[Outage]:
+def drill_outages(root: Root, name: str) -> Sequence[Outage]:
     """Return the outages of a service that drills caused, the oldest first.
 
     Only the node that gave up the service records the reason, so an adjacent reverse move is included.
     """
-    known = known_here(place.log / "hb.journal").get(name)
-    outages = known.outages if known is not None else ()
-    found = {at for at, one in enumerate(outages) if REASON in one.cause.why}
-    for at, (there, back) in enumerate(zip(outages, outages[1:])):
-        causes = (there.cause.why, back.cause.why)
-        is_reverse = (there.source, there.target) == (back.target, back.source)
-        is_next = there.end is not None and back.begin.at_s - there.end.at_s <= BACK_WITHIN_S
+    history = local_histories(root.log / "hb.journal").get(name)
+    outages = history.outages if history is not None else ()
+    indexes = {index for index, outage in enumerate(outages) if REASON in outage.cause.why}
+    for index, (out, back) in enumerate(zip(outages, outages[1:])):
+        causes = (out.cause.why, back.cause.why)
+        is_reverse = (out.source, out.target) == (back.target, back.source)
+        is_next = out.end is not None and back.begin.at_s - out.end.at_s <= BACK_WITHIN_S
         if is_reverse and is_next and "" in causes and REASON in "".join(causes):
-            found |= {at, at + 1}
-    return [outages[at] for at in sorted(found)]
+            indexes |= {index, index + 1}
+    return [outages[index] for index in sorted(indexes)]
 
 
-def last_moves(place: Root, services: Mapping[str, Service]) -> List[str]:
+def last_moves(root: Root, services: Mapping[str, Service]) -> list[str]:
     """Tell when each service last moved to another node, and which never did; for `hbmgr check`."""
     movable = [name for name, service in services.items() if len(service.nodes) > 1]
-    known = known_here(place.log / "hb.journal")
-    moved: Dict[str, float] = {}
-    for name in set(movable) & set(known):
-        moves = [one.begin.at_s for one in known[name].outages if one.target not in ("", one.source)]
+    by_service = local_histories(root.log / "hb.journal")
+    moved: dict[str, float] = {}
+    for name in set(movable) & set(by_service):
+        moves = [o.begin.at_s for o in by_service[name].outages if o.target not in ("", o.source)]
         moved.update({name: max(moves)} if moves else {})
     lines = []
     if moved:
-        first = sorted(moved, key=lambda name: moved[name])[:NAMES_MAX]
-        ages = [f"{name} {duration_text(max(0.0, time.time() - moved[name]))} ago" for name in first]
+        oldest = sorted(moved, key=lambda name: moved[name])[:NAMES_MAX]
+        ages = [f"{name} {duration_text(max(0.0, time.time() - moved[name]))} ago" for name in oldest]
         lines.append(f"last moved to another node: {', '.join(ages)}; try it again: hbmgr drill SVC")
     never = sorted(set(movable) - set(moved))
     if never:
@@ -211,15 +219,15 @@ def last_moves(place: Root, services: Mapping[str, Service]) -> List[str]:
     return lines
 
 
-def _line(outage: Outage) -> str:
+def _outage_line(outage: Outage) -> str:
     return f"{outage.source} to {outage.target}: away for {duration_text(outage.away_s(time.time()))}"
 
 
-def _compared(before: Sequence[Outage]) -> List[str]:
+def _earlier_drill_lines(earlier: Sequence[Outage]) -> list[str]:
     """Return the earlier drills, for comparison."""
-    if not before:
+    if not earlier:
         return ["this was the first drill"]
     return ["before:"] + [
-        f"  {datetime.fromtimestamp(outage.begin.at_s).astimezone():%Y-%m-%d %H:%M}  {_line(outage)}"
-        for outage in before[-2 * LAST :]
+        f"  {datetime.fromtimestamp(outage.begin.at_s).astimezone():%Y-%m-%d %H:%M}  {_outage_line(outage)}"
+        for outage in earlier[-2 * DRILLS_SHOWN :]
     ]

@@ -14,10 +14,10 @@ from opensvc_hb.files import replace_file
 from opensvc_hb.paths import Root
 
 
-def put(place: Root, unit: str, text: str) -> None:
+def install(root: Root, unit: str, text: str) -> None:
     """Write our drop-in for a unit, unless it already has this text."""
     # Raises ConfigurationError or WriteError if the file cannot be written.
-    path = _path(place, unit)
+    path = _path(root, unit)
     if path.exists() and path.read_text(encoding="utf-8") == text:
         return
     try:
@@ -25,27 +25,27 @@ def put(place: Root, unit: str, text: str) -> None:
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be made: {error.strerror}") from error
     replace_file(path, text.encode(), 0o644)
-    tell_systemd(place)
+    reload_systemd(root)
 
 
-def take_away(place: Root, unit: str) -> None:
-    path = _path(place, unit)
+def remove(root: Root, unit: str) -> None:
+    path = _path(root, unit)
     if path.exists():
         path.unlink()
         with contextlib.suppress(OSError):  # somebody else's drop-ins
             path.parent.rmdir()
-        tell_systemd(place)
+        reload_systemd(root)
 
 
-def runs_here(place: Root) -> bool:
+def has_systemd(root: Root) -> bool:
     """Tell whether the root directory is / and the machine was booted with systemd."""
-    return place.top == Path("/") and Path("/run/systemd/system").is_dir()
+    return root.top == Path("/") and Path("/run/systemd/system").is_dir()
 
 
-def tell_systemd(place: Root) -> None:
-    if runs_here(place):
+def reload_systemd(root: Root) -> None:
+    if has_systemd(root):
         subprocess.run(["systemctl", "daemon-reload"], capture_output=True, check=False)
 
 
-def _path(place: Root, unit: str) -> Path:
-    return place.top / f"etc/systemd/system/{unit}.d/opensvc-hb.conf"
+def _path(root: Root, unit: str) -> Path:
+    return root.top / f"etc/systemd/system/{unit}.d/opensvc-hb.conf"

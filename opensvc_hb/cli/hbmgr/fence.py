@@ -10,18 +10,18 @@ import json
 import sys
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Any, Callable, Dict, List, Mapping, Optional, Sequence
+from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.daemon_link import ask_daemon
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, tell
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.fencing.agent_metadata import INSTALL, NOT_THE_USERS, Description, describe, installed
+from opensvc_hb.fencing.agent_metadata import INSTALL, RESERVED, Description, describe, installed_agents
 from opensvc_hb.fencing.device import Device
-from opensvc_hb.fencing.power import PowerState, fitted
-from opensvc_hb.fencing.tried import HEARD_WITHIN_S, Tried, is_heard_still
+from opensvc_hb.fencing.power import PowerState, with_limits
+from opensvc_hb.fencing.tried import HEARD_WITHIN_S, FenceLog, is_still_heard
 from opensvc_hb.fencing.worker import perform
-from opensvc_hb.installed_agent import Driver, choose
+from opensvc_hb.installed_agent import Driver, choose_agent
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.paths import Root, node_name
 from opensvc_hb.status_types import NodeStatus
@@ -33,69 +33,69 @@ class NoDevice(HbError):
     exit_code = ExitCode.CONFIGURATION
 
 
-def run(options: argparse.Namespace, place: Root) -> ExitCode:
+def run(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.what == "list":
-        return _list(options, place)
+        return _list(options, root)
     if not options.name:
-        wanted = "an agent (hbmgr fence list has them)" if options.what == "describe" else "a node"
-        raise WrongInvocation(f"fence {options.what}: name {wanted}")
+        expected = "an agent (hbmgr fence list has them)" if options.what == "describe" else "a node"
+        raise WrongInvocation(f"fence {options.what}: name {expected}")
     if options.what == "describe":
         return _describe(options)
-    return _test(options, place)
+    return _test(options, root)
 
 
-def _list(options: argparse.Namespace, place: Root) -> ExitCode:
-    agents, status = installed(), ask_daemon(place, {"request": "status"}).get("status", {})
+def _list(options: argparse.Namespace, root: Root) -> ExitCode:
+    agents, status = installed_agents(), ask_daemon(root, {"request": "status"}).get("status", {})
     try:
-        named, wrong = _named(place), ""
+        configured, problem = _configured_devices(root), ""
     except HbError as error:  # the list of agents helps to fix the error
-        named, wrong = (), str(error).splitlines()[0]
-    devices = known_devices(named, node_name(), status)
+        configured, problem = (), str(error).splitlines()[0]
+    devices = known_devices(configured, node_name(), status)
     if options.format == "json":
         print(json.dumps({"agents": agents, "devices": devices}))
         return ExitCode.DONE
     lines = [
         *(agents or [f"no fence agent is installed: {INSTALL}"]),
         "",
-        *([wrong] if wrong else device_lines(devices)),
+        *([problem] if problem else device_lines(devices)),
     ]
-    tell("\n".join(lines), sys.stdout)
+    print_text("\n".join(lines), sys.stdout)
     return ExitCode.DONE
 
 
-def known_devices(devices: Sequence[Device], own: str, status: NodeStatus) -> List[Dict[str, Any]]:
+def known_devices(devices: Sequence[Device], own_node: str, status: NodeStatus) -> list[dict[str, Any]]:
     """Return each node's fence devices and their last test result; this node comes last."""
     # `own_node`: this node, whose devices are used by the other nodes.
-    nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own})
+    nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own_node})
     answers: Mapping[str, Mapping[str, object]] = status.get("fences", {})
     return [
         {
             "node": node,
-            "devices": [d.name for d in sorted(devices, key=lambda d: d.level) if d.node == node],
+            "devices": [dev.name for dev in sorted(devices, key=lambda dev: dev.level) if dev.node == node],
             "ok": answers.get(node, {}).get("ok"),
             "text": answers.get(node, {}).get("text", ""),
             "asked_s_ago": answers.get(node, {}).get("asked_s_ago"),
-            "is_own": node == own,
+            "is_own": node == own_node,
         }
-        for node in sorted(nodes, key=lambda node: node == own)
+        for node in sorted(nodes, key=lambda node: node == own_node)
     ]
 
 
-def device_lines(known: Sequence[Mapping[str, Any]]) -> List[str]:
+def device_lines(entries: Sequence[Mapping[str, Any]]) -> list[str]:
     """Return a line for each node: its fence devices and the result of their last test."""
     lines = []
-    for one in known:
-        node, names = one["node"], ", ".join(one["devices"])
+    for entry in entries:
+        node, names = entry["node"], ", ".join(entry["devices"])
         if not names:
-            said = "no device powers it off: docs/fencing.md"
-        elif one["is_own"]:
-            said = f"{names}: asked by the other node"
-        elif one["ok"] is None:
-            said = f"{names}: not asked yet: hbmgr fence test {node}"
+            text = "no device powers it off: docs/fencing.md"
+        elif entry["is_own"]:
+            text = f"{names}: asked by the other node"
+        elif entry["ok"] is None:
+            text = f"{names}: not asked yet: hbmgr fence test {node}"
         else:
-            said = f"{one['text']}, {duration_text(one['asked_s_ago'])} ago"
-            said += "" if one["ok"] else f"; again: hbmgr fence test {node}"
-        lines.append(f"{node}: {said}")
+            text = f"{entry['text']}, {duration_text(entry['asked_s_ago'])} ago"
+            text += "" if entry["ok"] else f"; again: hbmgr fence test {node}"
+        lines.append(f"{node}: {text}")
     return lines
 
 
@@ -108,84 +108,84 @@ def _describe(options: argparse.Namespace) -> ExitCode:
     return ExitCode.DONE
 
 
-def description_lines(description: Description) -> List[str]:
+def description_lines(description: Description) -> list[str]:
     """Return the help text of a fence agent's options, the required ones first."""
     lines = [f"{description.name}: {description.text}".rstrip(": "), ""]
-    shown = [p for p in description.parameters.values() if not p.is_old and p.name not in NOT_THE_USERS]
-    for parameter in sorted(shown, key=lambda p: (not p.is_required, p.name)):
+    shown = [opt for opt in description.parameters.values() if not opt.is_old and opt.name not in RESERVED]
+    for parameter in sorted(shown, key=lambda opt: (not opt.is_required, opt.name)):
         facts = ["needed"] if parameter.is_required else []
         facts += ["one of " + ", ".join(parameter.choices)] if parameter.choices else []
         facts += [f"default {parameter.default}"] if parameter.default else []
-        known = f" ({'; '.join(facts)})" if facts else ""
-        lines.append(f"{parameter.name}{known}")
+        details = f" ({'; '.join(facts)})" if facts else ""
+        lines.append(f"{parameter.name}{details}")
         lines.append(f"    {parameter.text}")
     return lines
 
 
-def of_services(place: Root) -> Sequence[Device]:
+def service_devices(root: Root) -> Sequence[Device]:
     """Return the fence devices in the services' files, if the embedded agent drives the services."""
-    if choose(place).driver is not Driver.EMBEDDED:
+    if choose_agent(root).driver is not Driver.EMBEDDED:
         return ()
     from opensvc_hb.agent.declare import declare
     from opensvc_hb.agent.loader import Loader
     from opensvc_hb.daemon.fences import devices_of
 
-    return devices_of(node_name(), (), declare(Loader(place, node_name())).services)
+    return devices_of(node_name(), (), declare(Loader(root, node_name())).services)
 
 
-def _named(place: Root) -> Sequence[Device]:
+def _configured_devices(root: Root) -> Sequence[Device]:
     """Return all devices that hb.conf and the services' files name."""
     from opensvc_hb.daemon.configuration.settings import read_settings
 
-    return (*read_settings(place.hb, under_root=str(place.top) != "/").fences, *of_services(place))
+    return (*read_settings(root.hb, under_root=str(root.top) != "/").fences, *service_devices(root))
 
 
-def _test(options: argparse.Namespace, place: Root) -> ExitCode:
-    fences = _named(place)
+def _test(options: argparse.Namespace, root: Root) -> ExitCode:
+    fences = _configured_devices(root)
     node = options.name.lower()
     devices: Sequence[Device] = [device for device in fences if device.node == node]
     if not devices:
-        known = ", ".join(sorted({device.node for device in fences})) or "none"
-        raise NoDevice(f"{node}: no [fence#N] section of {place.hb}/hb.conf powers it off (have {known})")
+        nodes = ", ".join(sorted({device.node for device in fences})) or "none"
+        raise NoDevice(f"{node}: no [fence#N] section of {root.hb}/hb.conf powers it off (have {nodes})")
     power = perform("check", devices)
-    tried, heard_at = Tried(place.var), partial(heard_last, place, node)
+    history, heard_at = FenceLog(root.var), partial(last_heard_at, root, node)
     if options.off:
-        power = _off(fitted(devices, power.needs_s), tried, heard_at, power.is_on)
+        power = _power_off(with_limits(devices, power.needs_s), history, heard_at, power.is_on)
     else:
-        tried.heed(devices, power, partial(is_heard_still, heard_at))
-    lies = tried.lies(devices)
-    if lies:
-        power = replace(power, is_off=False, is_known=False, detail=lies)
+        history.record(devices, power, partial(is_still_heard, heard_at))
+    false_reports = history.false_reports(devices)
+    if false_reports:
+        power = replace(power, is_off=False, is_known=False, detail=false_reports)
     if options.format == "json":
-        told = ("is_off", "detail", "is_known", "is_on")
-        print(json.dumps({"node": node, **{name: getattr(power, name) for name in told}}))
+        fields = ("is_off", "detail", "is_known", "is_on")
+        print(json.dumps({"node": node, **{name: getattr(power, name) for name in fields}}))
     else:
         print(f"{node}: {power.detail}")
     return ExitCode.DONE if (power.is_off if options.off else power.is_known) else ExitCode.FAILED
 
 
-def _off(
-    devices: Sequence[Device], tried: Tried, heard_at: Callable[[], Optional[float]], was_on: bool
+def _power_off(
+    devices: Sequence[Device], history: FenceLog, heard_at: Callable[[], Optional[float]], was_on: bool
 ) -> PowerState:
     """Power a node off, and record whether that proved that its fence devices work."""
-    began_at, last = boottime(), heard_at()
-    was_on = was_on or (last is not None and began_at - last < HEARD_WITHIN_S)
+    began_at, last_heard = boottime(), heard_at()
+    was_on = was_on or (last_heard is not None and began_at - last_heard < HEARD_WITHIN_S)
     power = perform("off", devices)
     took_s = boottime() - began_at
     if not power.is_off:
         return power
-    if is_heard_still(heard_at):
-        tried.failed(devices, power)
+    if is_still_heard(heard_at):
+        history.record_failure(devices, power)
         return power
     if not was_on:
-        what = "it was off before, so that says nothing of the device"
-        return replace(power, detail=f"{power.detail}; {what}")
-    tried.worked(devices, power, took_s)
+        remark = "it was off before, so that says nothing of the device"
+        return replace(power, detail=f"{power.detail}; {remark}")
+    history.record_success(devices, power, took_s)
     return replace(power, detail=f"{power.detail}, after {took_s:.1f} s")
 
 
-def heard_last(place: Root, node: str) -> Optional[float]:
+def last_heard_at(root: Root, node: str) -> Optional[float]:
     """Return when this node's daemon last heard a peer, in seconds since boot; None for never."""
-    status: NodeStatus = ask_daemon(place, {"request": "status"}).get("status", {})
+    status: NodeStatus = ask_daemon(root, {"request": "status"}).get("status", {})
     age_s = status["peers"][node]["last_beat_age_s"] if node in status.get("peers", ()) else None
     return None if age_s is None else boottime() - age_s

@@ -8,7 +8,7 @@ Runs in: the process of a command.
 
 from __future__ import annotations
 
-from typing import Any, Dict, Optional, Sequence
+from typing import Any, Optional, Sequence
 
 from opensvc_hb.client import request
 from opensvc_hb.errors import HbError
@@ -17,36 +17,36 @@ from opensvc_hb.paths import Root
 FORCED_VERBS = ("force-start", "force-stop")
 
 
-class NotKept(HbError):
+class NotPersistedError(HbError):
     """The forced state applies now, but will be lost when the daemon restarts."""
 
 
-def keep_forced(place: Root, verb: str, services: Optional[Sequence[str]]) -> None:
+def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]]) -> None:
     """After force-start or force-stop, update the started marks of script-driven services."""
     # Raises NotPersistedError if this user may not write the flag, HbError if the daemon no longer answers.
     if verb not in FORCED_VERBS:
         return
     from opensvc_hb.agent.lock import LockHeldError, service_lock
-    from opensvc_hb.agent.script_services import declare_states, foreign_line
+    from opensvc_hb.agent.script_services import declare_states, script_line
 
-    def ask(message: Dict[str, Any]) -> Dict[str, Any]:
-        return request(str(place.socket), message, lock_path=str(place.lock))
+    def query(message: dict[str, Any]) -> dict[str, Any]:
+        return request(str(root.socket), message, lock_path=str(root.lock))
 
-    for name, one in ask({"request": "instances"}).get("instances", {}).items():
-        svcname = str(one["service"])
+    for name, instance in query({"request": "instances"}).get("instances", {}).items():
+        svcname = str(instance["service"])
         if services is not None and name not in services and svcname not in services:
             continue
-        if foreign_line(place, svcname) is None:
+        if script_line(root, svcname) is None:
             continue
         try:
             # The rules may restart the service at once; while we hold the lock, no action changes the flag.
-            with service_lock(place, svcname, 0.0):
-                state = str(ask({"request": "instance", "service": name}).get("state"))
-                declare_states(place, {svcname: state})
+            with service_lock(root, svcname, 0.0):
+                state = str(query({"request": "instance", "service": name}).get("state"))
+                declare_states(root, {svcname: state})
         except LockHeldError:
             continue  # the running action will leave the right flag
         except OSError as error:
-            why = f"{error.filename}: {error.strerror}"
-            raise NotKept(
-                f"done, but not kept for a daemon that starts later: {why}: repeat it as root"
+            reason = f"{error.filename}: {error.strerror}"
+            raise NotPersistedError(
+                f"done, but not kept for a daemon that starts later: {reason}: repeat it as root"
             ) from error

@@ -6,28 +6,28 @@ import argparse
 from pathlib import Path
 from typing import Any
 
-from opensvc_hb.cli.hbmgr.asking import print_result, question
+from opensvc_hb.cli.hbmgr.asking import print_result, query
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
 from opensvc_hb.status_types import NodeStatus
 
 
-class NodeLags(HbError):
+class KeyRefused(HbError):
     """A node does not use the key file of the last step yet."""
 
     exit_code = ExitCode.REFUSED
 
 
-def make_key(options: argparse.Namespace, place: Root) -> ExitCode:
+def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
     """Make a key, or take the next step of its rotation."""
     from opensvc_hb.links import keyring as keys
 
-    path = place.hb / "key"
+    path = root.hb / "key"
     if options.rotate:
-        before = keys.read(path)
+        old_ring = keys.read(path)
         if not options.force:
-            _no_node_lags(place, path, before)
-        ring = keys.rotate(before)
+            _refuse_if_node_lags(root, path, old_ring)
+        ring = keys.rotate(old_ring)
         keys.write(path, ring, replace=True)
         text = f"{path}: {ring.rotation.value}: copy it to every node, and run hbmgr reload on each"
         if ring.rotation is not keys.Rotation.ONE_KEY:
@@ -42,7 +42,7 @@ def make_key(options: argparse.Namespace, place: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def _no_node_lags(place: Root, path: Path, ring: Any) -> None:
+def _refuse_if_node_lags(root: Root, path: Path, ring: Any) -> None:
     """Refuse a step of a rotation if a node is known to have missed the previous one."""
     # Such a node would no longer understand the others, or be understood. Its beats list its keys; an older
     # release shows only the key with which it seals.
@@ -50,24 +50,24 @@ def _no_node_lags(place: Root, path: Path, ring: Any) -> None:
     from opensvc_hb.links.keyring import Rotation
 
     try:
-        status: NodeStatus = question(place, {"request": "status"})["status"]
+        status: NodeStatus = query(root, {"request": "status"})["status"]
     except DaemonDown:
         return  # no beat depends on this file now
     if status["key_ids"] != list(ring.key_ids):
-        raise NodeLags(f"the daemon of {status['node']} does not use {path} yet: hbmgr reload, then again")
+        raise KeyRefused(f"the daemon of {status['node']} does not use {path} yet: hbmgr reload, then again")
     for name, peer in status["peers"].items():
         if peer["liveness"] != "alive":
-            raise NodeLags(
+            raise KeyRefused(
                 f"{name} is {peer['liveness']}: it would miss this step, and not be understood when it is "
                 "back: wait for it; or --force, and copy the key there before its daemon starts"
             )
-    opened = {name: peer.get("opens_key_ids") for name, peer in status["peers"].items()}
-    late = {name for name, key_ids in opened.items() if key_ids not in (None, list(ring.key_ids))}
+    peer_keys = {name: peer.get("opens_key_ids") for name, peer in status["peers"].items()}
+    late = {name for name, key_ids in peer_keys.items() if key_ids not in (None, list(ring.key_ids))}
     if ring.rotation is Rotation.SWITCHED:
-        links = [link for link in status["links"] if opened.get(link["node"]) is None]
-        late |= {link["node"] for link in links if link["key_id"] not in (None, ring.sealing.id)}
+        links = [link for link in status["links"] if peer_keys.get(link["node"]) is None]
+        late |= {link["node"] for link in links if link["key_id"] not in (None, ring.sealing_key.id)}
     if late:
-        raise NodeLags(
+        raise KeyRefused(
             f"{', '.join(sorted(late))} has not taken the last step: copy {path} there, hbmgr reload there, "
             "then again; after --force the nodes would not understand each other"
         )

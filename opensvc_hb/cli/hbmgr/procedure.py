@@ -10,12 +10,12 @@ import argparse
 import contextlib
 import signal
 import sys
-from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Sequence
+from typing import Callable, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.command_end import os_error_text
-from opensvc_hb.cli.hbmgr.asking import print_json, tell
+from opensvc_hb.cli.hbmgr.asking import print_json, print_text
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.printable import visible
+from opensvc_hb.printable import sanitize
 
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -29,7 +29,7 @@ class Step(NamedTuple):
     is_final: bool = False  # once this step has begun, no step is undone
 
 
-class Unfinished(HbError):
+class Incomplete(HbError):
     """A step failed or was interrupted; the text says where things stand."""
 
 
@@ -38,87 +38,87 @@ class Procedure:
 
     def __init__(self, options: argparse.Namespace) -> None:
         self._is_json: bool = options.format == "json"
-        self.may_ask = sys.stdin.isatty() and not self._is_json
-        self.said: List[str] = []
-        self.result: Dict[str, object] = {}  # further keys of the JSON document
+        self.is_interactive = sys.stdin.isatty() and not self._is_json
+        self.output: list[str] = []
+        self.result: dict[str, object] = {}  # further keys of the JSON document
         self.changed = False
 
     def run(self, work: Callable[[], ExitCode]) -> ExitCode:
         """Run the whole command; with --format json, print one document, also for an error."""
 
-        def told() -> ExitCode:
+        def run_work() -> ExitCode:
             try:
                 return work()
             except KeyboardInterrupt:  # not during a step
-                raise Unfinished(f"interrupted{'' if self.changed else ': nothing was changed'}") from None
+                raise Incomplete(f"interrupted{'' if self.changed else ': nothing was changed'}") from None
 
         if not self._is_json:
-            return told()
+            return run_work()
         try:
-            code = told()
+            code = run_work()
         except (HbError, OSError) as error:
             code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
             self.result["error"] = _reason(error)
             print(f"hbmgr: {_reason(error)}", file=sys.stderr)
         outcome = {"ok": code is ExitCode.DONE, "code": int(code), "changed": self.changed}
-        print_json({"text": "\n".join(self.said), **self.result, **outcome})
+        print_json({"text": "\n".join(self.output), **self.result, **outcome})
         return code
 
-    def say(self, text: str) -> None:
+    def report(self, text: str) -> None:
         """Print a line, or keep it for the JSON document."""
-        self.said.append(visible(text))
+        self.output.append(sanitize(text))
         if not self._is_json:
             with contextlib.suppress(OSError):  # a lost terminal must not end a step or its undoing
-                tell(self.said[-1], sys.stdout)
+                print_text(self.output[-1], sys.stdout)
 
-    def show(self, steps: Sequence[Step]) -> None:
+    def show_plan(self, steps: Sequence[Step]) -> None:
         """Print the numbered plan."""
         self.result["plan"] = [step.text for step in steps]
-        self.say("\n".join(["This will:", *(f"{at:3}. {step.text}" for at, step in enumerate(steps, 1))]))
+        self.report("\n".join(["This will:", *(f"{n:3}. {step.text}" for n, step in enumerate(steps, 1))]))
 
-    def carry_out(self, steps: Sequence[Step]) -> None:
+    def run_steps(self, steps: Sequence[Step]) -> None:
         """Do the steps in their order; raise Unfinished if one fails or a signal arrives."""
-        begun = 0
+        started = 0
         try:
-            with _signals(signal.default_int_handler):
+            with _handle_signals(signal.default_int_handler):
                 for step in steps:
-                    self.say(f"[{begun + 1}/{len(steps)}] {step.text}")
-                    begun, self.changed = begun + 1, True
+                    self.report(f"[{started + 1}/{len(steps)}] {step.text}")
+                    started, self.changed = started + 1, True
                     step.do()
         except (HbError, OSError, KeyboardInterrupt) as error:
-            with _signals(lambda _number, _frame: self.say("wait: the steps are being undone")):
-                standing = self._undo(steps[:begun], len(steps))
-            what = "was interrupted" if isinstance(error, KeyboardInterrupt) else f"failed: {_reason(error)}"
-            unfinished = Unfinished(f"step {max(begun, 1)} {what}\n{standing}")
-            unfinished.exit_code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
-            raise unfinished from error
+            with _handle_signals(lambda _number, _frame: self.report("wait: the steps are being undone")):
+                state_text = self._undo(steps[:started], len(steps))
+            text = "was interrupted" if isinstance(error, KeyboardInterrupt) else f"failed: {_reason(error)}"
+            failure = Incomplete(f"step {max(started, 1)} {text}\n{state_text}")
+            failure.exit_code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
+            raise failure from error
 
-    def _undo(self, begun: Sequence[Step], planned: int) -> str:
+    def _undo(self, started: Sequence[Step], planned: int) -> str:
         """Undo the steps that were begun, if that is possible; return where things stand."""
-        again = "The same command continues from there"
-        if any(step.is_final for step in begun):
-            return f"{len(begun) - 1} of {planned} steps are done, and stay so. {again}"
-        for at, step in reversed(list(enumerate(begun, 1))):
+        hint = "The same command continues from there"
+        if any(step.is_final for step in started):
+            return f"{len(started) - 1} of {planned} steps are done, and stay so. {hint}"
+        for number, step in reversed(list(enumerate(started, 1))):
             if step.undo is not None:
-                self.say(f"undoing step {at}: {step.text}")
+                self.report(f"undoing step {number}: {step.text}")
                 try:
                     step.undo()
                 except (HbError, OSError) as error:  # an earlier step may rely on this one
-                    return f"step {at} was not undone, nor any before it: {_reason(error)}. {again}"
+                    return f"step {number} was not undone, nor any before it: {_reason(error)}. {hint}"
         self.changed = False
         return "all steps were undone"
 
 
 @contextlib.contextmanager
-def _signals(handler: Callable[..., object]) -> Iterator[None]:
+def _handle_signals(handler: Callable[..., object]) -> Iterator[None]:
     """Handle the signals that would end the command; one that is ignored, as under nohup, stays so."""
-    before = {number: signal.getsignal(number) for number in _SIGNALS}
-    for number in (number for number in _SIGNALS if before[number] is not signal.SIG_IGN):
+    old_handlers = {number: signal.getsignal(number) for number in _SIGNALS}
+    for number in (number for number in _SIGNALS if old_handlers[number] is not signal.SIG_IGN):
         signal.signal(number, handler)
     try:
         yield
     finally:
-        for number, old in before.items():
+        for number, old in old_handlers.items():
             signal.signal(number, old)
 
 

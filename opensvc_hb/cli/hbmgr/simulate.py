@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Callable, Dict, Optional
+from typing import Any, Callable, Optional
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.sim.campaign import Run, run
@@ -30,74 +30,74 @@ def simulate(
     seed: int,
     steps: int,
     save: Optional[Path] = None,
-    tell: Optional[Callable[[str], None]] = None,
+    report: Optional[Callable[[str], None]] = None,
     run_trials: Callable[..., Run] = run,
     nodes: int = 2,
-) -> Dict[str, Any]:
+) -> dict[str, Any]:
     """Run trials for `steps` steps, or until an invariant is violated; return the result document."""
     # `report`: gets a message before a failing schedule is shortened, which is slow.
-    began = time.monotonic()
-    done = run_trials(profile, seed, steps, nodes=nodes)
-    took_s = time.monotonic() - began
-    document: Dict[str, Any] = {
+    began_at = time.monotonic()
+    campaign = run_trials(profile, seed, steps, nodes=nodes)
+    took_s = time.monotonic() - began_at
+    document: dict[str, Any] = {
         "seed": seed,
         "faults": profile.value,
         "nodes": nodes,
-        "trace": done.trace,
-        "ok": done.failure is None,
-        "steps_per_second": round(done.tally.steps / took_s) if took_s > 0 else 0,
-        **asdict(done.tally),
-        "simulated_s": round(done.tally.simulated_s, 3),
+        "trace": campaign.trace,
+        "ok": campaign.failure is None,
+        "steps_per_second": round(campaign.tally.steps / took_s) if took_s > 0 else 0,
+        **asdict(campaign.tally),
+        "simulated_s": round(campaign.tally.simulated_s, 3),
     }
-    if done.failure is not None:
-        if tell is not None:
-            tell(f"trial {done.number} failed; making its schedule shorter")
-        document["violation"] = _violation(done, save)
+    if campaign.failure is not None:
+        if report is not None:
+            report(f"trial {campaign.failed_trial} failed; making its schedule shorter")
+        document["violation"] = _violation(campaign, save)
     return document
 
 
-def _violation(done: Run, save: Optional[Path]) -> Dict[str, Any]:
-    assert done.failure is not None, "there is a failure to show"
-    shortest: TrialResult = Shrinker(done.failure, SHRINK_ATTEMPTS_MAX).shrunk()
+def _violation(campaign: Run, save: Optional[Path]) -> dict[str, Any]:
+    assert campaign.failure is not None, "there is a failure to show"
+    shortest: TrialResult = Shrinker(campaign.failure, SHRINK_ATTEMPTS_MAX).shrink()
     violation = shortest.violation
     assert violation is not None, "what is made shorter still fails"
-    name = f"faults {done.profile.value}, seed {done.seed}, trial {done.number}"
+    name = f"faults {campaign.profile.value}, seed {campaign.seed}, trial {campaign.failed_trial}"
     if save is not None:
         try:
             save.write_text(conversation(shortest, name), encoding="utf-8")
         except OSError as error:
             raise CannotSave(f"{save}: {error.strerror}") from error
     return {
-        "trial": done.number,
+        "trial": campaign.failed_trial,
         "invariant": violation.invariant,
         "sentence": violation.sentence,
         "at_s": round(violation.at, 6),
-        "scene": shortest.scene.line(),
-        "schedule": [{"at_s": round(deed.at, 6), "deed": deed.line} for deed in shortest.deeds],
+        "scene": shortest.spec.line(),
+        "schedule": [{"at_s": round(step.at, 6), "deed": step.line} for step in shortest.schedule],
         "log": list(violation.lines),
         "saved": str(save) if save is not None else "",
     }
 
 
-def simulated_text(document: Dict[str, Any]) -> str:
-    d = document
+def simulated_text(document: dict[str, Any]) -> str:
+    run = document
     lines = [
-        f"faults {d['faults']}, seed {d['seed']}: {d['trials']} clusters, {d['steps']} steps "
-        f"({d['steps_per_second']} a second), {d['simulated_s']:.0f} s of their time",
-        f"takeovers {d['takeovers']}, claims of a lease {d['claims']}, instances ended by lease "
-        f"{d['lease_ends']}, deeds of guardians {d['guardian_deeds']}, resets {d['resets']}",
-        f"trace {d['trace']}",
+        f"faults {run['faults']}, seed {run['seed']}: {run['trials']} clusters, {run['steps']} steps "
+        f"({run['steps_per_second']} a second), {run['simulated_s']:.0f} s of their time",
+        f"takeovers {run['takeovers']}, claims of a lease {run['claims']}, instances ended by lease "
+        f"{run['lease_ends']}, deeds of guardians {run['guardian_deeds']}, resets {run['resets']}",
+        f"trace {run['trace']}",
     ]
-    if d["ok"]:
+    if run["ok"]:
         return "\n".join([*lines, "every invariant held after every step", ""])
-    found = d["violation"]
-    lines += ["", *(f"  {line}" for line in found["log"]), "", "the schedule, as short as it could be made:"]
-    lines.append(f"  {found['scene']}")
-    lines += [f"  {deed['at_s']:10.4f}  {deed['deed']}" for deed in found["schedule"]]
-    lines += ["", f"VIOLATION: {found['invariant']}: {found['sentence']} (trial {found['trial']})"]
-    if found["saved"]:
-        lines.append(f"saved as a conversation: {found['saved']}")
-    many = f" --nodes {d['nodes']}" if d["nodes"] > 2 else ""
-    again = f"hbmgr simulate --faults {d['faults']} --seed {d['seed']} --steps {d['steps']}{many}"
-    lines.append(f"the same again: {again}")
+    bug = run["violation"]
+    lines += ["", *(f"  {line}" for line in bug["log"]), "", "the schedule, as short as it could be made:"]
+    lines.append(f"  {bug['scene']}")
+    lines += [f"  {step['at_s']:10.4f}  {step['deed']}" for step in bug["schedule"]]
+    lines += ["", f"VIOLATION: {bug['invariant']}: {bug['sentence']} (trial {bug['trial']})"]
+    if bug["saved"]:
+        lines.append(f"saved as a conversation: {bug['saved']}")
+    nodes = f" --nodes {run['nodes']}" if run["nodes"] > 2 else ""
+    cmd = f"hbmgr simulate --faults {run['faults']} --seed {run['seed']} --steps {run['steps']}{nodes}"
+    lines.append(f"the same again: {cmd}")
     return "\n".join([*lines, ""])

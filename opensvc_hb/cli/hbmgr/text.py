@@ -5,25 +5,25 @@ from __future__ import annotations
 import re
 import textwrap
 from datetime import tzinfo
-from typing import TYPE_CHECKING, Dict, List, Optional, Sequence, Tuple
+from typing import TYPE_CHECKING, Optional, Sequence
 
 from opensvc_hb import status_types as st
-from opensvc_hb.cli.hbmgr.status.peer_words import peer_words, readable_record
+from opensvc_hb.cli.hbmgr.status.peer_words import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
-from opensvc_hb.core.watching import ALL_IS_WELL
-from opensvc_hb.printable import readable
+from opensvc_hb.core.watching import RESOURCE_UP_RULE
+from opensvc_hb.printable import escape_document
 
 if TYPE_CHECKING:  # the daemon's modules would be most of what a status has to import
     from opensvc_hb.core.journal_entry import JournalRecord
 
 WIDTH = 80
-# A node's first message after a boot. It counts as rejected (`RejectReason.CALL`), but is no problem.
-CALL = "call of a machine just switched on"
-_NAME = "\0"
+# A node's first message after a boot. It counts as rejected (`RejectReason.NAME_QUERY`), but is no problem.
+NAME_QUERY = "call of a machine just switched on"
+_NAME_SLOT = "\0"
 # A command that takes several services: SVC,SVC.
-_FOR_MANY = re.compile(rf"(?:hbmgr (?!events)\S+|svcmgr -s) {_NAME}")
+_MULTI_SVC = re.compile(rf"(?:hbmgr (?!events)\S+|svcmgr -s) {_NAME_SLOT}")
 
-_HAS_IT = frozenset({"STARTED", "FROZEN_START", "STARTING", "START_READY"})
+_OWNING_STATES = frozenset({"STARTED", "FROZEN_START", "STARTING", "START_READY"})
 
 _RED, _GREEN, _YELLOW, _BOLD, _PLAIN = "\033[31m", "\033[32m", "\033[33m", "\033[1m", "\033[0m"
 _STATE_COLOURS = {
@@ -41,9 +41,9 @@ _STATE_COLOURS = {
 
 def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None) -> str:
     """Return the status page: alarms, this node, peers, links, services, notes."""
-    document = readable(document)
-    words, notes = verdict(document)
-    lines = [_paint(words, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
+    document = escape_document(document)
+    text, notes = verdict(document)
+    lines = [_paint(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
     lines += [line for note in notes for line in wrapped("note  ", 6, note)]
     lines += [
         *alarm_lines(document, colours),
@@ -59,24 +59,24 @@ def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[t
     return "\n".join(lines) + "\n"
 
 
-def verdict(document: st.NodeStatus) -> Tuple[str, List[str]]:
+def verdict(document: st.NodeStatus) -> tuple[str, list[str]]:
     """Return the status in a few words; if there is no alarm, also the notes that keep it from being well."""
-    if count := len(told_alarms(document)):
+    if count := len(grouped_alarms(document)):
         return "1 alarm" if count == 1 else f"{count} alarms", []
     notes = takeover_notes(document)
     return "no alarm, but not every service is protected" if notes else "all is well", notes
 
 
-def takeover_notes(document: st.NodeStatus) -> List[str]:
+def takeover_notes(document: st.NodeStatus) -> list[str]:
     """Return why services would not be taken over now, also if that is intended. A note is no alarm."""
     if document["phase"] != "running":
         return [f"this daemon is {document['phase']}, and takes nothing over now"]
-    notes: List[st.AlarmStatus] = [
+    notes: list[st.AlarmStatus] = [
         {"id": "", "service": name, "subject": "", "severity": "", "text": why, "command": ""}
         for name, service in document["services"].items()
         if (why := _why_unprotected(document["node"], name, service))
     ]
-    return [text for text, _commands in told_alarms({"alarms": notes})]
+    return [text for text, _commands in grouped_alarms({"alarms": notes})]
 
 
 def _why_unprotected(here: str, name: str, service: st.ServiceStatus) -> str:
@@ -92,44 +92,47 @@ def _why_unprotected(here: str, name: str, service: st.ServiceStatus) -> str:
     return f"no node could take it over: {'; '.join(reasons)}" if reasons and all(reasons) else ""
 
 
-def alarm_lines(document: st.NodeStatus, colours: bool = False) -> List[str]:
+def alarm_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     """Return the alarms; each command has its own line, to be copied."""
-    lines: List[str] = []
-    for text, commands in told_alarms(document):
+    lines: list[str] = []
+    for text, commands in grouped_alarms(document):
         lines += wrapped(_paint("ALARM ", _RED, colours), 6, text)
         lines += [f"          {_paint(command, _BOLD, colours)}" for command in commands]
     return lines
 
 
-def told_alarms(document: st.NodeStatus) -> List[Tuple[str, List[str]]]:
+def grouped_alarms(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
     """Return the text of each alarm, with its commands; an alarm that services share is returned once."""
-    groups: Dict[Tuple[bool, str, str], List[str]] = {}  # in text and command, `_NAME` replaces the service
+    # in text and command, `_NAME_SLOT` replaces the service
+    groups: dict[tuple[bool, str, str], list[str]] = {}
     for alarm in document["alarms"]:
         service, command = alarm["service"], alarm.get("command", "")  # an older daemon sends none
         text = alarm["text"].removesuffix(command).rstrip()
         if alarm.get("id") == "configuration-error" and alarm["subject"] in document["services"]:
             service, text = alarm["subject"], text.removeprefix(f"{alarm['subject']}: ")
         if service:
-            named = re.compile(rf"(?<![\w.-]){re.escape(service)}(?![\w-])")
-            text, command = named.sub(_NAME, text), named.sub(_NAME, command)
+            pattern = re.compile(rf"(?<![\w.-]){re.escape(service)}(?![\w-])")
+            text, command = pattern.sub(_NAME_SLOT, text), pattern.sub(_NAME_SLOT, command)
         services = groups.setdefault((bool(service), text, command), [])
         if service and service not in services:
             services.append(service)
-    told = []
+    lines = []
     for (_is_of_service, text, command), services in groups.items():
         subject = f"{', '.join(services)}: " if services else ""
-        names = services if _NAME in command and not _FOR_MANY.match(command) else [",".join(services)]
-        commands = [command.replace(_NAME, name) for name in names if command]
-        told.append((subject + text.replace(_NAME, services[0] if len(services) == 1 else "SVC"), commands))
-    return told
+        names = services if _NAME_SLOT in command and not _MULTI_SVC.match(command) else [",".join(services)]
+        commands = [command.replace(_NAME_SLOT, name) for name in names if command]
+        lines.append(
+            (subject + text.replace(_NAME_SLOT, services[0] if len(services) == 1 else "SVC"), commands)
+        )
+    return lines
 
 
-def node_lines(document: st.NodeStatus) -> List[str]:
+def node_lines(document: st.NodeStatus) -> list[str]:
     lines = [_node_line(document)]
     if document["lease"]:
-        lines += wrapped("lease  ", 7, _lease_words(document["lease"]))
+        lines += wrapped("lease  ", 7, _lease_text(document["lease"]))
     for name, peer in document["peers"].items():
-        lines += wrapped("", 7, _peer_words(name, peer))
+        lines += wrapped("", 7, _peer_text(name, peer))
         fence = document.get("fences", {}).get(name)
         if fence and fence["ok"]:  # a failing device is shown as an alarm
             lines += wrapped("    ", 7, f"{fence['text']}, {duration_text(fence['asked_s_ago'])} ago")
@@ -140,15 +143,15 @@ def _paint(text: str, colour: str, colours: bool) -> str:
     return f"{colour}{text}{_PLAIN}" if colours and colour else text
 
 
-def wrapped(head: str, indent: int, text: str) -> List[str]:
+def wrapped(head: str, indent: int, text: str) -> list[str]:
     """Return `head` and `text` wrapped, later lines indented; `head` may hold colour codes."""
     lines = textwrap.wrap(text, WIDTH - indent, break_on_hyphens=False) or [""]
     return [head + lines[0], *(" " * indent + line for line in lines[1:])]
 
 
 def state_colour(padded: str, colours: bool) -> str:
-    words = {"up": _GREEN, "stdby up": _GREEN, "down": _RED, "warn": _YELLOW}
-    return _paint(padded, words.get(padded.strip(), ""), colours)
+    by_status = {"up": _GREEN, "stdby up": _GREEN, "down": _RED, "warn": _YELLOW}
+    return _paint(padded, by_status.get(padded.strip(), ""), colours)
 
 
 def duration_text(seconds: Optional[float]) -> str:
@@ -163,51 +166,51 @@ def duration_text(seconds: Optional[float]) -> str:
 
 
 def _node_line(document: st.NodeStatus) -> str:
-    words = f"{document['node']}  {document['phase']} for {duration_text(document['running_for_s'])}"
+    text = f"{document['node']}  {document['phase']} for {duration_text(document['running_for_s'])}"
     if "other_alarms" in document:  # a page of some services lacks the others, so it cannot count them
-        return words
+        return text
     here = [name for name, service in document["services"].items() if document["node"] in st.runs_on(service)]
-    return f"{words}, {len(here)} of {len(document['services'])} services run here"
+    return f"{text}, {len(here)} of {len(document['services'])} services run here"
 
 
-def _lease_words(lease: st.LeaseStatus) -> str:
+def _lease_text(lease: st.LeaseStatus) -> str:
     if lease["broken"]:
         return "run out: nothing renews it before what ran here has ended"
     if lease["left_s"] is None:
         return "none yet: no other node has answered, and our slot is not written"
-    words = f"valid for another {duration_text(lease['left_s'])}"
-    words += f", last renewed: {lease['renewed_by']}" if lease["renewed_by"] else ""
-    return words if lease["needed"] else f"{words}; not needed now"
+    text = f"valid for another {duration_text(lease['left_s'])}"
+    text += f", last renewed: {lease['renewed_by']}" if lease["renewed_by"] else ""
+    return text if lease["needed"] else f"{text}; not needed now"
 
 
-def _peer_words(name: str, peer: st.PeerStatus) -> str:
-    words = f"{name}  {peer_words(peer['liveness'])}, last beat {duration_text(peer['last_beat_age_s'])}"
-    words += " ago" if peer["last_beat_age_s"] is not None else ""
+def _peer_text(name: str, peer: st.PeerStatus) -> str:
+    text = f"{name}  {peer_text(peer['liveness'])}, last beat {duration_text(peer['last_beat_age_s'])}"
+    text += " ago" if peer["last_beat_age_s"] is not None else ""
     if peer["restarting_for_s"]:  # an expired promise is not shown
-        words += f", promised to be back within {duration_text(peer['restarting_for_s'])}"
+        text += f", promised to be back within {duration_text(peer['restarting_for_s'])}"
     if peer["waiting_for_s"] is not None:
-        words += f", waiting for it for another {duration_text(peer['waiting_for_s'])}"
+        text += f", waiting for it for another {duration_text(peer['waiting_for_s'])}"
     if peer["runs_openha"]:
-        words += ", runs the C program"
+        text += ", runs the C program"
     if peer["confirmed_dead"]:
-        words += ", known to be dead (powered off, or an operator's word)"
-    return words
+        text += ", known to be dead (powered off, or an operator's word)"
+    return text
 
 
-def links_lines(document: st.NodeStatus, colours: bool = False) -> List[str]:
+def links_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     """Return a line for each link, and why beats are not understood on a silent one."""
-    lines: List[str] = []
+    lines: list[str] = []
     for link in document["links"]:
         lines += _link_line(link, colours)
-        if link["role"] == "listener" and link["status"] != "UP" and set(link["rejected"]) - {CALL}:
-            lines += wrapped("        ", 8, f"beats arrive and are rejected: {_rejected(link)}")
+        if link["role"] == "listener" and link["status"] != "UP" and set(link["rejected"]) - {NAME_QUERY}:
+            lines += wrapped("        ", 8, f"beats arrive and are rejected: {_rejected_text(link)}")
     return lines
 
 
-def _link_line(link: st.LinkStatus, colours: bool) -> List[str]:
+def _link_line(link: st.LinkStatus, colours: bool) -> list[str]:
     """Return a link's line; nodes that do not hear it follow below if they do not fit."""
-    end = f":{link['port']}" if link["port"] else ""
-    where = f"{link['device']}:{link['address']}{end}"
+    port = f":{link['port']}" if link["port"] else ""
+    where = f"{link['device']}:{link['address']}{port}"
     age = duration_text(link["age_s"])
     plain = f"{link['type']:<8}{link['role']:<9} {where:<34} "
     status = _paint(f"{link['status']:<8}", _STATE_COLOURS.get(link["status"], ""), colours)
@@ -220,13 +223,13 @@ def _link_line(link: st.LinkStatus, colours: bool) -> List[str]:
     return [line, f"        {deaf}"]
 
 
-def _rejected(link: st.LinkStatus) -> str:
+def _rejected_text(link: st.LinkStatus) -> str:
     return ", ".join(f"{count} ({reason})" for reason, count in sorted(link["rejected"].items()))
 
 
 def services_lines(
     document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, is_short: bool = False
-) -> List[str]:
+) -> list[str]:
     """Return the table of services; unless `is_short`, details follow below each service."""
     # the same columns on each node, whichever service comes first
     nodes = sorted({n for s in document["services"].values() for n in s["nodes"]})
@@ -239,9 +242,9 @@ def services_lines(
     lines = ["services" if is_wide else f"{'services':<{width}}  {head}".rstrip()]
     for name, service in document["services"].items():
         if is_wide:
-            states = {node: service["instances"].get(node, {}).get("state", "") for node in _behind(service)}
-            words = wrapped(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
-            lines += [line.replace("\0", " ") for line in words]
+            states = {node: service["instances"].get(node, {}).get("state", "") for node in _nodes(service)}
+            rows = wrapped(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
+            lines += [line.replace("\0", " ") for line in rows]
         else:
             cells = []
             for node in nodes:
@@ -250,90 +253,90 @@ def services_lines(
                 cells.append(_paint(shown, _STATE_COLOURS.get(shown, ""), colours) + padding)
             lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
         if not is_short:
-            lines += _below(document["node"], service, zone)
+            lines += _detail_lines(document["node"], service, zone)
     return lines
 
 
-def _behind(service: st.ServiceStatus) -> List[str]:
+def _nodes(service: st.ServiceStatus) -> list[str]:
     """Return a service's nodes, rotated so that the node that runs the service comes first."""
     nodes, states = service["nodes"], st.states_of(service)
-    first = next((at for at, node in enumerate(nodes) if states.get(node) in _HAS_IT), 0)
+    first = next((index for index, node in enumerate(nodes) if states.get(node) in _OWNING_STATES), 0)
     return [*nodes[first:], *nodes[:first]]
 
 
-def _next_words(service: st.ServiceStatus) -> str:
+def _successors_text(service: st.ServiceStatus) -> str:
     """Return which nodes could take a service now, in order, and why others could not."""
     why = service["cannot_start"]
-    others = _behind(service)[1:]
-    able = ", ".join(node for node in others if not why.get(node)) or "nobody"
-    return "; ".join([f"next: {able}", *(f"not {node}: {why[node]}" for node in others if why.get(node))])
+    others = _nodes(service)[1:]
+    ready = ", ".join(node for node in others if not why.get(node)) or "nobody"
+    return "; ".join([f"next: {ready}", *(f"not {node}: {why[node]}" for node in others if why.get(node))])
 
 
-def _below(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) -> List[str]:
+def _detail_lines(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) -> list[str]:
     """Return the lines below a service: since when it runs here, its rule, its freeze, its action."""
     own = service["instances"][node]
     rule = service["rule"]
     texts = [f"{rule['id']} {rule['sentence']}".strip()]
     if origin := own.get("origin"):
-        texts.insert(0, _origin_words(origin, zone))
+        texts.insert(0, _origin_text(origin, zone))
     if len(service["nodes"]) > 2:  # with two nodes the successor is obvious
-        texts.append(_next_words(service))
-    if wish := service.get("wish"):
-        texts.append(f"target: {wish['word']}{whose(wish, zone)}")
+        texts.append(_successors_text(service))
+    if target := service.get("wish"):
+        texts.append(f"target: {target['word']}{attribution(target, zone)}")
     frozen = own.get("frozen")
-    if frozen and not _says_the_same(wish, frozen):
-        texts.append(f"frozen{whose(frozen, zone)}")
+    if frozen and not _is_same_order(target, frozen):
+        texts.append(f"frozen{attribution(frozen, zone)}")
     texts += [
         f"{resource['rid']} {resource['answer']}: {resource['rule']['id']} {resource['rule']['sentence']}"
         for resource in service.get("monitored", ())
-        if resource["rule"]["id"] != ALL_IS_WELL
+        if resource["rule"]["id"] != RESOURCE_UP_RULE
     ]
     if action := own.get("action"):
-        texts.append(_action_words(action))
+        texts.append(_action_text(action))
     if not own.get("confirmed", True):
         texts.append("unconfirmed: this node was paused and no peer has answered since")
     return [line for text in texts for line in wrapped("    ", 4, text)]
 
 
-def _origin_words(origin: st.Origin, zone: Optional[tzinfo]) -> str:
+def _origin_text(origin: st.Origin, zone: Optional[tzinfo]) -> str:
     """Return since when a service runs here: `here since ..., taken over from n1: it was silent (U12)`."""
-    words = f"here since {local_text(origin['since'], zone)}"
+    text = f"here since {local_text(origin['since'], zone)}"
     if not origin["source"]:
-        return words
+        return text
     if not origin["is_lost"]:
-        return f"{words}, came from {origin['source']}"
-    return f"{words}, taken over from {origin['source']}: {origin['why']} ({origin['rule']})"
+        return f"{text}, came from {origin['source']}"
+    return f"{text}, taken over from {origin['source']}: {origin['why']} ({origin['rule']})"
 
 
-def whose(word: st.Order, zone: Optional[tzinfo]) -> str:
+def attribution(order: st.Order, zone: Optional[tzinfo]) -> str:
     """Return who gave an order, and why: ` by root on n1 at ..: maintenance`."""
-    when = word["when"] and local_text(word["when"], zone)
-    parts = (("by", word["who"]), ("on", word.get("node")), ("at", when))
-    said = "".join(f" {name} {value}" for name, value in parts if value)
-    return f"{said}: {word['why']}" if word["why"] else said
+    when = order["when"] and local_text(order["when"], zone)
+    parts = (("by", order["who"]), ("on", order.get("node")), ("at", when))
+    prefix = "".join(f" {name} {value}" for name, value in parts if value)
+    return f"{prefix}: {order['why']}" if order["why"] else prefix
 
 
-def _says_the_same(wish: Optional[st.Order], frozen: st.Order) -> bool:
+def _is_same_order(target: Optional[st.Order], frozen: st.Order) -> bool:
     """Tell whether a service's freeze comes from the same order as its target, which is shown already."""
-    return wish is not None and (wish["who"], wish["when"]) == (frozen["who"], frozen["when"])
+    return target is not None and (target["who"], target["when"]) == (frozen["who"], frozen["when"])
 
 
-def _action_words(action: st.ActionStatus) -> str:
-    words = f"{action['verb']} action running for {duration_text(action['running_for_s'])}"
+def _action_text(action: st.ActionStatus) -> str:
+    text = f"{action['verb']} action running for {duration_text(action['running_for_s'])}"
     if not action.get("awaits"):
-        return words
+        return text
     left = duration_text(action["awaits_for_s"])
-    return f"{words}: it has ended well, and {action['awaits']} has another {left} to be up"
+    return f"{text}: it has ended well, and {action['awaits']} has another {left} to be up"
 
 
 def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
     """Return the links, one line per line of the monitor file, with their counters below."""
-    lines: List[str] = []
-    for link in readable(links):
+    lines: list[str] = []
+    for link in escape_document(links):
         lines += _link_line(link, colours)
         parts = [f"sent {link['sent']}" if link["role"] == "sender" else f"received {link['received']}"]
         if link["rejected"]:
-            parts.append(f"rejected {_rejected(link)}")
+            parts.append(f"rejected {_rejected_text(link)}")
         if link["errors"]:
             parts.append(f"errors {link['errors']}, last: {link['last_error']}")
         if link["note"]:
@@ -344,7 +347,7 @@ def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
 
 def events_text(entries: Sequence[JournalRecord], zone: Optional[tzinfo] = None) -> str:
     """Format journal entries, oldest first, each with its text, rule, reason and inputs."""
-    lines: List[str] = []
+    lines: list[str] = []
     for entry in map(readable_record, entries):
         rule = f" [{entry.rule}]" if entry.rule else ""
         subject = f"{entry.service}: " if entry.service else ""

@@ -6,12 +6,12 @@ import re
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Optional
 
-_LENGTH = re.compile(r"(\d+(?:\.\d+)?) ?(s|min|m|h|d)")
+_DURATION = re.compile(r"(\d+(?:\.\d+)?) ?(s|min|m|h|d)")
 _UNITS_S = {"s": 1, "min": 60, "m": 60, "h": 3600, "d": 86400}
-_FORMS = ("%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%H:%M:%S", "%H:%M")
+_TIME_FORMATS = ("%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%H:%M:%S", "%H:%M")
 
 
-def moment_of(wall: str) -> Optional[datetime]:
+def parse_timestamp(wall: str) -> Optional[datetime]:
     """Parse a timestamp such as `2014-06-12T08:01:02.123Z`; None if it is invalid or has no zone."""
     text = re.sub(r"Z\Z", "+00:00", wall.strip())
     try:
@@ -24,7 +24,7 @@ def moment_of(wall: str) -> Optional[datetime]:
 def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) -> str:
     """Convert a timestamp to local time with its offset, such as `2014-06-12 10:01:02 +02:00`."""
     # `wall`: the timestamp; an invalid one is returned unchanged.
-    moment = moment_of(wall)
+    moment = parse_timestamp(wall)
     if moment is None:
         return wall
     local = moment.astimezone(zone)
@@ -33,32 +33,32 @@ def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) ->
     return f"{clock} {offset[:3]}:{offset[3:5]}"
 
 
-def since_of(text: str, now: datetime) -> datetime:
+def parse_since(text: str, now: datetime) -> datetime:
     """Parse a time that a user typed: `2h`, `03:12`, `2014-06-12 03:12`, or a journal's timestamp."""
     # `text`: a duration before now; a time of day, meaning its last occurrence; a date, with or without a
     # time. Raises ValueError with examples of valid input.
     try:
-        return _since_of(text, now).astimezone(now.tzinfo)
+        return _parse_since(text, now).astimezone(now.tzinfo)
     except (OverflowError, OSError):
         raise ValueError(f"'{text}' is outside the calendar: write 2h, 30d, or 2014-06-12 03:12") from None
 
 
-def _since_of(text: str, now: datetime) -> datetime:
-    words = " ".join(text.split())
-    length = _LENGTH.fullmatch(words)
-    if length is not None:
-        return now - timedelta(seconds=float(length[1]) * _UNITS_S[length[2]])
-    ours = moment_of(words)
-    if ours is not None:
-        return ours
-    for form in _FORMS:
+def _parse_since(text: str, now: datetime) -> datetime:
+    normalized = " ".join(text.split())
+    duration = _DURATION.fullmatch(normalized)
+    if duration is not None:
+        return now - timedelta(seconds=float(duration[1]) * _UNITS_S[duration[2]])
+    timestamp = parse_timestamp(normalized)
+    if timestamp is not None:
+        return timestamp
+    for time_format in _TIME_FORMATS:
         try:
-            read = datetime.strptime(words.replace("T", " "), form)  # noqa: DTZ007  # the zone is now's
+            parsed = datetime.strptime(normalized.replace("T", " "), time_format)  # noqa: DTZ007  # the zone is now's
         except ValueError:
             continue
-        if "%Y" in form:
-            return _in_zone_of(read, now)
-        today = datetime.combine(now.date(), read.time())
+        if "%Y" in time_format:
+            return _in_zone_of(parsed, now)
+        today = datetime.combine(now.date(), parsed.time())
         moment = _in_zone_of(today, now)
         return moment if moment <= now else _in_zone_of(today - timedelta(days=1), now)
     raise ValueError(f"'{text}' is no time: write 2h, 30min, 03:12, or 2014-06-12 03:12")

@@ -13,10 +13,10 @@ import enum
 import re
 import threading
 from dataclasses import dataclass
-from typing import Callable, Dict, List, Optional, Sequence, Tuple
+from typing import Callable, Optional, Sequence
 
-from opensvc_hb.cli.openha.console import FAILED, Ask, Console, order
-from opensvc_hb.cli.openha.view import ServiceView, state_word
+from opensvc_hb.cli.openha.console import FAILED, Console, Query, send_order
+from opensvc_hb.cli.openha.view import ServiceView, openha_state_name
 from opensvc_hb.client import DaemonError
 from opensvc_hb.core.states import State
 from opensvc_hb.errors import ExitCode
@@ -35,13 +35,13 @@ class Action(enum.Enum):
 
 
 # States of the other node in which OpenHA starts a service.
-_PERMITTING = (State.STOPPED, State.FROZEN_STOP, State.UNKNOWN)
+_PEER_ALLOWS_START = (State.STOPPED, State.FROZEN_STOP, State.UNKNOWN)
 # Actions in which OpenHA does not check the resources.
 _FORCED = (Action.FREEZE_STOP, Action.FORCE_STOP, Action.FORCE_START)
 
 
 @dataclass(frozen=True)
-class Target:
+class ActionTarget:
     """The state of one service when an action begins."""
 
     service: ServiceView
@@ -49,43 +49,43 @@ class Target:
     peer: State
 
     @property
-    def names(self) -> Tuple[str, str, str]:
+    def names(self) -> tuple[str, str, str]:
         """The service's name, the peer's state and this node's state, in OpenHA's words."""
-        return (self.service.name, state_word(self.peer), state_word(self.own))
+        return (self.service.name, openha_state_name(self.peer), openha_state_name(self.own))
 
 
-def action_of(word: str) -> Optional[Action]:
+def parse_action(word: str) -> Optional[Action]:
     """Return the action that a word names, ignoring case; None if there is none."""
     return next((action for action in Action if action.value == word.lower()), None)
 
 
-def objection(action: Action, target: Target) -> str:
+def refusal_text(action: Action, target: ActionTarget) -> str:
     """Return OpenHA's error message if the current states forbid the action, else ""."""
     own = target.own
-    name, peer, own_word = target.names
+    name, peer, own_name = target.names
     if action in (Action.START, Action.STOP):
         if action is Action.STOP:
-            may = own in (State.STARTED, State.UNKNOWN)
+            is_allowed = own in (State.STARTED, State.UNKNOWN)
         else:
-            may = own in (State.STOPPED, State.UNKNOWN) and target.peer in _PERMITTING
-        states = f"(partner node is {peer}, we are {own_word})"
-        return "" if may else f"Cannot {action.value} {name}: service not in correct state {states}"
+            is_allowed = own in (State.STOPPED, State.UNKNOWN) and target.peer in _PEER_ALLOWS_START
+        states = f"(partner node is {peer}, we are {own_name})"
+        return "" if is_allowed else f"Cannot {action.value} {name}: service not in correct state {states}"
     if action is Action.FREEZE_STOP:
-        may = own in (State.STOPPED, State.STARTED, State.START_FAILED, State.STOP_FAILED)
-        wrong = f"Cannot FREEZE-STOP {name}: service not in STARTED/STOPPED state (we are {own_word})"
-        return "" if may else wrong
+        is_allowed = own in (State.STOPPED, State.STARTED, State.START_FAILED, State.STOP_FAILED)
+        refusal = f"Cannot FREEZE-STOP {name}: service not in STARTED/STOPPED state (we are {own_name})"
+        return "" if is_allowed else refusal
     if action is Action.FREEZE_START:
-        may = own is State.STARTED or (own is State.STOPPED and target.peer in _PERMITTING)
-        wrong = f"Cannot FREEZE-START {name}: service not in STARTED/STOPPED state (we are {own_word}),"
-        return "" if may else wrong
+        is_allowed = own is State.STARTED or (own is State.STOPPED and target.peer in _PEER_ALLOWS_START)
+        refusal = f"Cannot FREEZE-START {name}: service not in STARTED/STOPPED state (we are {own_name}),"
+        return "" if is_allowed else refusal
     if action is Action.UNFREEZE:
         # A START_READY that is an offer to start is not frozen, which OpenHA cannot tell.
-        may = own in (State.FROZEN_STOP, State.FROZEN_START)
-        return "" if may else f"Cannot UNFREEZE {name}: not in FREEZE state (we are {own_word})"
+        is_allowed = own in (State.FROZEN_STOP, State.FROZEN_START)
+        return "" if is_allowed else f"Cannot UNFREEZE {name}: not in FREEZE state (we are {own_name})"
     return ""
 
 
-def opening(action: Action, target: Target) -> List[str]:
+def opening_lines(action: Action, target: ActionTarget) -> list[str]:
     name, peer, own = target.names
     if action is Action.FORCE_STOP:
         return [f"Ready to force stop {name}: partner node is {peer}, we are {own}"]
@@ -107,27 +107,27 @@ def opening(action: Action, target: Target) -> List[str]:
     return lines
 
 
-def _stops(action: Action, target: Target) -> bool:
+def _stops(action: Action, target: ActionTarget) -> bool:
     return action is Action.STOP or (action is Action.FREEZE_STOP and target.own is State.STARTED)
 
 
-def _starts(action: Action, target: Target) -> bool:
+def _starts(action: Action, target: ActionTarget) -> bool:
     return action is Action.START or (action is Action.FREEZE_START and target.own is State.STOPPED)
 
 
-def script_words(detail: str) -> str:
+def script_result(detail: str) -> str:
     """Return how a script ended, in OpenHA's words; any other text is returned unchanged."""
-    found = re.findall(r"/\S* (?:exited with|was terminated by signal) \d+", detail)
-    return found[-1] if found else detail
+    matches = re.findall(r"/\S* (?:exited with|was terminated by signal) \d+", detail)
+    return matches[-1] if matches else detail
 
 
 @dataclass(frozen=True)
-class Actor:
+class ActionRunner:
     """Carries actions out."""
 
     console: Console
-    ask: Ask  # queries the daemon
-    look: Callable[[], Sequence[ServiceView]]  # returns the services in their current state
+    query: Query  # queries the daemon
+    list_services: Callable[[], Sequence[ServiceView]]  # returns the services in their current state
     node: str  # this node
 
     def act(self, action: Action, service: ServiceView) -> int:
@@ -137,26 +137,26 @@ class Actor:
 
     def act_on_all(self, action: Action, services: Sequence[ServiceView]) -> int:
         """Run an action on all services of this node in parallel; return 0 if all succeed."""
-        ours = [service for service in services if service.is_ours]
-        targets = [self._begin(action, service) for service in ours]
-        codes: Dict[str, int] = {}
+        local = [service for service in services if service.is_ours]
+        targets = [self._begin(action, service) for service in local]
+        codes: dict[str, int] = {}
 
-        def carry_out(target: Target) -> None:
+        def carry_out(target: ActionTarget) -> None:
             codes[target.service.name] = FAILED
             try:
                 codes[target.service.name] = self._carry_out(action, target)
             except DaemonError as error:
                 self.console.complain(f"{target.service.name}: {error}")
 
-        begun = [target for target in targets if target is not None]
-        threads = [threading.Thread(target=carry_out, args=(target,)) for target in begun]
+        accepted = [target for target in targets if target is not None]
+        threads = [threading.Thread(target=carry_out, args=(target,)) for target in accepted]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
         return FAILED if None in targets else max(codes.values(), default=0)
 
-    def _begin(self, action: Action, service: ServiceView) -> Optional[Target]:
+    def _begin(self, action: Action, service: ServiceView) -> Optional[ActionTarget]:
         """Check and announce an action; return its target, or print the refusal and return None."""
         if self.node not in (service.primary, service.secondary):
             self.console.error(f"we are not primary nor secondary for service {service.name}")
@@ -164,34 +164,34 @@ class Actor:
         if not service.is_ours:
             self.console.complain(f"{service.name}: the daemon does not care for it yet: hbmgr reload")
             return None
-        target = Target(service, service.own_state(self.node), service.peer_state(self.node))
+        target = ActionTarget(service, service.own_state(self.node), service.peer_state(self.node))
         # OpenHA logs an action's messages, except those of freeze-start, which it prints even without a
         # terminal.
-        say = self.console.show if action is Action.FREEZE_START else self.console.info
-        wrong = objection(action, target)
-        if wrong and _starts(action, target) and action is Action.FREEZE_START:
-            say(opening(action, target)[0])
-            self.console.info(objection(Action.START, target))
-            say(f"Warning: error in starting service {service.name}")
+        emit = self.console.show if action is Action.FREEZE_START else self.console.info
+        refusal = refusal_text(action, target)
+        if refusal and _starts(action, target) and action is Action.FREEZE_START:
+            emit(opening_lines(action, target)[0])
+            self.console.info(refusal_text(Action.START, target))
+            emit(f"Warning: error in starting service {service.name}")
             return None
-        if wrong:
-            say(wrong)
+        if refusal:
+            emit(refusal)
             return None
-        for line in opening(action, target):
-            say(line)
-            say = self.console.info
+        for line in opening_lines(action, target):
+            emit(line)
+            emit = self.console.info
         return target
 
-    def _carry_out(self, action: Action, target: Target) -> int:
+    def _carry_out(self, action: Action, target: ActionTarget) -> int:
         service = target.service
-        answer = order(self.ask, action.value, service.name, service.is_foreign and action in _FORCED)
+        answer = send_order(self.query, action.value, service.name, service.is_script and action in _FORCED)
         code = ExitCode(int(answer.get("code", 0 if answer.get("ok") else 1)))
         if code is ExitCode.DONE:
-            self._say_done(action, target)
+            self._report_success(action, target)
             return 0
-        return self._say_failed(action, target, str(answer.get("error") or answer.get("text") or "failed"))
+        return self._fail(action, target, str(answer.get("error") or answer.get("text") or "failed"))
 
-    def _say_done(self, action: Action, target: Target) -> None:
+    def _report_success(self, action: Action, target: ActionTarget) -> None:
         console = self.console
         service = target.service
         name = service.name
@@ -210,59 +210,59 @@ class Actor:
         elif action is Action.FORCE_START:
             console.info(f"Service {name} forced to started")
 
-    def _say_failed(self, action: Action, target: Target, text: str) -> int:
+    def _fail(self, action: Action, target: ActionTarget, text: str) -> int:
         """Report a failed action, based on the state in which it left the service."""
-        now = self._service_now(target.service)
-        own = now.own_state(self.node)
+        current = self._current_view(target.service)
+        own = current.own_state(self.node)
         if _starts(action, target) and own is State.START_FAILED:
-            return self._say_start_failed(action, now)
+            return self._report_start_failure(action, current)
         if _stops(action, target) and own is State.STOP_FAILED:
-            self.console.error(script_words(now.detail) or text)
-            self.console.error(f"failed to stop {now.name}")
+            self.console.error(script_result(current.detail) or text)
+            self.console.error(f"failed to stop {current.name}")
             if action is Action.FREEZE_STOP:
-                self.console.error(f"error in stopping service {now.name}")
+                self.console.error(f"error in stopping service {current.name}")
             return FAILED
-        has_changed = target.own is not own or now.peer_state(self.node) not in _PERMITTING
+        has_changed = target.own is not own or current.peer_state(self.node) not in _PEER_ALLOWS_START
         if _starts(action, target) and own is State.STOPPED and has_changed:
-            return self._say_rolled_back(action, target, now)
-        hint = f" (hbmgr {action.value} {now.name} --force)" if "--force" in text else ""
+            return self._report_rollback(action, target, current)
+        hint = f" (hbmgr {action.value} {current.name} --force)" if "--force" in text else ""
         self.console.complain(f"{text}{hint}")
         return FAILED
 
-    def _say_start_failed(self, action: Action, now: ServiceView) -> int:
+    def _report_start_failure(self, action: Action, svc: ServiceView) -> int:
         console = self.console
-        words = script_words(now.detail)
-        check_failed = bool(now.check_script) and now.check_script != now.script and now.check_script in words
-        if now.check_script and not check_failed:
-            console.info(f"Check script for service {now.name} OK")
-        if words:
-            console.error(words)
+        text = script_result(svc.detail)
+        check_failed = bool(svc.check_script) and svc.check_script != svc.script and svc.check_script in text
+        if svc.check_script and not check_failed:
+            console.info(f"Check script for service {svc.name} OK")
+        if text:
+            console.error(text)
         if check_failed:
-            console.error(f"Service {now.name} check script failed. State is now START_FAILED")
+            console.error(f"Service {svc.name} check script failed. State is now START_FAILED")
         else:
-            console.error(f"failed to start {now.name}. State is now start-failed")
+            console.error(f"failed to start {svc.name}. State is now start-failed")
         if action is Action.FREEZE_START:
-            console.show(f"Warning: error in starting service {now.name}")
+            console.show(f"Warning: error in starting service {svc.name}")
         return FAILED
 
-    def _say_rolled_back(self, action: Action, target: Target, now: ServiceView) -> int:
+    def _report_rollback(self, action: Action, target: ActionTarget, current: ServiceView) -> int:
         """Report a start that was rolled back because the peer was first; `start` exits 0, as in OpenHA."""
-        before, after = state_word(target.peer), state_word(now.peer_state(self.node))
+        before, after = openha_state_name(target.peer), openha_state_name(current.peer_state(self.node))
         if before != after:
             self.console.info(
-                f"service {now.name} state has changed on partner node from {before} to {after} "
+                f"service {current.name} state has changed on partner node from {before} to {after} "
                 "during the grace period"
             )
-        self.console.info(f"rollback service {now.name} state to STOPPED")
+        self.console.info(f"rollback service {current.name} state to STOPPED")
         if action is Action.START:
             return 0
-        self.console.complain(f"Service {now.name} was not started, and is not frozen")
+        self.console.complain(f"Service {current.name} was not started, and is not frozen")
         return FAILED
 
-    def _service_now(self, service: ServiceView) -> ServiceView:
+    def _current_view(self, service: ServiceView) -> ServiceView:
         """Return the service's present state after an action; the previous one if it is unknown."""
         try:
-            found = [view for view in self.look() if view.name == service.name]
+            matches = [view for view in self.list_services() if view.name == service.name]
         except DaemonError:
             return service
-        return found[0] if found else service
+        return matches[0] if matches else service

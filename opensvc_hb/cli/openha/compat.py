@@ -18,7 +18,7 @@ import os
 import sys
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Dict, List, Optional, Sequence, Tuple
+from typing import Any, Optional, Sequence
 
 import opensvc_hb
 from opensvc_hb.daemon.openha.state_file_format import remove_state_files
@@ -27,8 +27,8 @@ from opensvc_hb.files import WriteError, replace_file
 from opensvc_hb.paths import Root
 
 PREFIX = "usr/local/cluster"  # OpenHA's usual directory, below the root
-RECORD = "openha_tree.json"
-SETTING = "openha_tree.conf"
+RECORD_NAME = "openha_tree.json"
+SETTINGS_FILE = "openha_tree.conf"
 C_PROGRAM = "bin/nmond"  # only OpenHA's own installation has it
 _TEMPLATES = Path(opensvc_hb.__file__).parent / "conf_d" / "openha"
 _LAUNCHERS = (
@@ -40,7 +40,7 @@ _LAUNCHERS = (
 _DIRECTORIES = ("bin", "conf", "doc", "services")
 
 
-class PieceKind(enum.Enum):
+class EntryKind(enum.Enum):
     """The kind of an entry in the tree."""
 
     DIRECTORY = "directory"
@@ -49,122 +49,122 @@ class PieceKind(enum.Enum):
 
 
 @dataclass(frozen=True)
-class Piece:
+class Entry:
     """One file, link or directory of the tree."""
 
     path: str  # below the prefix, "" for the prefix itself
-    kind: PieceKind
+    kind: EntryKind
     content: bytes = b""  # a file's content
     mode: int = 0o644  # its permissions
     target: str = ""  # a link's target
 
     @property
-    def mark(self) -> str:
+    def fingerprint(self) -> str:
         """Return the fingerprint that distinguishes this entry from a modified or foreign one."""
-        if self.kind is PieceKind.LINK:
+        if self.kind is EntryKind.LINK:
             return self.target
-        return hashlib.sha256(self.content).hexdigest() if self.kind is PieceKind.FILE else ""
+        return hashlib.sha256(self.content).hexdigest() if self.kind is EntryKind.FILE else ""
 
 
 @dataclass(frozen=True)
-class Record:
+class TreeRecord:
     """The record of an installed tree: its prefix, and the path, kind and fingerprint of each entry."""
 
     prefix: Path
-    pieces: Tuple[Tuple[str, PieceKind, str], ...]
+    entries: tuple[tuple[str, EntryKind, str], ...]
 
 
 class CompatError(HbError):
     """Nothing was changed: the tree cannot be laid out, or is not there."""
 
 
-def tree_pieces(place: Root, prefix: Path) -> Tuple[Piece, ...]:
+def tree_entries(root: Root, prefix: Path) -> tuple[Entry, ...]:
     """Return the entries of a tree, each directory before its contents."""
     # `prefix`: where the tree is to be.
     values = {
         "PREFIX": str(prefix),
-        "ROOT": str(place.top),
-        "HB": str(place.hb),
-        "LOG": str(place.log),
+        "ROOT": str(root.top),
+        "HB": str(root.hb),
+        "LOG": str(root.log),
         "PYTHON": sys.executable,
         "MODULES": str(Path(__file__).parent.parent),
     }
 
-    def text(name: str, **more: str) -> bytes:
+    def render(name: str, **extra: str) -> bytes:
         content = (_TEMPLATES / name).read_text(encoding="utf-8")
-        for word, value in {**values, **more}.items():
-            content = content.replace(f"@{word}@", value)
+        for key, value in {**values, **extra}.items():
+            content = content.replace(f"@{key}@", value)
         return content.encode()
 
-    pieces = [Piece("", PieceKind.DIRECTORY), *(Piece(name, PieceKind.DIRECTORY) for name in _DIRECTORIES)]
-    pieces += [
-        Piece(path, PieceKind.FILE, text("launcher", MODULE=module), mode=0o755)
+    entries = [Entry("", EntryKind.DIRECTORY), *(Entry(name, EntryKind.DIRECTORY) for name in _DIRECTORIES)]
+    entries += [
+        Entry(path, EntryKind.FILE, render("launcher", MODULE=module), mode=0o755)
         for path, module in _LAUNCHERS
     ]
-    pieces.append(Piece("ezha", PieceKind.LINK, target="ezha.init"))
-    pieces += [
-        Piece(f"conf/{name}", PieceKind.LINK, target=str(place.hb / name))
+    entries.append(Entry("ezha", EntryKind.LINK, target="ezha.init"))
+    entries += [
+        Entry(f"conf/{name}", EntryKind.LINK, target=str(root.hb / name))
         for name in ("nodes", "monitor", "services")
     ]
-    pieces.append(Piece("doc/README", PieceKind.FILE, text("README")))
-    pieces.append(Piece("env.sh", PieceKind.FILE, text("env.sh")))
-    pieces.append(Piece("log", PieceKind.LINK, target=str(place.log)))
-    return tuple(pieces)
+    entries.append(Entry("doc/README", EntryKind.FILE, render("README")))
+    entries.append(Entry("env.sh", EntryKind.FILE, render("env.sh")))
+    entries.append(Entry("log", EntryKind.LINK, target=str(root.log)))
+    return tuple(entries)
 
 
-def install(place: Root, prefix: Optional[Path] = None) -> Record:
+def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     """Create the tree, or repair the existing one; return the record of its entries."""
     # Raises CompatError if a foreign file is in the way; nothing is changed. Raises WriteError if a file
     # cannot be written; `remove` then deletes what was created.
-    before = read_record(place)
-    prefix = (prefix or (before.prefix if before else place.top / PREFIX)).absolute()
-    if before is not None and before.prefix != prefix:
+    previous = read_record(root)
+    prefix = (prefix or (previous.prefix if previous else root.top / PREFIX)).absolute()
+    if previous is not None and previous.prefix != prefix:
         raise CompatError(
-            f"{before.prefix} is laid out already: take it away first with: hbmgr compat remove"
+            f"{previous.prefix} is laid out already: take it away first with: hbmgr compat remove"
         )
-    pieces = tree_pieces(place, prefix)
-    _refuse_others(prefix, pieces, before)
-    made_before = [path for path, _, _ in before.pieces] if before else []
+    entries = tree_entries(root, prefix)
+    _refuse_foreign_files(prefix, entries, previous)
+    made_before = [path for path, _, _ in previous.entries] if previous else []
     # A directory that was there before us, empty or not, is not ours to remove.
-    ours = [
-        piece
-        for piece in pieces
-        if piece.path in made_before
-        or piece.kind is not PieceKind.DIRECTORY
-        or not (prefix / piece.path).is_dir()
+    owned = [
+        entry
+        for entry in entries
+        if entry.path in made_before
+        or entry.kind is not EntryKind.DIRECTORY
+        or not (prefix / entry.path).is_dir()
     ]
-    record = Record(prefix, tuple((piece.path, piece.kind, piece.mark) for piece in ours))
-    place.var.mkdir(parents=True, exist_ok=True)
-    _write_record(place, record)
-    for piece in pieces:
-        _make(prefix, piece)
-    settings = place.hb / "conf.d"
+    record = TreeRecord(prefix, tuple((entry.path, entry.kind, entry.fingerprint) for entry in owned))
+    root.var.mkdir(parents=True, exist_ok=True)
+    _write_record(root, record)
+    for entry in entries:
+        _create_entry(prefix, entry)
+    settings = root.hb / "conf.d"
     try:
         settings.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise WriteError(settings, error) from error
-    replace_file(settings / SETTING, f"[hb]\nopenha_tree = {prefix}\n".encode(), mode=0o644)
+    replace_file(settings / SETTINGS_FILE, f"[hb]\nopenha_tree = {prefix}\n".encode(), mode=0o644)
     return record
 
 
-def switch_off(place: Root, prefix: Optional[Path] = None) -> Record:
+def disable_tree(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     """Remove the tree from the daemon's settings; after a reload the daemon stops writing to it."""
     # `prefix`: where the user expects the tree; None for wherever it is. Raises CompatError, and changes
     # nothing, if there is no tree, or it is elsewhere.
-    record = read_record(place)
+    record = read_record(root)
     if record is None:
         raise CompatError("no tree with OpenHA's layout is laid out here (hbmgr compat install makes one)")
     if prefix is not None and prefix.absolute() != record.prefix:
         raise CompatError(f"the tree is at {record.prefix}, not at {prefix}; nothing was changed")
-    (place.hb / "conf.d" / SETTING).unlink(missing_ok=True)
+    (root.hb / "conf.d" / SETTINGS_FILE).unlink(missing_ok=True)
     return record
 
 
-def remove(place: Root, record: Record) -> List[str]:
+def remove(root: Root, record: TreeRecord) -> list[str]:
     """Delete the recorded entries of the tree; call this after `disable_tree` and the daemon's reload."""
     # An entry that was changed since, or contains foreign files, stays; a line is returned for each.
     prefix = record.prefix
-    kept: List[str] = []
+    skipped: list[str] = []
     services = prefix / "services"
     with contextlib.suppress(OSError):
         for directory in sorted(
@@ -172,92 +172,92 @@ def remove(place: Root, record: Record) -> List[str]:
         ):
             with contextlib.suppress(OSError):
                 remove_state_files(prefix, directory.name)
-    for path, kind, mark in reversed(record.pieces):
-        where = prefix / path
-        if not os.path.lexists(where):
+    for path, kind, fingerprint in reversed(record.entries):
+        full_path = prefix / path
+        if not os.path.lexists(full_path):
             continue
-        if kind is not PieceKind.DIRECTORY and not _is_ours(where, kind, mark):
-            kept.append(f"{where}: changed since it was made: left there")
+        if kind is not EntryKind.DIRECTORY and not _is_unchanged(full_path, kind, fingerprint):
+            skipped.append(f"{full_path}: changed since it was made: left there")
             continue
         try:
-            if kind is PieceKind.DIRECTORY:
-                where.rmdir()
+            if kind is EntryKind.DIRECTORY:
+                full_path.rmdir()
             else:
-                where.unlink()
+                full_path.unlink()
         except OSError as error:
-            kept.append(f"{where}: left there: {error.strerror}")
-    (place.var / RECORD).unlink(missing_ok=True)
-    return kept
+            skipped.append(f"{full_path}: left there: {error.strerror}")
+    (root.var / RECORD_NAME).unlink(missing_ok=True)
+    return skipped
 
 
 # -- what is there ------------------------------------------------------------------------
 
 
-def _refuse_others(prefix: Path, pieces: Sequence[Piece], before: Optional[Record]) -> None:
+def _refuse_foreign_files(prefix: Path, entries: Sequence[Entry], previous: Optional[TreeRecord]) -> None:
     """Refuse to install if files that we did not create would be overwritten."""
     if (prefix / C_PROGRAM).exists():
         raise CompatError(
             f"{prefix / C_PROGRAM}: OpenHA itself is installed there: remove its package first (hbmgr import "
             f"{prefix} takes its configuration over), or choose another --prefix; nothing was changed"
         )
-    known = {path: (kind, mark) for path, kind, mark in before.pieces} if before else {}
-    for piece in pieces:
-        where = prefix / piece.path
-        if not os.path.lexists(where):
+    recorded = {path: (kind, fingerprint) for path, kind, fingerprint in previous.entries} if previous else {}
+    for entry in entries:
+        target = prefix / entry.path
+        if not os.path.lexists(target):
             continue
-        if piece.kind is PieceKind.DIRECTORY:
-            if where.is_dir() and (not piece.path or piece.path in known or not any(where.iterdir())):
+        if entry.kind is EntryKind.DIRECTORY:
+            if target.is_dir() and (not entry.path or entry.path in recorded or not any(target.iterdir())):
                 continue
-        elif _is_ours(where, piece.kind, piece.mark):
+        elif _is_unchanged(target, entry.kind, entry.fingerprint):
             continue
-        elif piece.path in known and _is_ours(where, *known[piece.path]):
+        elif entry.path in recorded and _is_unchanged(target, *recorded[entry.path]):
             continue  # installed by an earlier version
         raise CompatError(
-            f"{where} is there and is not as hbmgr compat install makes it: move it away, or choose another "
+            f"{target} is there and is not as hbmgr compat install makes it: move it away, or choose another "
             "--prefix; nothing was changed"
         )
 
 
-def _is_ours(where: Path, kind: PieceKind, mark: str) -> bool:
+def _is_unchanged(target: Path, kind: EntryKind, digest: str) -> bool:
     """Tell whether a file or link is unchanged since we created it."""
     try:
-        if kind is PieceKind.LINK:
-            return where.is_symlink() and str(where.readlink()) == mark
-        return not where.is_symlink() and hashlib.sha256(where.read_bytes()).hexdigest() == mark
+        if kind is EntryKind.LINK:
+            return target.is_symlink() and str(target.readlink()) == digest
+        return not target.is_symlink() and hashlib.sha256(target.read_bytes()).hexdigest() == digest
     except OSError:
         return False
 
 
-def _make(prefix: Path, piece: Piece) -> None:
-    where = prefix / piece.path
+def _create_entry(prefix: Path, entry: Entry) -> None:
+    full_path = prefix / entry.path
     try:
-        if piece.kind is PieceKind.DIRECTORY:
-            where.mkdir(mode=0o755, parents=True, exist_ok=True)
-        elif piece.kind is PieceKind.FILE:
-            replace_file(where, piece.content, piece.mode)
-        elif not _is_ours(where, piece.kind, piece.mark):
-            where.unlink(missing_ok=True)
-            where.symlink_to(piece.target)
+        if entry.kind is EntryKind.DIRECTORY:
+            full_path.mkdir(mode=0o755, parents=True, exist_ok=True)
+        elif entry.kind is EntryKind.FILE:
+            replace_file(full_path, entry.content, entry.mode)
+        elif not _is_unchanged(full_path, entry.kind, entry.fingerprint):
+            full_path.unlink(missing_ok=True)
+            full_path.symlink_to(entry.target)
     except OSError as error:
-        raise WriteError(where, error) from error
+        raise WriteError(full_path, error) from error
 
 
-def read_record(place: Root) -> Optional[Record]:
+def read_record(root: Root) -> Optional[TreeRecord]:
     """Return the record of the installed tree, None if there is none; CompatError if it is unreadable."""
-    path = place.var / RECORD
+    path = root.var / RECORD_NAME
     try:
-        fields: Dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-        pieces = tuple((str(p), PieceKind(kind), str(mark)) for p, kind, mark in fields["pieces"])
-        return Record(Path(fields["prefix"]), pieces)
+        fields: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
+        entries = tuple((str(p), EntryKind(kind), str(digest)) for p, kind, digest in fields["pieces"])
+        return TreeRecord(Path(fields["prefix"]), entries)
     except FileNotFoundError:
         return None
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise CompatError(f"{path}: cannot be read: {error}: nobody can tell what was made") from error
 
 
-def _write_record(place: Root, record: Record) -> None:
+def _write_record(root: Root, record: TreeRecord) -> None:
     fields = {
         "prefix": str(record.prefix),
-        "pieces": [[path, kind.value, mark] for path, kind, mark in record.pieces],
+        "pieces": [[path, kind.value, fingerprint] for path, kind, fingerprint in record.entries],
     }
-    replace_file(place.var / RECORD, (json.dumps(fields, indent=1) + "\n").encode(), mode=0o644)
+    replace_file(root.var / RECORD_NAME, (json.dumps(fields, indent=1) + "\n").encode(), mode=0o644)

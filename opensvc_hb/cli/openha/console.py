@@ -12,9 +12,9 @@ from __future__ import annotations
 import sys
 import threading
 from dataclasses import dataclass, field
-from typing import Any, Callable, List, Mapping, NoReturn, Optional, Sequence, TextIO
+from typing import Any, Callable, Mapping, NoReturn, Optional, Sequence, TextIO
 
-from opensvc_hb.cli.command_end import run_to_end
+from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.client import DaemonDown, DaemonError, request
 from opensvc_hb.paths import Root
 
@@ -27,7 +27,7 @@ RELOAD_LIMIT_S = 90.0  # most of this may be the agent's listing of the services
 CALLED_AS = "OPENHA_CALLED_AS"
 
 # Sends one request to the daemon, with a timeout in seconds; raises `client.DaemonError`.
-Ask = Callable[[Mapping[str, object], float], Mapping[str, Any]]
+Query = Callable[[Mapping[str, object], float], Mapping[str, Any]]
 
 
 @dataclass
@@ -66,13 +66,13 @@ class Console:
 class Command:
     """One of OpenHA's commands, with the dependencies that all of them have."""
 
-    place: Root
+    root: Root
     console: Console
-    ask: Ask
+    query: Query
 
     def status(self) -> Mapping[str, Any]:
         """Return the daemon's answer to `status`; raises DaemonError."""
-        return self.ask({"request": "status"}, ANSWER_LIMIT_S)
+        return self.query({"request": "status"}, ANSWER_LIMIT_S)
 
     def complain(self, *lines: object, code: int = FAILED) -> int:
         """Print errors, with or without a terminal; return the exit code."""
@@ -85,8 +85,8 @@ class Command:
         # A service in `removed` is forgotten at once; for other missing ones, the daemon waits for the file
         # to come back.
         try:
-            forgotten = {"removed": list(removed)} if removed else {}
-            answer = self.ask({"request": "reload", **forgotten}, RELOAD_LIMIT_S)
+            extra = {"removed": list(removed)} if removed else {}
+            answer = self.query({"request": "reload", **extra}, RELOAD_LIMIT_S)
         except DaemonDown:
             return
         except DaemonError as error:
@@ -96,23 +96,25 @@ class Command:
             self.complain(f"the daemon goes on with what it read before:\n{answer.get('error', '')}")
 
 
-def this_console() -> Console:
+def std_console() -> Console:
     return Console(sys.stdout, sys.stderr, sys.stdin is not None and sys.stdin.isatty())
 
 
-def ask_daemon(place: Root) -> Ask:
+def daemon_client(root: Root) -> Query:
     """Return a function that sends a request to the daemon, and waits if the daemon is starting."""
-    return lambda message, timeout_s: request(str(place.socket), dict(message), timeout_s, str(place.lock))
+    return lambda message, timeout_s: request(str(root.socket), dict(message), timeout_s, str(root.lock))
 
 
-def order(ask: Ask, verb: str, service: str, force: bool = False, reason: str = "") -> Mapping[str, Any]:
+def send_order(
+    query: Query, verb: str, service: str, force: bool = False, reason: str = ""
+) -> Mapping[str, Any]:
     """Give the daemon a command for one service, and return its answer when the command has ended."""
     message = {"request": "command", "verb": verb, "services": [service], "force": force, "reason": reason}
-    return ask(message, COMMAND_LIMIT_S)
+    return query(message, COMMAND_LIMIT_S)
 
 
 def run_command(
-    name: str, main: Callable[[List[str]], int], argv: Optional[Sequence[str]] = None
+    name: str, main: Callable[[list[str]], int], argv: Optional[Sequence[str]] = None
 ) -> NoReturn:
     """Run a command line and exit; an error becomes one line and code 255."""
-    run_to_end(name, lambda: main(list(sys.argv[1:] if argv is None else argv)), FAILED)
+    run_and_exit(name, lambda: main(list(sys.argv[1:] if argv is None else argv)), FAILED)

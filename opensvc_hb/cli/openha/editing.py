@@ -11,7 +11,7 @@ import os
 import stat
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Iterator, List, Sequence
+from typing import Iterator, Sequence
 
 from opensvc_hb.files import replace_file
 from opensvc_hb.linux.locks import open_lock_in_new_folder
@@ -27,7 +27,7 @@ class EditedFile:
     file: TextFile
 
     @property
-    def lines(self) -> List[str]:
+    def lines(self) -> list[str]:
         text = self.file.text
         return text.removesuffix("\n").split("\n") if text else []
 
@@ -40,7 +40,7 @@ class EditedFile:
 
 
 @contextlib.contextmanager
-def edited(root: Root, path: Path) -> Iterator[EditedFile]:
+def locked_for_editing(root: Root, path: Path) -> Iterator[EditedFile]:
     """Take the editing lock and yield a file's content; a missing file counts as empty."""
     descriptor = open_lock_in_new_folder(root.editing_lock)
     try:

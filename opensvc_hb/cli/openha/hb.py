@@ -14,19 +14,19 @@ import getopt
 import time
 from dataclasses import dataclass
 from functools import partial
-from typing import Callable, Dict, List, NoReturn, Optional, Sequence
+from typing import Callable, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
     Command,
-    ask_daemon,
+    daemon_client,
     run_command,
-    this_console,
+    std_console,
 )
 from opensvc_hb.cli.openha.monitor_file import (
     THIS_MACHINE,
-    KnownMachine,
+    LinkArgs,
     LinkRefused,
-    LinkWords,
+    Machine,
     add_link,
     remove_link,
 )
@@ -37,7 +37,7 @@ from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import HbError
 from opensvc_hb.paths import root
 
-_FIELDS: Dict[str, str] = {
+_FIELDS: dict[str, str] = {
     "-n": "node",
     "-t": "type",
     "-i": "device",
@@ -53,33 +53,33 @@ class HbCommand(Command):
 
     usage: str
     wall_clock: Callable[[], float] = time.time  # seconds since 1970, for the times shown
-    machine: KnownMachine = THIS_MACHINE  # checks the links' interfaces and devices
+    machine: Machine = THIS_MACHINE  # checks the links' interfaces and devices
 
-    def run(self, words: Sequence[str]) -> int:
+    def run(self, argv: Sequence[str]) -> int:
         try:
-            found, rest = getopt.gnu_getopt(list(words), "sarn:t:i:d:p:T:")
+            options, rest = getopt.gnu_getopt(list(argv), "sarn:t:i:d:p:T:")
         except getopt.GetoptError:
             return self._fail()
-        tasks = [name for name, _ in found if name in ("-s", "-a", "-r")]
-        if len(tasks) != 1:
+        modes = [name for name, _ in options if name in ("-s", "-a", "-r")]
+        if len(modes) != 1:
             return self._fail("Incompatible options.")
         if rest:
             return self._fail(f"'{rest[0]}' belongs to no option.")
-        link = LinkWords(**{_FIELDS[name]: value for name, value in found if name in _FIELDS})
-        if tasks[0] == "-s":
+        link = LinkArgs(**{_FIELDS[name]: value for name, value in options if name in _FIELDS})
+        if modes[0] == "-s":
             return self._show()
-        if tasks[0] == "-a":
-            add = partial(add_link, self.place, link, self.machine)
+        if modes[0] == "-a":
+            add = partial(add_link, self.root, link, self.machine)
             return self._edit(add, "heartbeat added.", "heartbeat add failed.")
         return self._edit(
-            partial(remove_link, self.place, link), "heartbeat removed.", "heartbeat remove failed."
+            partial(remove_link, self.root, link), "heartbeat removed.", "heartbeat remove failed."
         )
 
     def _fail(self, *lines: str) -> int:
         return self.complain(*lines, self.usage)
 
     def _show(self) -> int:
-        monitor = self.place.hb / "monitor"
+        monitor = self.root.hb / "monitor"
         try:
             answer = self.status()
         except DaemonError as error:
@@ -93,29 +93,29 @@ class HbCommand(Command):
             self.console.show(table)
         return 0
 
-    def _edit(self, edit: Callable[[], None], done: str, failed: str) -> int:
+    def _edit(self, edit: Callable[[], None], success_text: str, failure_text: str) -> int:
         try:
             edit()
         except LinkRefused as refusal:
-            return self._refuse(refusal, failed)
+            return self._refuse(refusal, failure_text)
         except HbError as error:
-            return self._fail(str(error), failed)
+            return self._fail(str(error), failure_text)
         self.reload_daemon()
-        self.console.show(done)
+        self.console.show(success_text)
         return 0
 
-    def _refuse(self, refusal: LinkRefused, otherwise: str) -> int:
+    def _refuse(self, refusal: LinkRefused, default_text: str) -> int:
         """Print why a link was refused, and which part of the link is invalid."""
-        for line in refusal.shown:
+        for line in refusal.stdout_lines:
             self.console.show(line)
-        what = f"{refusal.part} validation error." if refusal.part else otherwise
-        return self._fail(*refusal.lines, what)
+        summary = f"{refusal.part} validation error." if refusal.part else default_text
+        return self._fail(*refusal.lines, summary)
 
 
-def hb(words: Sequence[str]) -> int:
-    place = root()
-    return HbCommand(place, this_console(), ask_daemon(place), hb_usage()).run(words)
+def hb(argv: Sequence[str]) -> int:
+    node_root = root()
+    return HbCommand(node_root, std_console(), daemon_client(node_root), hb_usage()).run(argv)
 
 
-def main(argv: Optional[List[str]] = None) -> NoReturn:
+def main(argv: Optional[list[str]] = None) -> NoReturn:
     run_command("hb", hb, argv)

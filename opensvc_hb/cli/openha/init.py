@@ -23,18 +23,18 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, List, Mapping, NamedTuple, NoReturn, Optional, Sequence
+from typing import Callable, Mapping, NamedTuple, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
     ANSWER_LIMIT_S,
     CALLED_AS,
     COMMAND_LIMIT_S,
-    Ask,
     Command,
-    ask_daemon,
-    order,
+    Query,
+    daemon_client,
     run_command,
-    this_console,
+    send_order,
+    std_console,
 )
 from opensvc_hb.cli.openha.ps import daemon_pid
 from opensvc_hb.cli.openha.view import services_view
@@ -47,24 +47,24 @@ from opensvc_hb.outputs import open_output
 from opensvc_hb.paths import Root, root
 from opensvc_hb.status_types import NodeStatus
 
-WRONG = 1
+ERROR = 1
 START_LIMIT_S = 60.0
 _POLL_S = 0.1
 UNIT = "opensvc-hb.service"
 # Below the root; both are read, the later one wins.
 TUNABLES = ("etc/default/openha", "etc/sysconfig/openha")
-DELAY = "HEARTBEAT_TALK_DELAY_ON_START"
-FREEZE = "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START"
+DELAY_KEY = "HEARTBEAT_TALK_DELAY_ON_START"
+FREEZE_TUNABLE = "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START"
 
 
-class Texts(NamedTuple):
+class ScriptTexts(NamedTuple):
     """The words in which the messages of the two scripts differ."""
 
     product: str
-    kills: str
+    kill_verb: str
 
 
-EZHA, OPENHA = Texts("EZ-HA", "Stopping"), Texts("OpenHA", "Killing")
+EZHA, OPENHA = ScriptTexts("EZ-HA", "Stopping"), ScriptTexts("OpenHA", "Killing")
 
 
 class NotStarted(HbError):
@@ -75,18 +75,16 @@ class DaemonStarter:
     """Starts the daemon of a root, in the background."""
 
     # `node_root`: systemd's unit is used only if this is the machine's own root.
-    def __init__(self, place: Root) -> None:
-        self._place = place
+    def __init__(self, node_root: Root) -> None:
+        self._root = node_root
         self._process: Optional[subprocess.Popen[bytes]] = None
-        self._log = place.log / "hb.daemon.log"
+        self._log = node_root.log / "hb.daemon.log"
 
     def __call__(self) -> None:
-        if has_unit(self._place):
-            finished = subprocess.run(
-                ["systemctl", "start", UNIT], capture_output=True, text=True, check=False
-            )
-            if finished.returncode:
-                raise NotStarted(finished.stderr.strip() or f"systemctl start {UNIT} failed")
+        if has_unit(self._root):
+            result = subprocess.run(["systemctl", "start", UNIT], capture_output=True, text=True, check=False)
+            if result.returncode:
+                raise NotStarted(result.stderr.strip() or f"systemctl start {UNIT} failed")
             return
         environment = {name: value for name, value in os.environ.items() if name != CALLED_AS}
         try:
@@ -98,7 +96,7 @@ class DaemonStarter:
                     stdout=log,
                     stderr=log,
                     cwd="/",
-                    env={**environment, "OSVC_ROOT": str(self._place.top)},
+                    env={**environment, "OSVC_ROOT": str(self._root.top)},
                     start_new_session=True,
                 )
         except OSError as error:
@@ -111,15 +109,15 @@ class DaemonStarter:
         return last[0] if last else f"the daemon ended with code {self._process.returncode}"
 
 
-def has_unit(place: Root) -> bool:
+def has_unit(node_root: Root) -> bool:
     """Tell whether systemd manages this root's daemon, which is possible only if the root is /."""
-    if place.top != Path("/") or not Path("/run/systemd/system").is_dir():
+    if node_root.top != Path("/") or not Path("/run/systemd/system").is_dir():
         return False
-    places = ("/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system")
-    return any((Path(one) / UNIT).exists() for one in places)
+    folders = ("/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system")
+    return any((Path(folder) / UNIT).exists() for folder in folders)
 
 
-def await_daemon(starter: DaemonStarter, ask: Ask) -> NodeStatus:
+def await_daemon(starter: DaemonStarter, query: Query) -> NodeStatus:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
     # Raises NotStarted if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
@@ -128,7 +126,7 @@ def await_daemon(starter: DaemonStarter, ask: Ask) -> NodeStatus:
         if problem:
             raise NotStarted(problem)
         try:
-            answer = ask({"request": "status"}, ANSWER_LIMIT_S)
+            answer = query({"request": "status"}, ANSWER_LIMIT_S)
             if answer.get("ok") and answer["status"]["phase"] == "running":
                 document: NodeStatus = answer["status"]
                 return document
@@ -142,22 +140,22 @@ def await_daemon(starter: DaemonStarter, ask: Ask) -> NodeStatus:
 
 def read_tunables(top: Path) -> Mapping[str, str]:
     """Return the variables that the tunables files assign; other lines are ignored, never executed."""
-    found: Dict[str, str] = {}
+    variables: dict[str, str] = {}
     for name in TUNABLES:
         with contextlib.suppress(OSError):
             for line in (top / name).read_text(errors="replace").splitlines():
-                found.update(assignment(line))
-    return found
+                variables.update(parse_assignment(line))
+    return variables
 
 
-def assignment(line: str) -> Mapping[str, str]:
+def parse_assignment(line: str) -> Mapping[str, str]:
     """Return the name and value that a shell line assigns; nothing if it is not a plain assignment."""
     try:
-        words = shlex.split(line, comments=True)
+        tokens = shlex.split(line, comments=True)
     except ValueError:
         return {}
-    words = words[1:] if words[:1] == ["export"] else words
-    name, equals, value = words[0].partition("=") if len(words) == 1 else ("", "", "")
+    tokens = tokens[1:] if tokens[:1] == ["export"] else tokens
+    name, equals, value = tokens[0].partition("=") if len(tokens) == 1 else ("", "", "")
     return {name: value} if equals and name.isidentifier() and not set("$`;&|<>()") & set(value) else {}
 
 
@@ -167,49 +165,49 @@ class InitCommand(Command):
 
     path: str  # the path by which the script was called
     starter: DaemonStarter  # starts the daemon; its `problem` says why the daemon has exited
-    texts: Texts
+    texts: ScriptTexts
     tunables: Mapping[str, str]
     # the console of the machine, None for a node that has none of its own
     console_device: Optional[Path] = None
-    end: Callable[[Root], bool] = end_daemon
+    stop_daemon: Callable[[Root], bool] = end_daemon
 
-    def run(self, words: Sequence[str]) -> int:
+    def run(self, argv: Sequence[str]) -> int:
         tasks: Mapping[str, Callable[[], int]] = {
             "start": self._start,
             "stop": self._stop,
             "kill": self._kill,
             "restart": self._restart,
         }
-        task = tasks.get(words[0]) if len(words) == 1 else None
+        task = tasks.get(argv[0]) if len(argv) == 1 else None
         if task is None:
             self.console.show(f"Usage: {self.path} {{start|stop|kill|restart}}")
-            return WRONG
-        missing = [name for name in ("nodes", "monitor") if not (self.place.hb / name).exists()]
+            return ERROR
+        missing = [name for name in ("nodes", "monitor") if not (self.root.hb / name).exists()]
         if missing:
-            return self.complain(f"{self.place.hb / missing[0]} does not exist: nothing was done", code=WRONG)
+            return self.complain(f"{self.root.hb / missing[0]} does not exist: nothing was done", code=ERROR)
         return task()
 
     def _start(self) -> int:
-        self._tell_console(f"Starting {self.texts.product} heartbeat process")
+        self._write_console(f"Starting {self.texts.product} heartbeat process")
         return self._start_daemon()
 
     def _start_daemon(self) -> int:
-        if daemon_pid(self.place) is not None:
+        if daemon_pid(self.root) is not None:
             return self.complain("the hb daemon of this node runs already", code=0)
         self.starter()
-        self.console.show(f"waiting {self.tunables.get(DELAY, '2')} seconds for heartbeat to converge")
-        document = await_daemon(self.starter, self.ask)
-        if self.tunables.get(FREEZE, "").lower() == "yes":
+        self.console.show(f"waiting {self.tunables.get(DELAY_KEY, '2')} seconds for heartbeat to converge")
+        document = await_daemon(self.starter, self.query)
+        if self.tunables.get(FREEZE_TUNABLE, "").lower() == "yes":
             self._freeze_secondaries(document)
         return 0
 
     def _freeze_secondaries(self, document: NodeStatus) -> None:
         node = str(document["node"])
-        for service in services_view(document, self.place):
+        for service in services_view(document, self.root):
             if not service.is_ours or service.primary == node:
                 continue
             if service.own_state(node) is State.STOPPED:
-                answer = order(self.ask, "freeze-stop", service.name, reason=FREEZE)
+                answer = send_order(self.query, "freeze-stop", service.name, reason=FREEZE_TUNABLE)
                 if not answer.get("ok"):
                     self.complain(answer.get("error"))
                     continue
@@ -219,31 +217,31 @@ class InitCommand(Command):
 
     def _stop(self) -> int:
         product = self.texts.product
-        for what in (f"{product} node monitor", "services if started", f"{product} heartbeat"):
-            self._tell_console(f"Stopping {what}")
+        for part in (f"{product} node monitor", "services if started", f"{product} heartbeat"):
+            self._write_console(f"Stopping {part}")
         try:
-            answer = self.ask({"request": "leave"}, COMMAND_LIMIT_S)
+            answer = self.query({"request": "leave"}, COMMAND_LIMIT_S)
         except DaemonDown as error:
             return self.complain(error, code=0)
         if not answer.get("ok"):
-            return self.complain(answer.get("error") or answer.get("text"), code=WRONG)
+            return self.complain(answer.get("error") or answer.get("text"), code=ERROR)
         deadline = time.monotonic() + ANSWER_LIMIT_S
-        while daemon_pid(self.place) is not None and time.monotonic() < deadline:
+        while daemon_pid(self.root) is not None and time.monotonic() < deadline:
             time.sleep(_POLL_S)  # a lock cannot be waited for without taking it
         return 0
 
     def _kill(self) -> int:
-        self.console.show(f"{self.texts.kills} {self.texts.product} daemons")
-        self.end(self.place)
+        self.console.show(f"{self.texts.kill_verb} {self.texts.product} daemons")
+        self.stop_daemon(self.root)
         return 0
 
     def _restart(self) -> int:
         self.console.show(f"Stopping {self.texts.product} daemons")
-        self.end(self.place)
+        self.stop_daemon(self.root)
         self.console.show(f"Starting {self.texts.product} daemons")
         return self._start_daemon()
 
-    def _tell_console(self, line: str) -> None:
+    def _write_console(self, line: str) -> None:
         """Write a line to the machine's console, if there is one."""
         if self.console_device is None:
             return
@@ -251,22 +249,22 @@ class InitCommand(Command):
             device.write(f"{line}\n")
 
 
-def init(words: Sequence[str]) -> int:
-    place = root()
+def init(argv: Sequence[str]) -> int:
+    node_root = root()
     path = os.environ.get(CALLED_AS) or sys.argv[0]
-    is_own_machine = place.top == Path("/")
+    is_own_machine = node_root.top == Path("/")
     command = InitCommand(
         path=path,
-        place=place,
-        console=this_console(),
-        ask=ask_daemon(place),
-        starter=DaemonStarter(place),
+        root=node_root,
+        console=std_console(),
+        query=daemon_client(node_root),
+        starter=DaemonStarter(node_root),
         texts=OPENHA if Path(path).name.startswith("openha.") or Path(path).name == "openha" else EZHA,
-        tunables=read_tunables(place.top),
+        tunables=read_tunables(node_root.top),
         console_device=Path("/dev/console") if is_own_machine else None,
     )
-    return command.run(words)
+    return command.run(argv)
 
 
-def main(argv: Optional[List[str]] = None) -> NoReturn:
+def main(argv: Optional[list[str]] = None) -> NoReturn:
     run_command("ezha", init, argv)

@@ -13,22 +13,22 @@ import os
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Optional, Sequence, Tuple
+from typing import Callable, Optional, Sequence
 
-from opensvc_hb.cli.openha.editing import edited
+from opensvc_hb.cli.openha.editing import locked_for_editing
 from opensvc_hb.core.config import LinkType
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.linux.addresses import read_network
 from opensvc_hb.paths import Root
-from opensvc_hb.text_file import columns_of
+from opensvc_hb.text_file import split_columns
 
 TIMEOUT_MIN_S, TIMEOUT_MAX_S = 2, 120
 PORT_MIN, PORT_MAX = 1026, 65534
 
 
 @dataclass(frozen=True)
-class LinkWords:
+class LinkArgs:
     """A link as given on the command line; omitted fields are None."""
 
     node: Optional[str] = None
@@ -42,31 +42,31 @@ class LinkWords:
 class LinkRefused(HbError):
     """A change of the monitor file was refused; the file is unchanged."""
 
-    def __init__(self, part: str, *lines: str, shown: Sequence[str] = ()) -> None:
+    def __init__(self, part: str, *lines: str, stdout_lines: Sequence[str] = ()) -> None:
         self.part = part  # the invalid part of the link; "" for none
         self.lines = lines  # OpenHA's messages for standard error
-        self.shown = tuple(shown)  # OpenHA's messages for standard output
-        super().__init__("\n".join((*shown, *lines)))
+        self.stdout_lines = tuple(stdout_lines)  # OpenHA's messages for standard output
+        super().__init__("\n".join((*stdout_lines, *lines)))
 
 
 @dataclass(frozen=True)
-class KnownMachine:
+class Machine:
     """The checks of this machine's interfaces and devices; tests substitute their own."""
 
     interface_problem: Callable[[str], str]  # an interface's error; "" if it has an IPv4 address
-    opens: Callable[[str], bool]  # tells whether a device can be opened
+    can_open: Callable[[str], bool]  # tells whether a device can be opened
 
 
 def _interface_problem(name: str) -> str:
     network = read_network()
-    addresses = [held.address for held in network.addresses if name in (held.interface, held.label)]
+    addresses = [entry.address for entry in network.addresses if name in (entry.interface, entry.label)]
     if any(address.version == 4 for address in addresses):
         return ""
-    is_here = bool(addresses) or name in {interface.name for interface in network.interfaces}
-    return "Cannot assign requested address" if is_here else "No such file or directory"
+    exists = bool(addresses) or name in {interface.name for interface in network.interfaces}
+    return "Cannot assign requested address" if exists else "No such file or directory"
 
 
-def _opens(device: str) -> bool:
+def _can_open(device: str) -> bool:
     try:
         os.close(os.open(device, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK))
     except (OSError, ValueError):
@@ -74,76 +74,76 @@ def _opens(device: str) -> bool:
     return True
 
 
-THIS_MACHINE = KnownMachine(_interface_problem, _opens)
+THIS_MACHINE = Machine(_interface_problem, _can_open)
 
 
-def add_link(place: Root, words: LinkWords, machine: KnownMachine) -> None:
+def add_link(root: Root, arguments: LinkArgs, machine: Machine) -> None:
     """Append a line to the monitor file, and create the file if it is missing."""
     # Raises LinkRefused: the first check that failed. Raises ConfigurationErrors, WriteError: the files are
     # wrong already, or cannot be written.
-    nodes = read_nodes(place.hb / "nodes")
-    columns = _checked(place, words, nodes, machine)
-    with edited(place, place.hb / "monitor") as monitor:
-        if any(_is_same(line, columns[:-1]) for line in monitor.lines):
+    nodes = read_nodes(root.hb / "nodes")
+    columns = _link_columns(root, arguments, nodes, machine)
+    with locked_for_editing(root, root.hb / "monitor") as monitor:
+        if any(_is_same_link(line, columns[:-1]) for line in monitor.lines):
             raise LinkRefused("", "Error: HeartBeat link already defined.")
         lines = [*monitor.lines, "\t".join(columns)]
-        _check_whole(monitor.path, lines, nodes)
+        _check_resulting_file(monitor.path, lines, nodes)
         monitor.save(lines)
 
 
-def remove_link(place: Root, words: LinkWords) -> None:
+def remove_link(root: Root, arguments: LinkArgs) -> None:
     """Remove the line of a link; if a timeout is given, it must match the line's timeout."""
     # Raises LinkRefused if no line matches, or more than one. Raises ConfigurationErrors or WriteError if the
     # file cannot be read or written.
-    cannot = "Error: unable to remove HeartBeat link."
-    if not place.hb.is_dir():
-        raise ConfigurationError(str(place.hb), 0, "", "there is no such directory")
-    with edited(place, place.hb / "monitor") as monitor:
+    failure = "Error: unable to remove HeartBeat link."
+    if not root.hb.is_dir():
+        raise ConfigurationError(str(root.hb), 0, "", "there is no such directory")
+    with locked_for_editing(root, root.hb / "monitor") as monitor:
         lines = monitor.lines
-        found = [line for line in lines if _is_meant(line, words)]
-        if len(found) != 1:
-            why = "no line" if not found else f"{len(found)} lines"
+        matches = [line for line in lines if _matches_arguments(line, arguments)]
+        if len(matches) != 1:
+            count = "no line" if not matches else f"{len(matches)} lines"
             raise LinkRefused(
-                "", f"{monitor.path}: {why} for such a link: name it by -n, -t, -i, -d and -p.", cannot
+                "", f"{monitor.path}: {count} for such a link: name it by -n, -t, -i, -d and -p.", failure
             )
-        monitor.save([line for line in lines if line is not found[0]])
+        monitor.save([line for line in lines if line is not matches[0]])
 
 
 # -- OpenHA's checks ----------------------------------------------------------------------
 
 
-def _checked(place: Root, words: LinkWords, nodes: Sequence[str], machine: KnownMachine) -> Tuple[str, ...]:
+def _link_columns(root: Root, args: LinkArgs, nodes: Sequence[str], machine: Machine) -> tuple[str, ...]:
     """Validate a new link, and return the columns of its line."""
-    if words.node is None:
+    if args.node is None:
         raise LinkRefused("node", "Need the node that sends (-n).")
-    node = words.node.lower()
+    node = args.node.lower()
     if node not in nodes:
-        raise LinkRefused("node", f"Node {words.node} not found in EZ_NODES configuration file.")
-    kind = _type(words.type)
-    where = _checked_slot(kind, words, machine) if kind.is_slot else _checked_network(kind, words, machine)
-    return (node, kind.value, *where, _checked_timeout(words.timeout))
+        raise LinkRefused("node", f"Node {args.node} not found in EZ_NODES configuration file.")
+    kind = _parse_type(args.type)
+    location = _slot_columns(kind, args, machine) if kind.is_slot else _network_columns(kind, args, machine)
+    return (node, kind.value, *location, _checked_timeout(args.timeout))
 
 
-def _type(word: Optional[str]) -> LinkType:
+def _parse_type(text: Optional[str]) -> LinkType:
     try:
-        return LinkType((word or "").lower())
+        return LinkType((text or "").lower())
     except ValueError:
-        said = f"Type {word} not valid" if word is not None else "Need a type (-t)"
-        raise LinkRefused("type", f"{said} (must be disk, dio, unicast or net).") from None
+        message = f"Type {text} not valid" if text is not None else "Need a type (-t)"
+        raise LinkRefused("type", f"{message} (must be disk, dio, unicast or net).") from None
 
 
-def _checked_network(kind: LinkType, words: LinkWords, machine: KnownMachine) -> Tuple[str, ...]:
-    if words.device is None or words.address is None or words.port is None:
+def _network_columns(kind: LinkType, arguments: LinkArgs, machine: Machine) -> tuple[str, ...]:
+    if arguments.device is None or arguments.address is None or arguments.port is None:
         raise LinkRefused("interface", "Need interface address and port.")
-    problem = machine.interface_problem(words.device)
+    problem = machine.interface_problem(arguments.device)
     if problem:
         raise LinkRefused("interface", f"set_mcast_if failed : {problem}", "Bad interface name ?")
-    if not _is_address(kind, words.address):
-        raise LinkRefused("interface", shown=("BAD Multicast address.",))
-    if not words.port.isdigit() or not PORT_MIN <= int(words.port) <= PORT_MAX:
-        said = f"BAD port number: {words.port}. Must be between 1025 and 65535."
-        raise LinkRefused("interface", said, "BAD port value.")
-    return (words.device, words.address, words.port)
+    if not _is_address(kind, arguments.address):
+        raise LinkRefused("interface", stdout_lines=("BAD Multicast address.",))
+    if not arguments.port.isdigit() or not PORT_MIN <= int(arguments.port) <= PORT_MAX:
+        message = f"BAD port number: {arguments.port}. Must be between 1025 and 65535."
+        raise LinkRefused("interface", message, "BAD port value.")
+    return (arguments.device, arguments.address, arguments.port)
 
 
 def _is_address(kind: LinkType, text: str) -> bool:
@@ -158,12 +158,12 @@ def _is_address(kind: LinkType, text: str) -> bool:
     return not is_group and fourth <= 254
 
 
-def _checked_slot(kind: LinkType, words: LinkWords, machine: KnownMachine) -> Tuple[str, ...]:
-    if words.device is None or words.address is None or words.port is not None:
+def _slot_columns(kind: LinkType, arguments: LinkArgs, machine: Machine) -> tuple[str, ...]:
+    if arguments.device is None or arguments.address is None or arguments.port is not None:
         raise LinkRefused("interface", "Need interface and address.")
-    if kind.is_disk and not machine.opens(words.device):
-        raise LinkRefused("interface", f"Unable to check device {words.device}.")
-    return (words.device, words.address)
+    if kind.is_disk and not machine.can_open(arguments.device):
+        raise LinkRefused("interface", f"Unable to check device {arguments.device}.")
+    return (arguments.device, arguments.address)
 
 
 def _checked_timeout(text: Optional[str]) -> str:
@@ -178,25 +178,25 @@ def _checked_timeout(text: Optional[str]) -> str:
 
 
 def _columns(line: str) -> Sequence[str]:
-    return next((columns for _, columns in columns_of(line)), ())
+    return next((columns for _, columns in split_columns(line)), ())
 
 
-def _is_same(line: str, link: Sequence[str]) -> bool:
+def _is_same_link(line: str, link: Sequence[str]) -> bool:
     """Tell whether a line describes this link; `link` has all columns but the timeout."""
-    there = _columns(line)
-    return len(there) > 1 and [there[0].lower(), there[1].lower(), *there[2:-1]] == list(link)
+    columns = _columns(line)
+    return len(columns) > 1 and [columns[0].lower(), columns[1].lower(), *columns[2:-1]] == list(link)
 
 
-def _is_meant(line: str, words: LinkWords) -> bool:
-    there = _columns(line)
-    if len(there) < 5 or None in (words.node, words.type, words.device, words.address):
+def _matches_arguments(line: str, args: LinkArgs) -> bool:
+    columns = _columns(line)
+    if len(columns) < 5 or None in (args.node, args.type, args.device, args.address):
         return False
-    meant = [str(words.node).lower(), str(words.type).lower(), str(words.device), str(words.address)]
-    meant += [words.port] if words.port is not None else []
-    return _is_same(line, meant) and (words.timeout is None or words.timeout == there[-1])
+    expected = [str(args.node).lower(), str(args.type).lower(), str(args.device), str(args.address)]
+    expected += [args.port] if args.port is not None else []
+    return _is_same_link(line, expected) and (args.timeout is None or args.timeout == columns[-1])
 
 
-def _check_whole(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None:
+def _check_resulting_file(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None:
     """Refuse the new line if the daemon would reject the resulting file."""
     # A node without any line is no error here: the next command may add one.
     with tempfile.TemporaryDirectory() as directory:
@@ -205,10 +205,10 @@ def _check_whole(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None
         try:
             read_monitor(draft, nodes)
         except ConfigurationErrors as errors:
-            said = [
+            messages = [
                 str(ConfigurationError(str(path), error.line, error.where, error.what))
                 for error in errors.errors
                 if error.line
             ]
-            if said:
-                raise LinkRefused("interface", *said) from None
+            if messages:
+                raise LinkRefused("interface", *messages) from None

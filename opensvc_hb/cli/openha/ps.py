@@ -13,7 +13,7 @@ import os
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, List, Mapping, Optional, Sequence, Tuple
+from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.openha.view import LinkView, links_view
 from opensvc_hb.client import DaemonError, is_locked
@@ -22,8 +22,8 @@ from opensvc_hb.paths import Root
 
 HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
 BINARIES = "/usr/lib/openha/bin"  # where the later layout has its programs; `EZ_BIN` says otherwise
-ASK_LIMIT_S = 2.0
-_ENDS = {"sender": ">", "listener": "<"}
+QUERY_LIMIT_S = 2.0
+_ROLE_SIGNS = {"sender": ">", "listener": "<"}
 _PROGRAMS = {"sender": "heartd", "listener": "heartc"}
 # The suffix of OpenHA's program name, by link type.
 _SUFFIXES = {"net": "", "unicast": "_unicast", "dio": "_dio", "disk": "_raw", "etcd": "_etcd"}
@@ -54,15 +54,15 @@ class DaemonFacts:
     rss_bytes: int
     vsz_bytes: int
     memory_share: float  # percent of the machine's memory
-    threads: Tuple[ThreadFacts, ...]
+    threads: tuple[ThreadFacts, ...]
 
 
-def daemon_pid(place: Root) -> Optional[int]:
+def daemon_pid(root: Root) -> Optional[int]:
     """Return the process of a root's daemon, None when none runs."""
-    if not is_locked(str(place.lock)):
+    if not is_locked(str(root.lock)):
         return None
     try:
-        text = place.lock.read_text(encoding="ascii", errors="replace").strip()
+        text = root.lock.read_text(encoding="ascii", errors="replace").strip()
     except OSError:
         return None
     return int(text) if text.isdigit() else None
@@ -101,11 +101,11 @@ def _thread_facts(pid: int, thread_id: int, booted_at: float) -> Optional[Thread
     except OSError:
         return None
     ticks_per_s = os.sysconf("SC_CLK_TCK")
-    is_hasty = int(fields[16]) < 0 or int(fields[15]) < 0  # nice below 0, or a real-time priority
+    is_high_priority = int(fields[16]) < 0 or int(fields[15]) < 0  # nice below 0, or a real-time priority
     return ThreadFacts(
         thread_id=thread_id,
         name=name,
-        state=fields[0].decode() + ("<" if is_hasty else ""),
+        state=fields[0].decode() + ("<" if is_high_priority else ""),
         cpu_s=(int(fields[11]) + int(fields[12])) / ticks_per_s,
         began_at=booted_at + int(fields[19]) / ticks_per_s,
     )
@@ -113,82 +113,82 @@ def _thread_facts(pid: int, thread_id: int, booted_at: float) -> Optional[Thread
 
 def thread_name(link: LinkView) -> str:
     """Return the kernel's name for a link's thread."""
-    name = f"{link.type}{_ENDS[link.role]}{Path(link.device).name}"
+    name = f"{link.type}{_ROLE_SIGNS[link.role]}{Path(link.device).name}"
     return name.encode()[:_THREAD_NAME_BYTES].decode(errors="replace")
 
 
-def program_words(link: LinkView) -> str:
+def program_command(link: LinkView) -> str:
     """Return OpenHA's program and arguments for a link."""
-    words = [_PROGRAMS[link.role] + _SUFFIXES[link.type], link.device, link.address]
-    words += [str(link.port)] if link.port else []
-    words += [f"{link.timeout_s:g}"] if link.role == "listener" else []
-    return " ".join(words)
+    argv = [_PROGRAMS[link.role] + _SUFFIXES[link.type], link.device, link.address]
+    argv += [str(link.port)] if link.port else []
+    argv += [f"{link.timeout_s:g}"] if link.role == "listener" else []
+    return " ".join(argv)
 
 
 def named_threads(
     threads: Sequence[ThreadFacts], pid: int, links: Sequence[LinkView]
-) -> List[Tuple[ThreadFacts, str]]:
+) -> list[tuple[ThreadFacts, str]]:
     """Return the links' threads, then the monitor's thread, each with the command to show for it."""
     # The kernel truncates thread names, so two links may share one; their threads were created in the order
     # of the monitor file. A link that the daemon did not report is shown by its thread's name.
-    waiting: List[LinkView] = list(links)
-    found = []
+    unmatched: list[LinkView] = list(links)
+    named = []
     for thread in threads:
         if thread.thread_id == pid or not _is_link(thread.name):
             continue
-        link = next((link for link in waiting if thread_name(link) == thread.name), None)
+        link = next((link for link in unmatched if thread_name(link) == thread.name), None)
         if link is not None:
-            waiting.remove(link)
-        found.append((thread, program_words(link) if link is not None else thread.name))
-    return found + [(thread, "nmond") for thread in threads if thread.thread_id == pid]
+            unmatched.remove(link)
+        named.append((thread, program_command(link) if link is not None else thread.name))
+    return named + [(thread, "nmond") for thread in threads if thread.thread_id == pid]
 
 
 def _is_link(name: str) -> bool:
-    return any(name.startswith(f"{kind}{end}") for kind in _SUFFIXES for end in _ENDS.values())
+    return any(name.startswith(f"{kind}{sign}") for kind in _SUFFIXES for sign in _ROLE_SIGNS.values())
 
 
-def full_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> List[str]:
+def full_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> list[str]:
     """Return lines in the columns of `ps -ef`, without their header."""
     lines = []
-    for thread, words in named_threads(daemon.threads, daemon.pid, links):
-        use = _percent(thread, daemon.age_s)
+    for thread, command in named_threads(daemon.threads, daemon.pid, links):
+        cpu_percent = _cpu_percent(thread, daemon.age_s)
         hours, seconds = divmod(int(thread.cpu_s), 3600)
         cpu = f"{hours:02d}:{seconds // 60:02d}:{seconds % 60:02d}"
         lines.append(
-            f"{daemon.user:<8.8} {thread.thread_id:>7} {daemon.parent:>7} {int(use):>2} "
-            f"{_began(thread, daemon.age_s):<5} {daemon.terminal:<8} {cpu} {binaries}/{words}"
+            f"{daemon.user:<8.8} {thread.thread_id:>7} {daemon.parent:>7} {int(cpu_percent):>2} "
+            f"{_start_text(thread, daemon.age_s):<5} {daemon.terminal:<8} {cpu} {binaries}/{command}"
         )
     return lines
 
 
-def user_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> List[str]:
+def user_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> list[str]:
     """Return lines in the columns of `ps auxww`, without a header."""
     lines = []
-    for thread, words in named_threads(daemon.threads, daemon.pid, links):
+    for thread, command in named_threads(daemon.threads, daemon.pid, links):
         minutes, seconds = divmod(int(thread.cpu_s), 60)
         lines.append(
-            f"{daemon.user:<8.8} {thread.thread_id:>7} {_percent(thread, daemon.age_s):>4.1f} "
+            f"{daemon.user:<8.8} {thread.thread_id:>7} {_cpu_percent(thread, daemon.age_s):>4.1f} "
             f"{daemon.memory_share:>4.1f} {daemon.vsz_bytes // 1024:>6} {daemon.rss_bytes // 1024:>5} "
-            f"{daemon.terminal:<8} {thread.state:<4} {_began(thread, daemon.age_s):<5} "
-            f"{f'{minutes}:{seconds:02d}':>6} {binaries}/{words}"
+            f"{daemon.terminal:<8} {thread.state:<4} {_start_text(thread, daemon.age_s):<5} "
+            f"{f'{minutes}:{seconds:02d}':>6} {binaries}/{command}"
         )
     return lines
 
 
-def _percent(thread: ThreadFacts, age_s: float) -> float:
+def _cpu_percent(thread: ThreadFacts, age_s: float) -> float:
     return 100 * thread.cpu_s / age_s if age_s > 0 else 0.0
 
 
-def _began(thread: ThreadFacts, age_s: float) -> str:
+def _start_text(thread: ThreadFacts, age_s: float) -> str:
     """Format a thread's start as ps does: the time if it is less than a day ago, else the date."""
-    at = time.localtime(thread.began_at)
-    return time.strftime("%H:%M" if age_s < 86400 else "%b%d", at)
+    started = time.localtime(thread.began_at)
+    return time.strftime("%H:%M" if age_s < 86400 else "%b%d", started)
 
 
-def links_of(ask: Any) -> Tuple[LinkView, ...]:
+def query_links(query: Any) -> tuple[LinkView, ...]:
     """Return the daemon's links; () if the daemon does not answer in time."""
     try:
-        answer: Mapping[str, Any] = ask({"request": "status"}, ASK_LIMIT_S)
+        answer: Mapping[str, Any] = query({"request": "status"}, QUERY_LIMIT_S)
     except DaemonError:
         return ()
     return links_view(answer["status"]) if answer.get("ok") else ()

@@ -14,15 +14,15 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, List, NoReturn, Optional, Sequence, Tuple
+from typing import Callable, NoReturn, Optional, Sequence
 
-from opensvc_hb.cli.openha.actions import Actor, action_of
+from opensvc_hb.cli.openha.actions import ActionRunner, parse_action
 from opensvc_hb.cli.openha.console import (
     FAILED,
     Command,
-    ask_daemon,
+    daemon_client,
     run_command,
-    this_console,
+    std_console,
 )
 from opensvc_hb.cli.openha.services_file import (
     ServiceEditRefused,
@@ -51,8 +51,8 @@ class ServiceCommand(Command):
     # adds to the services file (`services_file.add_service`)
     add: Callable[[Root, str, str, str, str, str], None] = add_service
 
-    def run(self, words: Sequence[str]) -> int:
-        option, rest = (words[0], words[1:]) if words else ("", ())
+    def run(self, argv: Sequence[str]) -> int:
+        option, rest = (argv[0], argv[1:]) if argv else ("", ())
         if option == "-s" and (not rest or list(rest) == ["-c"]):
             return self._show(columns=bool(rest))
         if option == "-i" and len(rest) == 1:
@@ -68,11 +68,11 @@ class ServiceCommand(Command):
 
     # -- what is there -----------------------------------------------------------------
 
-    def _services(self) -> Tuple[ServiceView, ...]:
+    def _services(self) -> tuple[ServiceView, ...]:
         answer = self.status()
         if not answer.get("ok"):
             raise HbError(str(answer.get("error") or "the daemon does not say what it knows"))
-        return services_view(answer["status"], self.place)
+        return services_view(answer["status"], self.root)
 
     def _find(self, name: str) -> Optional[ServiceView]:
         """Find a service by its heartbeat name or its name in the agent; None if there is none."""
@@ -80,7 +80,7 @@ class ServiceCommand(Command):
             services = self._services()
         except DaemonDown:
             # A name that is not even in the services file can be refused without a daemon.
-            if all(line.name != name for line in service_lines(self.place)):
+            if all(line.name != name for line in service_lines(self.root)):
                 return None
             raise
         for service in services:
@@ -105,30 +105,30 @@ class ServiceCommand(Command):
 
     # -- actions -----------------------------------------------------------------------
 
-    def _act(self, name: Optional[str], word: str) -> int:
-        action = action_of(word)
+    def _act(self, name: Optional[str], action_name: str) -> int:
+        action = parse_action(action_name)
         service = None if name is None else self._find(name)
         if name is not None and service is None:
             self.console.error(f"service {name} not found")
             return FAILED
         if action is None:
-            self.console.error(f"action {word} not found")
+            self.console.error(f"action {action_name} not found")
             return FAILED
-        actor = Actor(self.console, self.ask, self._services, self.node)
+        runner = ActionRunner(self.console, self.query, self._services, self.node)
         if service is None:
-            return actor.act_on_all(action, self._services())
-        return actor.act(action, service)
+            return runner.act_on_all(action, self._services())
+        return runner.act(action, service)
 
     # -- the services file -------------------------------------------------------------
 
     def _add(self, name: str, script: str, primary: str, secondary: str, check: str) -> int:
         try:
-            self.add(self.place, name, script, primary, secondary, check)
+            self.add(self.root, name, script, primary, secondary, check)
         except ServiceEditRefused as refusal:
-            if not refusal.is_alone:
+            if not refusal.is_bare:
                 self.console.show(f"Creating service {name} :")
-            self._say_refused(refusal)
-            if not refusal.is_alone:
+            self._report_refusal(refusal)
+            if not refusal.is_bare:
                 self.console.show("Failed.")
             return FAILED
         self.console.show(f"Creating service {name} :")
@@ -139,20 +139,20 @@ class ServiceCommand(Command):
         self.console.show("Done.")
         return 0
 
-    def _make_state_files(self, tree: Path, name: str, nodes: Tuple[str, str]) -> None:
+    def _make_state_files(self, tree: Path, name: str, nodes: tuple[str, str]) -> None:
         try:
-            made_directory, made = make_new_state_files(tree, name, nodes)
+            is_new, created = make_new_state_files(tree, name, nodes)
         except OSError as error:
             self.console.complain(f"{error.filename}: cannot be made: {error.strerror}")
             return
-        if made_directory:
+        if is_new:
             self.console.info(f"Directory {state_file(tree, name, '').parent} created")
-        for path in made:
+        for path in created:
             self.console.info(f"State file {path} created with initial state FROZEN_STOP")
 
-    def _say_refused(self, refusal: ServiceEditRefused) -> None:
-        say = self.console.show if refusal.is_on_stdout else self.console.complain
-        say(str(refusal))
+    def _report_refusal(self, refusal: ServiceEditRefused) -> None:
+        emit = self.console.show if refusal.is_on_stdout else self.console.complain
+        emit(str(refusal))
 
     def _remove(self, name: str) -> int:
         try:
@@ -160,21 +160,21 @@ class ServiceCommand(Command):
         except DaemonDown:
             service = None  # unknown whether the service runs; OpenHA does not check either
         running = service is not None and service.is_ours and service.own_state(self.node) in RUNNING
-        named = any(line.name == name for line in service_lines(self.place))
-        if service is not None and running and named:
+        is_listed = any(line.name == name for line in service_lines(self.root))
+        if service is not None and running and is_listed:
             state = service.own_state(self.node).openha.name
             self.console.complain(f"Service {name} is {state} here: freeze-stop it first")
             self.console.show("Failed.")
             return FAILED
         try:
-            remove_service(self.place, name)
+            remove_service(self.root, name)
         except ServiceNotFound as refusal:
             if service is not None:
                 self.console.complain(
                     f"Service {name} is declared in the file of {service.svcname}: remove its hb section"
                 )
             else:
-                self._say_refused(refusal)
+                self._report_refusal(refusal)
             self.console.show("Failed.")
             return FAILED
         self.reload_daemon([name])
@@ -191,16 +191,16 @@ class ServiceCommand(Command):
         from opensvc_hb.daemon.configuration.settings import read_settings
 
         try:
-            return read_settings(self.place.hb, under_root=self.place.top != Path("/")).openha_tree
+            return read_settings(self.root.hb, under_root=self.root.top != Path("/")).openha_tree
         except HbError:
             return None
 
 
-def service(words: Sequence[str]) -> int:
-    place = root()
-    command = ServiceCommand(place, this_console(), ask_daemon(place), node_name(), service_usage())
-    return command.run(words)
+def service(argv: Sequence[str]) -> int:
+    node_root = root()
+    command = ServiceCommand(node_root, std_console(), daemon_client(node_root), node_name(), service_usage())
+    return command.run(argv)
 
 
-def main(argv: Optional[List[str]] = None) -> NoReturn:
+def main(argv: Optional[list[str]] = None) -> NoReturn:
     run_command("service", service, argv)

@@ -11,13 +11,13 @@ from __future__ import annotations
 import socket
 import stat
 from pathlib import Path
-from typing import Callable, Tuple
+from typing import Callable
 
-from opensvc_hb.cli.openha.editing import edited
+from opensvc_hb.cli.openha.editing import locked_for_editing
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import SERVICE_NAME_MAX_BYTES, name_problem, services_path
-from opensvc_hb.text_file import columns_of
+from opensvc_hb.text_file import split_columns
 
 SERVICES_MAX = 128  # OpenHA's packet has room for no more
 
@@ -26,9 +26,9 @@ class ServiceEditRefused(HbError):
     """The services file stays as it is; `str(error)` is OpenHA's line, usually for standard error."""
 
     # `is_bare`: neither `Creating service S :` nor `Failed.` is printed with the line.
-    def __init__(self, line: str, is_on_stdout: bool = False, is_alone: bool = False) -> None:
+    def __init__(self, line: str, is_on_stdout: bool = False, is_bare: bool = False) -> None:
         self.is_on_stdout = is_on_stdout
-        self.is_alone = is_alone
+        self.is_bare = is_bare
         super().__init__(line)
 
 
@@ -61,7 +61,7 @@ def add_service(
     except OSError as error:
         raise ConfigurationError(str(root.hb), 0, "", f"cannot be made: {error.strerror}") from error
     columns = (name, script, primary, secondary, check_script)
-    with edited(root, services_path(root)) as services:
+    with locked_for_editing(root, services_path(root)) as services:
         _check(_names(services.file.text), columns, resolves)
         services.save([*services.lines, "\t".join(columns)])
 
@@ -70,31 +70,31 @@ def remove_service(root: Root, name: str) -> None:
     """Remove a service from the file; all other lines stay as they are."""
     # A running instance is not stopped. Raises ServiceNotFound if the file does not name the service,
     # ConfigurationError or WriteError if the file cannot be read or written.
-    with edited(root, services_path(root)) as services:
-        doomed = {number for number, columns in columns_of(services.file.text) if columns[0] == name}
-        if not doomed:
+    with locked_for_editing(root, services_path(root)) as services:
+        numbers = {number for number, columns in split_columns(services.file.text) if columns[0] == name}
+        if not numbers:
             raise ServiceNotFound(f"Service {name} not found.", is_on_stdout=True)
-        services.save([line for at, line in enumerate(services.lines, start=1) if at not in doomed])
+        services.save([line for index, line in enumerate(services.lines, start=1) if index not in numbers])
 
 
-def _check(names: Tuple[str, ...], columns: Tuple[str, ...], resolves: Callable[[str], bool]) -> None:
+def _check(names: tuple[str, ...], columns: tuple[str, ...], resolves: Callable[[str], bool]) -> None:
     """Validate a new service in OpenHA's order of checks; OpenHA's errors take precedence over ours."""
     name, script, primary, secondary, check_script = columns
     if len(names) >= SERVICES_MAX:
-        full = f"Error : Your already have created max services count ({SERVICES_MAX})"
-        raise ServiceEditRefused(full, is_alone=True)
+        too_many = f"Error : Your already have created max services count ({SERVICES_MAX})"
+        raise ServiceEditRefused(too_many, is_bare=True)
     length = len(name.encode("utf-8", "surrogateescape"))
     if length > SERVICE_NAME_MAX_BYTES:
         too_long = f"Error : service name is too long. {length} out of {SERVICE_NAME_MAX_BYTES}"
-        raise ServiceEditRefused(too_long, is_alone=True)
+        raise ServiceEditRefused(too_long, is_bare=True)
     problem = name_problem(name)
     if problem:  # our own check: OpenHA accepts such a name, then writes files outside its tree
-        raise ServiceEditRefused(f"Error : {problem}", is_alone=True)
+        raise ServiceEditRefused(f"Error : {problem}", is_bare=True)
     if name in names:
         raise ServiceEditRefused(f"Service {name} already created.", is_on_stdout=True)
-    for text, what in ((script, "startup"), (check_script, "check")):
+    for text, kind in ((script, "startup"), (check_script, "check")):
         if not _is_readable(text):
-            raise ServiceEditRefused(f"Error: unable to open {what} script file {text}")
+            raise ServiceEditRefused(f"Error: unable to open {kind} script file {text}")
         if not text.startswith("/") or any(c.isspace() or not c.isprintable() for c in text):
             # our own check: whether OpenHA's daemon finds a relative path depends on where it was started
             raise ServiceEditRefused(
@@ -117,6 +117,6 @@ def _is_readable(script: str) -> bool:
         return False
 
 
-def _names(text: str) -> Tuple[str, ...]:
+def _names(text: str) -> tuple[str, ...]:
     """Return the service names in these lines, including those of invalid lines."""
-    return tuple(dict.fromkeys(columns[0] for _, columns in columns_of(text)))
+    return tuple(dict.fromkeys(columns[0] for _, columns in split_columns(text)))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from typing import Sequence
 
-from opensvc_hb.cli.openha.view import LinkView, ServiceView, state_word
+from opensvc_hb.cli.openha.view import LinkView, ServiceView, openha_state_name
 
 _COLUMNS = "{:<16} {:<16} {:<14} {:<16} {:<14}"
 
@@ -19,8 +19,8 @@ def long_table(services: Sequence[ServiceView]) -> str:
     lines = [f"{len(services)} service(s) defined:  "]
     for service in services:
         lines.append(f"Service: {service.name}")
-        lines.append(f"\tPrimary  : {service.primary}, {state_word(service.states[0])}")
-        lines.append(f"\tSecondary: {service.secondary or '-'}, {state_word(service.states[1])}")
+        lines.append(f"\tPrimary  : {service.primary}, {openha_state_name(service.states[0])}")
+        lines.append(f"\tSecondary: {service.secondary or '-'}, {openha_state_name(service.states[1])}")
     return "\n".join(lines)
 
 
@@ -28,7 +28,7 @@ def column_table(services: Sequence[ServiceView]) -> str:
     """Return what `service -s -c` prints."""
     lines = [_COLUMNS.format("service", "prinode", "pristate", "secnode", "secstate")]
     for service in services:
-        primary, secondary = (state_word(state) for state in service.states)
+        primary, secondary = (openha_state_name(state) for state in service.states)
         lines.append(
             _COLUMNS.format(service.name, service.primary, primary, service.secondary or "-", secondary)
         )
@@ -39,7 +39,7 @@ def info_lines(service: ServiceView, node: str) -> str:
     """Return what `service -i` prints."""
     role = {service.primary: "Primary", service.secondary: "Secondary"}.get(node)
     lines = [f"we are {role} for service {service.name}"] if role else []
-    states = " , ".join(state_word(state) for state in service.states)
+    states = " , ".join(openha_state_name(state) for state in service.states)
     lines.append(f"Service: {service.name}\t state: {states}")
     return "\n".join(lines)
 
@@ -52,6 +52,6 @@ def links_table(links: Sequence[LinkView], wall_now: float) -> str:
         if not link.is_up or link.age_s is None:
             lines.append(f"{head} status DOWN")
             continue
-        at = time.strftime("%b %d %H:%M:%S", time.localtime(wall_now - link.age_s))
-        lines.append(f"{head} pid {link.pid} status UP, updated at {at}")
+        updated = time.strftime("%b %d %H:%M:%S", time.localtime(wall_now - link.age_s))
+        lines.append(f"{head} pid {link.pid} status UP, updated at {updated}")
     return "\n".join(lines)

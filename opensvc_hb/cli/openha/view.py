@@ -9,11 +9,11 @@ Runs in: the process of a command.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import List, Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.core.states import State
 from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine, agent_service, read_services, services_path
+from opensvc_hb.services_table import ServiceLine, linked_service, read_services, services_path
 from opensvc_hb.status_types import NodeStatus
 
 
@@ -26,9 +26,9 @@ class ServiceView:
     # primary, secondary: the secondary is "" if the service has only one node
     primary: str
     secondary: str
-    states: Tuple[State, State]  # of primary and secondary; unlike OpenHA's, they include FROZEN_START
+    states: tuple[State, State]  # of primary and secondary; unlike OpenHA's, they include FROZEN_START
     is_ours: bool = False  # this node is one of the two, and the daemon manages the service
-    is_foreign: bool = False  # only scripts drive the service, not the agent
+    is_script: bool = False  # only scripts drive the service, not the agent
     # script, check_script: of its line in the services file, "" without one
     script: str = ""
     check_script: str = ""
@@ -56,39 +56,39 @@ class LinkView:
     pid: int  # the sender's process; 0 if the beats do not have it
 
 
-def state_word(state: State) -> str:
+def openha_state_name(state: State) -> str:
     return state.openha.name
 
 
-def service_lines(root: Root) -> Tuple[ServiceLine, ...]:
+def service_lines(root: Root) -> tuple[ServiceLine, ...]:
     """Return the services file of a root; raises ConfigurationErrors."""
     return read_services(services_path(root))
 
 
-def services_view(document: NodeStatus, root: Root) -> Tuple[ServiceView, ...]:
+def services_view(document: NodeStatus, root: Root) -> tuple[ServiceView, ...]:
     """Return all services: those of the services file first, in its order."""
-    known = document["services"]
+    managed = document["services"]
     lines = service_lines(root)
-    found: List[ServiceView] = []
+    views: list[ServiceView] = []
     for line in lines:
-        view = _told(line.name, document) if line.name in known else _untold(line)
-        files = (root.etc / f"{view.svcname}{end}" for end in (".env", ".conf"))  # of an agent's service
-        is_foreign = agent_service(line.script) is None and not any(file.exists() for file in files)
-        found.append(replace(view, is_foreign=is_foreign, script=line.script, check_script=line.check_script))
-    named = {line.name for line in lines}
-    return (*found, *(_told(name, document) for name in known if name not in named))
+        view = _view_from_status(line.name, document) if line.name in managed else _unmanaged_view(line)
+        files = (root.etc / f"{view.svcname}{ext}" for ext in (".env", ".conf"))  # of an agent's service
+        is_script = linked_service(line.script) is None and not any(file.exists() for file in files)
+        views.append(replace(view, is_script=is_script, script=line.script, check_script=line.check_script))
+    listed = {line.name for line in lines}
+    return (*views, *(_view_from_status(name, document) for name in managed if name not in listed))
 
 
-def _untold(line: ServiceLine) -> ServiceView:
+def _unmanaged_view(line: ServiceLine) -> ServiceView:
     states = (State.FROZEN_STOP, State.FROZEN_STOP)
     return ServiceView(line.name, line.name, line.primary, line.secondary, states)
 
 
-def _told(name: str, document: NodeStatus) -> ServiceView:
+def _view_from_status(name: str, document: NodeStatus) -> ServiceView:
     """Build the view of a service from the daemon's status."""
-    told = document["services"][name]
-    nodes = [*told["nodes"], ""]
-    instances = told["instances"]
+    service = document["services"][name]
+    nodes = [*service["nodes"], ""]
+    instances = service["instances"]
 
     def state(node: str) -> State:
         return State[instances[node]["state"]] if node in instances else State.UNKNOWN
@@ -96,7 +96,7 @@ def _told(name: str, document: NodeStatus) -> ServiceView:
     own = instances.get(document["node"], {})
     return ServiceView(
         name=name,
-        svcname=told["service"],
+        svcname=service["service"],
         primary=nodes[0],
         secondary=nodes[1],
         states=(state(nodes[0]), state(nodes[1])),
@@ -105,7 +105,7 @@ def _told(name: str, document: NodeStatus) -> ServiceView:
     )
 
 
-def links_view(document: NodeStatus) -> Tuple[LinkView, ...]:
+def links_view(document: NodeStatus) -> tuple[LinkView, ...]:
     """Return the links, in the order of the monitor file."""
     return tuple(
         LinkView(

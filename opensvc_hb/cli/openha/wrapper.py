@@ -16,14 +16,14 @@ import signal
 import sys
 import time
 from dataclasses import dataclass
-from typing import Callable, List, NoReturn, Optional, Sequence
+from typing import Callable, NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import (
     CALLED_AS,
     Command,
-    ask_daemon,
+    daemon_client,
     run_command,
-    this_console,
+    std_console,
 )
 from opensvc_hb.cli.openha.hb import hb
 from opensvc_hb.cli.openha.ps import (
@@ -32,22 +32,22 @@ from opensvc_hb.cli.openha.ps import (
     daemon_facts,
     daemon_pid,
     full_lines,
-    links_of,
+    query_links,
     user_lines,
 )
 from opensvc_hb.cli.openha.service import service
 from opensvc_hb.paths import Root, root
 
-WRONG = 1  # for a wrong command line, and if no daemon runs
-END_LIMIT_S = 30.0
+ERROR = 1  # for a wrong command line, and if no daemon runs
+EXIT_LIMIT_S = 30.0
 _POLL_S = 0.05
 _RULE = "----------------"
 
 
-def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, int], None] = os.kill) -> bool:
+def end_daemon(root: Root, limit_s: float = EXIT_LIMIT_S, send: Callable[[int, int], None] = os.kill) -> bool:
     """End the daemon without stopping its services, and wait; tell whether a daemon was running."""
     # Raises PermissionError if the daemon is another user's.
-    pid = daemon_pid(place)
+    pid = daemon_pid(root)
     if pid is None:
         return False
     try:
@@ -55,7 +55,7 @@ def end_daemon(place: Root, limit_s: float = END_LIMIT_S, send: Callable[[int, i
     except ProcessLookupError:
         return False
     deadline = time.monotonic() + limit_s
-    while daemon_pid(place) == pid and time.monotonic() < deadline:
+    while daemon_pid(root) == pid and time.monotonic() < deadline:
         time.sleep(_POLL_S)  # a lock cannot be waited for without taking it
     return True
 
@@ -67,24 +67,24 @@ class OpenhaCommand(Command):
     path: str  # the path by which the command was called
     hb: Callable[[Sequence[str]], int]
     service: Callable[[Sequence[str]], int]
-    end: Callable[[Root], bool] = end_daemon
+    stop_daemon: Callable[[Root], bool] = end_daemon
 
-    def run(self, words: Sequence[str]) -> int:
-        if not words or words[0] in ("-h", "--help"):
+    def run(self, argv: Sequence[str]) -> int:
+        if not argv or argv[0] in ("-h", "--help"):
             usages = ("hb|service [options]", "kill", "ps", "status")
-            return self.complain(*(f"{self.path} {usage}" for usage in usages), code=WRONG)
-        word, rest = words[0], words[1:]
-        if word == "hb":
+            return self.complain(*(f"{self.path} {usage}" for usage in usages), code=ERROR)
+        subcommand, rest = argv[0], argv[1:]
+        if subcommand == "hb":
             return self.hb(rest)
-        if word == "service":
+        if subcommand == "service":
             return self.service(rest)
-        if word == "status":
+        if subcommand == "status":
             return self._status()
-        if word in ("ps", "ez-ps"):
-            return self._processes(with_header=word == "ps")
-        if word == "kill":
+        if subcommand in ("ps", "ez-ps"):
+            return self._processes(with_header=subcommand == "ps")
+        if subcommand == "kill":
             return self._kill()
-        return self.complain("unknown subsystem", code=WRONG)
+        return self.complain("unknown subsystem", code=ERROR)
 
     def _status(self) -> int:
         self.console.show(f"Hearbeat status:\n{_RULE}\n")
@@ -98,29 +98,29 @@ class OpenhaCommand(Command):
         """Show the daemon's threads like `ps -ef` if `with_header`, otherwise like `ps auxww`."""
         if with_header:
             self.console.show(HEADER)
-        pid = daemon_pid(self.place)
+        pid = daemon_pid(self.root)
         daemon = daemon_facts(pid) if pid is not None else None
         if daemon is None:
-            return 0 if with_header else WRONG
-        lines_of = full_lines if with_header else user_lines
-        for line in lines_of(daemon, links_of(self.ask), binaries_directory()):
+            return 0 if with_header else ERROR
+        format_lines = full_lines if with_header else user_lines
+        for line in format_lines(daemon, query_links(self.query), binaries_directory()):
             self.console.show(line)
         return 0
 
     def _kill(self) -> int:
         try:
-            found = self.end(self.place)
+            was_running = self.stop_daemon(self.root)
         except PermissionError:
-            return self.complain("no right to end the hb daemon: try as root", code=WRONG)
-        return 0 if found else self.complain("the hb daemon of this node is not running", code=WRONG)
+            return self.complain("no right to end the hb daemon: try as root", code=ERROR)
+        return 0 if was_running else self.complain("the hb daemon of this node is not running", code=ERROR)
 
 
-def openha(words: Sequence[str]) -> int:
-    place = root()
+def openha(argv: Sequence[str]) -> int:
+    node_root = root()
     path = os.environ.pop(CALLED_AS, "") or sys.argv[0]  # `openha service` has the later layout's usage
-    command = OpenhaCommand(place, this_console(), ask_daemon(place), path, hb, service)
-    return command.run(words)
+    command = OpenhaCommand(node_root, std_console(), daemon_client(node_root), path, hb, service)
+    return command.run(argv)
 
 
-def main(argv: Optional[List[str]] = None) -> NoReturn:
+def main(argv: Optional[list[str]] = None) -> NoReturn:
     run_command("openha", openha, argv)

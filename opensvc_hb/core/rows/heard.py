@@ -2,128 +2,135 @@
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.rows.words import HEARD, IDLE, OFFERING, states
-from opensvc_hb.core.situation import Rule, Verdict, When
-from opensvc_hb.core.states import PERMISSIVE, RUNS, Role, State
+from opensvc_hb.core.situation import Condition, Rule, Verdict
+from opensvc_hb.core.states import PERMISSIVE, RUNS_OR_CHANGES, Role, State
 
 # The service is stopped here, and the peer is heard.
-PEER_HEARD: Tuple[Rule, ...] = (
+PEER_HEARD: tuple[Rule, ...] = (
     Rule(
         "W1",
         Verdict.HOLD,
         "it was switched away: the peer goes first",
-        When(own=IDLE, liveness=HEARD, peer=PERMISSIVE | OFFERING | RUNS, handing=True),
+        Condition(
+            own=IDLE, liveness=HEARD, peer=PERMISSIVE | OFFERING | RUNS_OR_CHANGES, switching_over=True
+        ),
     ),
     Rule(
         "Q1",
         Verdict.HOLD,
         "the peer comes first in the list and can start it: this node waits one timeout",
-        When(own=IDLE, liveness=HEARD, peer=states(State.STOPPED, State.START_READY), later=True),
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.STOPPED, State.START_READY), peer_first=True),
     ),
     Rule(
         "S1",
         Verdict.OFFER,
         "the peer is alive and has it stopped: announce START_READY",
-        When(own=IDLE, liveness=HEARD, peer=PERMISSIVE),
+        Condition(own=IDLE, liveness=HEARD, peer=PERMISSIVE),
     ),
     Rule(
         "S2",
         Verdict.OFFER,
         "the secondary offers to start and the primary goes first: answer with our own offer",
-        When(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
+        Condition(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
     ),
     Rule(
         "S3",
         Verdict.HOLD,
         "the peer announces START_READY: it goes first",
-        When(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
+        Condition(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
     ),
-    Rule("S4", Verdict.HOLD, "the peer is alive and runs it", When(own=IDLE, liveness=HEARD, peer=RUNS)),
+    Rule(
+        "S4",
+        Verdict.HOLD,
+        "the peer is alive and runs it",
+        Condition(own=IDLE, liveness=HEARD, peer=RUNS_OR_CHANGES),
+    ),
     Rule(
         "W2",
         Verdict.OFFER,
         "its start failed on the peer and left nothing there: this node tries it",
-        When(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED), released=True),
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED), released=True),
     ),
     Rule(
         "S5",
         Verdict.HOLD,
         "its start or stop failed on the peer, where part of it may be active: repair it there, then retry",
-        When(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED, State.STOP_FAILED)),
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED, State.STOP_FAILED)),
         alarm=True,
     ),
     Rule(
         "S6",
         Verdict.HOLD,
         "the peer is alive and does not report the service's state: nothing starts",
-        When(own=IDLE, liveness=HEARD, peer=states(State.UNKNOWN, State.FORCE_STOP)),
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.UNKNOWN, State.FORCE_STOP)),
     ),
     Rule(
         "S7",
         Verdict.HOLD,
         "the peer is heard but does not hear this node: it is alive, so there is no takeover",
-        When(own=IDLE, liveness=frozenset({Liveness.ONE_WAY})),
+        Condition(own=IDLE, liveness=frozenset({Liveness.ONE_WAY})),
         alarm=True,
     ),
 )
 
 # This node has offered to start the service (START_READY).
-OFFERED: Tuple[Rule, ...] = (
+OFFER_PENDING: tuple[Rule, ...] = (
     Rule(
         "N1",
         Verdict.START,
         "the peer acknowledged our offer and has it stopped: start",
-        When(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=True),
+        Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=True),
     ),
     Rule(
         "C1",
         Verdict.START,
         "the peer runs the C program and kept it stopped while our offer stood for 5 s: start",
-        When(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, aged=True),
+        Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, offer_matured=True),
     ),
     Rule(
         "N2",
         Verdict.WAIT,
         "our offer waits for the peer's acknowledgement",
-        When(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=False),
+        Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=False),
     ),
     Rule(
         "N3",
         Verdict.WAIT,
         "both offered, the primary goes first: waiting to read that the peer withdrew",
-        When(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
+        Condition(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
     ),
     Rule(
         "N4",
         Verdict.WITHDRAW,
         "both offered, the primary goes first: withdraw",
-        When(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
+        Condition(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
     ),
     Rule(
         "W3",
         Verdict.START,
         "its start failed on the peer and left nothing there, and the peer acknowledged our offer: start",
-        When(own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=True, released=True),
+        Condition(own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=True, released=True),
     ),
     Rule(
         "W4",
         Verdict.WAIT,
         "its start failed on the peer, which has not acknowledged our offer yet: wait",
-        When(own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=False, released=True),
+        Condition(
+            own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=False, released=True
+        ),
     ),
     Rule(
         "N5",
         Verdict.WITHDRAW,
         "the peer is alive and no longer stopped: withdraw",
-        When(own=OFFERING, liveness=HEARD),
+        Condition(own=OFFERING, liveness=HEARD),
     ),
     Rule(
         "N6",
         Verdict.WITHDRAW,
         "the peer is not heard in both directions and not known to be gone: withdraw",
-        When(own=OFFERING),
+        Condition(own=OFFERING),
     ),
 )

@@ -2,65 +2,65 @@
 
 from __future__ import annotations
 
-from typing import Tuple
-
 from opensvc_hb.core.rows.words import ANY_PEER, IDLE, OFFERING
-from opensvc_hb.core.situation import DuplicateNode, Rule, Verdict, When
+from opensvc_hb.core.situation import Condition, DuplicateNode, Rule, Verdict
 
 # This daemon is stopping: no service starts.
-GOING: Tuple[Rule, ...] = (
-    Rule("G1", Verdict.WITHDRAW, "this daemon is stopping: withdraw", When(own=OFFERING, going=True)),
-    Rule("G2", Verdict.HOLD, "this daemon is stopping: it starts nothing", When(own=IDLE, going=True)),
+DAEMON_STOPPING: tuple[Rule, ...] = (
+    Rule("G1", Verdict.WITHDRAW, "this daemon is stopping: withdraw", Condition(own=OFFERING, stopping=True)),
+    Rule(
+        "G2", Verdict.HOLD, "this daemon is stopping: it starts nothing", Condition(own=IDLE, stopping=True)
+    ),
 )
 
 # Another machine may have this node's name: no beat is sent, and no service starts.
-NOT_ALONE: Tuple[Rule, ...] = (
+DUPLICATE_NAME: tuple[Rule, ...] = (
     Rule(
         "T1",
         Verdict.HOLD,
         "another machine has this node's name: it keeps what it runs, and nothing starts here. Power one "
         "of the two off, or rename it",
-        When(own=IDLE | OFFERING, namesake=DuplicateNode.FOUND),
+        Condition(own=IDLE | OFFERING, duplicate=DuplicateNode.FOUND),
     ),
     Rule(
         "T2",
         Verdict.HOLD,
         "this node has booted: it listens for the timeout whether another machine has its name",
-        When(own=IDLE | OFFERING, namesake=DuplicateNode.LOOKED_FOR),
+        Condition(own=IDLE | OFFERING, duplicate=DuplicateNode.CHECKING),
     ),
 )
 
 # The lease has expired and its services have not stopped yet: nothing starts until they have.
-NOT_ENDED: Tuple[Rule, ...] = (
+LEASE_EXPIRED: tuple[Rule, ...] = (
     Rule(
         "L3",
         Verdict.WITHDRAW,
         "this node's lease expired and what ran here has not ended: withdraw",
-        When(own=OFFERING, liveness=ANY_PEER, broken=True),
+        Condition(own=OFFERING, liveness=ANY_PEER, lease_expired=True),
     ),
     Rule(
         "L4",
         Verdict.HOLD,
         "this node's lease expired and what ran here has not ended: nothing is started here before it has",
-        When(own=IDLE, liveness=ANY_PEER, broken=True),
+        Condition(own=IDLE, liveness=ANY_PEER, lease_expired=True),
         alarm=True,
     ),
 )
 
 # The service's file is missing or invalid, or its replica here is unusable.
-NO_FILE: Tuple[Rule, ...] = (
+CANNOT_START_HERE: tuple[Rule, ...] = (
     Rule(
         "F1",
         Verdict.WITHDRAW,
         "its file here is gone or wrong, another service wants the same, or its replicated disk "
         "is not fit: withdraw",
-        When(own=OFFERING, obstructed=True),
+        Condition(own=OFFERING, obstructed=True),
     ),
     Rule(
         "F2",
         Verdict.HOLD,
         "its file here is gone or wrong, another service wants the same, or its replicated disk is not "
         "fit: it is not started until that is fixed",
-        When(own=IDLE, obstructed=True),
+        Condition(own=IDLE, obstructed=True),
     ),
 )

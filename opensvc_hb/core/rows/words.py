@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import FrozenSet
-
 from opensvc_hb.core.node_state import Liveness
 from opensvc_hb.core.states import State
 from opensvc_hb.core.target import TargetState
@@ -12,11 +10,11 @@ IDLE = frozenset({State.STOPPED, State.UNKNOWN})
 OFFERING = frozenset({State.START_READY})
 ACTIVE = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 HEARD = frozenset({Liveness.ALIVE})
-LIVES = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
+HEARD_AT_ALL = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 SILENT = frozenset({Liveness.UNKNOWN})
 ANY_PEER = frozenset(Liveness) - {Liveness.NOBODY}
-ON, OFF, HELD = (frozenset({word}) for word in (TargetState.ON, TargetState.OFF, TargetState.HELD))
+ON, OFF, HELD = (frozenset({target}) for target in (TargetState.ON, TargetState.OFF, TargetState.HELD))
 
 
-def states(*states: State) -> FrozenSet[State]:
+def states(*states: State) -> frozenset[State]:
     return frozenset(states)

@@ -1,7 +1,7 @@
 """What should an operator look at? A file for each subject, and the order in which they are told.
 
 Each alarm names a cause and says what to do. To add one, yield `Alarm("its-id", text, command, service)`
-in the file of its subject, name a new function in `SUBJECTS`, and list the ID in docs/alarms.md.
+in the file of its subject, name a new function in `ALARM_SOURCES`, and list the ID in docs/alarms.md.
 
 Pure. Called by the control thread, on the state that the monitor thread published last.
 """
@@ -27,38 +27,38 @@ from opensvc_hb.daemon.alarms import (
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 # The most urgent first.
-SUBJECTS: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
-    peers.not_understood,
+ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
+    peers.openha_peers,
     duplicate_node.duplicate_names,
     peers.removed_but_running,
     node.openha_runs_here,
     unnoticed.takeovers,
-    services.by_rule,
+    services.rule_alarms,
     services.failed_earlier,
-    services.untold,
+    services.unknown_status,
     services.up_though_stopped,
-    services.endangered,
-    services.lacking,
+    services.resource_problems,
+    services.missing_prerequisites,
     services.frozen_everywhere,
     disks.stopped_for_disks,
-    disks.fought_for,
-    disks.unprotected,
-    replicas.replicas,
-    actions.long_ones,
-    daemon_itself.holding_back,
-    node.ailing,
-    guards.at_another_etcd,
-    peers.unheard,
-    guards.without_power_device,
-    node.without_a_path,
-    daemon_itself.stalled,
-    daemon_itself.reset,
+    disks.taken_by_foreign_host,
+    disks.unreserved_disks,
+    replicas.replica_alarms,
+    actions.slow_action_alarms,
+    daemon_itself.start_blockers,
+    node.degraded_nodes,
+    guards.different_etcd,
+    peers.unheard_peers,
+    guards.failing_fence_devices,
+    node.failing_links,
+    daemon_itself.recent_stall,
+    daemon_itself.recent_reset,
     services.without_a_file,
-    service_files.on_other_nodes,
-    daemon_itself.files,
-    notifications.untold,
+    service_files.peer_file_alarms,
+    daemon_itself.file_problems,
+    notifications.undelivered,
 )
 
 
-def alarms(sight: AlarmInput) -> List[Alarm]:
-    return [alarm for subject in SUBJECTS for alarm in subject(sight)]
+def alarms(inputs: AlarmInput) -> list[Alarm]:
+    return [alarm for source in ALARM_SOURCES for alarm in source(inputs)]

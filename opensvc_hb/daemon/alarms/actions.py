@@ -8,16 +8,16 @@ from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 from opensvc_hb.daemon.slow_actions import long_actions
 
 
-def long_ones(sight: AlarmInput) -> Iterator[Alarm]:
+def slow_action_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report each start or stop that takes unusually long."""
     # A successful start that only waits for a resource to be ready does not count.
-    for name, _, action, limit_s in long_actions(sight.state, sight.now):
-        if action.awaits:
+    for name, _, action, limit_s in long_actions(inputs.state, inputs.now):
+        if action.unready:
             continue
-        running_s = sight.now - action.since
-        verb, waits_for = action.verb.value, sight.notices.work.get(name)
-        tool = f", and waits for {waits_for}" if waits_for else ""
-        what = f"its {verb} has run for {running_s:.0f} s{tool}"
-        left = f"it is ended in {max(0.0, limit_s - running_s):.0f} s ({verb}_timeout)"
-        what += f"; {left}; at once:"
-        yield Alarm("action-slow", what, f"hbmgr stop {name} --force", name, subject=verb, severity=WARNING)
+        running_s = inputs.now - action.started_at
+        verb, program = action.verb.value, inputs.problems.awaited_programs.get(name)
+        waiting = f", and waits for {program}" if program else ""
+        text = f"its {verb} has run for {running_s:.0f} s{waiting}"
+        time_left = f"it is ended in {max(0.0, limit_s - running_s):.0f} s ({verb}_timeout)"
+        text += f"; {time_left}; at once:"
+        yield Alarm("action-slow", text, f"hbmgr stop {name} --force", name, subject=verb, severity=WARNING)

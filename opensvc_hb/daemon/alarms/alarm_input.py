@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property
-from typing import Dict, FrozenSet, Mapping, NamedTuple, Optional, Sequence
+from typing import Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.config import Link
-from opensvc_hb.core.negotiation import holding_rule
+from opensvc_hb.core.negotiation import matching_rule
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.situation import Rule
 from opensvc_hb.links.base import LinkCounters
@@ -44,27 +44,27 @@ class Alarm(NamedTuple):
         return f"{self.text} {self.command}" if self.command else self.text
 
 
-class FenceLook(NamedTuple):
+class FenceStatus(NamedTuple):
     """The latest answers of a node's fence devices."""
 
     text: str  # the devices' answer, as one line
     at: float  # the time of the answer, in seconds since boot
-    is_well: bool  # all devices work
-    is_able: bool  # at least one level of devices could power the node off
+    is_healthy: bool  # all devices work
+    can_power_off: bool  # at least one level of devices could power the node off
 
 
 @dataclass(frozen=True)
-class Notices:
+class DaemonProblems:
     """Problems that the daemon reports in addition to those of the core."""
 
     store: str = ""  # why states are not stored, "" when they are
-    spared: str = ""  # why states are kept in memory only; "" if they are on the disk
-    room: str = ""  # why programs cannot write their files here, "" when they can
+    memory_only: str = ""  # why states are kept in memory only; "" if they are on the disk
+    folders: str = ""  # why programs cannot write their files here, "" when they can
     processes: str = ""  # why no process can be created here, "" when one can
     former_links: Sequence[Link] = ()  # to and from nodes that were removed from the cluster
     agent: str = ""  # why the installed agent can start nothing; "" if it can, or is not in use
     slow_agent: str = ""  # a text if the installed agent answers late, else ""
-    damaged: str = ""  # why the previous daemon's store was unreadable; "" if it was readable
+    store_damage: str = ""  # why the previous daemon's store was unreadable; "" if it was readable
     services: Sequence[str] = ()  # one line per service whose file cannot be read
     journal: str = ""  # why the journal cannot be written, "" when it can
     warnings: Sequence[str] = ()  # about data that will not move; shown as notes, not as alarms
@@ -79,16 +79,16 @@ class Notices:
     pid: int = 0  # the daemon's process
     # by hb name: why a running service's disks may not be reserved for this node
     disks: Mapping[str, str] = field(default_factory=dict)
-    fences: Mapping[str, FenceLook] = field(default_factory=dict)  # the devices' last answer, by node
+    fences: Mapping[str, FenceStatus] = field(default_factory=dict)  # the devices' last answer, by node
     # by hb name, the program that a long start or stop waits for
-    work: Mapping[str, str] = field(default_factory=dict)
+    awaited_programs: Mapping[str, str] = field(default_factory=dict)
     takeovers: int = 0  # takeovers begun here since the daemon started
     # statistics of the `notify` command; None if there is none
     notify: Optional[NotifyStatus] = None
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
     # the alarms that resources report, whatever their status
     resources: Sequence[Alarm] = ()
-    conf_files: FrozenSet[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
+    conf_files: frozenset[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 
 
 @dataclass(frozen=True)
@@ -97,14 +97,14 @@ class AlarmInput:
 
     state: NodeState
     now: float
-    notices: Notices = field(default_factory=Notices)
+    problems: DaemonProblems = field(default_factory=DaemonProblems)
     counters: Mapping[str, LinkCounters] = field(default_factory=dict)
 
     @cached_property
-    def rules(self) -> Dict[str, Rule]:
+    def rules(self) -> dict[str, Rule]:
         """The rule that applies to each service here, by name; only for services with a known state."""
         return {
-            name: holding_rule(self.state, instance, self.now)
+            name: matching_rule(self.state, instance, self.now)
             for name, instance in sorted(self.state.instances.items())
             if instance.verified
         }

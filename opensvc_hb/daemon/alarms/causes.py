@@ -9,27 +9,27 @@ import os
 import re
 
 # The action's exit status adds nothing to its error message, and is dropped.
-_COMPLAINT = re.compile(r"exit status \d+: (?P<said>.+)", re.DOTALL)
+_EXIT_STATUS = re.compile(r"exit status \d+: (?P<said>.+)", re.DOTALL)
 # A line of the agent's log: `SHOP.APP:WORKERS#W2 start done ...`.
-_LOGGED = re.compile(r"\S+\.(?P<family>[A-Z]+)(?::[^\s#]+)?#(?P<number>\S+) (?P<said>.+)", re.DOTALL)
-_LAUNCHER = re.compile(
+_LOG_LINE = re.compile(r"\S+\.(?P<family>[A-Z]+)(?::[^\s#]+)?#(?P<number>\S+) (?P<said>.+)", re.DOTALL)
+_SCRIPT_RESULT = re.compile(
     r"(?P<verb>\w+) done in \S+ - ret (?P<status>-?\d+) - logs in (?P<log>[^\s,]+)"
     r"(?:, which ends with: (?P<said>.+))?",
     re.DOTALL,
 )
 
 
-def cause_of(detail: str, svcname: str) -> str:
+def failure_cause(detail: str, svcname: str) -> str:
     """Turn the detail of a failed action into a readable cause, with the resource first."""
-    complaint = _COMPLAINT.fullmatch(detail)
-    said = complaint["said"] if complaint else detail
-    logged = _LOGGED.fullmatch(said)
-    if not logged:
-        return said.removeprefix(f"{svcname.upper()} ")
-    rid, said = f"{logged['family']}#{logged['number']}".lower(), logged["said"]
-    launcher = _LAUNCHER.fullmatch(said)
-    if not launcher:
-        return f"{rid}: {said}"
-    words = [f"{rid}: {launcher['verb']} exited with {launcher['status']}", launcher["said"]]
-    where = "its output was lost" if launcher["log"] == os.devnull else f"see {launcher['log']}"
-    return f"{': '.join(filter(None, words))}, {where}"
+    failure = _EXIT_STATUS.fullmatch(detail)
+    message = failure["said"] if failure else detail
+    log_line = _LOG_LINE.fullmatch(message)
+    if not log_line:
+        return message.removeprefix(f"{svcname.upper()} ")
+    rid, message = f"{log_line['family']}#{log_line['number']}".lower(), log_line["said"]
+    script = _SCRIPT_RESULT.fullmatch(message)
+    if not script:
+        return f"{rid}: {message}"
+    parts = [f"{rid}: {script['verb']} exited with {script['status']}", script["said"]]
+    log_hint = "its output was lost" if script["log"] == os.devnull else f"see {script['log']}"
+    return f"{': '.join(filter(None, parts))}, {log_hint}"

@@ -6,48 +6,48 @@ omitted if there is any sign that the node is alive.
 
 from __future__ import annotations
 
-from typing import Mapping, Tuple
+from typing import Mapping
 
 from opensvc_hb.core.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.owners import rivals
-from opensvc_hb.core.remedy import retry_word, typed_there
+from opensvc_hb.core.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.situation import Rule
-from opensvc_hb.core.watching import UNREACHED
+from opensvc_hb.core.watching import NO_CARRIER
 from opensvc_hb.links.slot import SlotProblem
 
-Advice = Tuple[str, str]  # the text of an alarm, and its command
+Advice = tuple[str, str]  # the text of an alarm, and its command
 
-_WHY = ("why:", "hbmgr events {name}")
-_LOOK = ("look:", "svcmgr -s {svcname} print status")
-_LINKS = ("look:", "hbmgr links")
+_SHOW_EVENTS = ("why:", "hbmgr events {name}")
+_SHOW_STATUS = ("look:", "svcmgr -s {svcname} print status")
+_SHOW_LINKS = ("look:", "hbmgr links")
 _ONLY_IF_DEAD = (
     "only if you know that {peer} is powered off:",
     "hbmgr confirm-dead {peer} --reason 'powered off'",
 )
 
-COMMANDS: Mapping[str, Tuple[str, str]] = {
-    "P1": _WHY,
-    "L1": _WHY,
-    "L2": _WHY,
-    "K1": _WHY,
-    "L4": _WHY,
-    "H1": _WHY,
-    "H2": _WHY,
+COMMANDS: Mapping[str, tuple[str, str]] = {
+    "P1": _SHOW_EVENTS,
+    "L1": _SHOW_EVENTS,
+    "L2": _SHOW_EVENTS,
+    "K1": _SHOW_EVENTS,
+    "L4": _SHOW_EVENTS,
+    "H1": _SHOW_EVENTS,
+    "H2": _SHOW_EVENTS,
     "H3": ("stop one of them, here:", "hbmgr freeze-stop {name}"),
     "D3": ("to let it stop:", "hbmgr unfreeze {name}"),
-    "D6": _LOOK,
+    "D6": _SHOW_STATUS,
     "D12": ("", "{agent}"),
     "D13": ("", "{agent}"),
-    "D10": _LINKS,
+    "D10": _SHOW_LINKS,
     "O6": ("after the repair:", "hbmgr {retry} {name}"),
     "O15": ("at once:", "hbmgr {retry} {name}"),
     "O7": ("stop what is left of it, or repair its stop, then:", "hbmgr {retry} {name}"),
     "O9": ("to have it started again:", "hbmgr retry {name}"),
-    "O10": _LOOK,
+    "O10": _SHOW_STATUS,
     "O17": ("to have the service there, too:", "hbmgr switch {name}"),
     "S5": ("after the repair:", "hbmgr {retry} {name}"),
-    "S7": _LINKS,
+    "S7": _SHOW_LINKS,
     "U5": ("look there:", "svcmgr -s {svcname} print status"),
     "U6": _ONLY_IF_DEAD,
     "U7": ("to start it here:", "hbmgr start {name}"),
@@ -60,73 +60,73 @@ COMMANDS: Mapping[str, Tuple[str, str]] = {
 
 
 # Rules whose sentence ends with advice; the command replaces that part.
-_SAYS_WHAT_TO_DO = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
+_RULES_WITH_ADVICE = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
 
 
-def only_if_dead(matter: str, *peers: str) -> Advice:
+def or_confirm_dead(problem: str, *peers: str) -> Advice:
     """Append the command that confirms these nodes dead, with its condition, to a problem's text."""
     condition, command = _ONLY_IF_DEAD
-    named = peers[0] if len(peers) == 1 else f"each of {' and '.join(peers)}"
-    typed = " && ".join(command.format(peer=peer) for peer in peers)
-    return f"{matter}; {condition.format(peer=named)}", typed
+    nodes = peers[0] if len(peers) == 1 else f"each of {' and '.join(peers)}"
+    commands = " && ".join(command.format(peer=peer) for peer in peers)
+    return f"{problem}; {condition.format(peer=nodes)}", commands
 
 
-def advised(state: NodeState, name: str, rule: Rule, cause: str = "") -> Advice:
+def rule_advice(state: NodeState, name: str, rule: Rule, cause: str = "") -> Advice:
     """Return a rule's sentence with the cause, if known, and the command to type."""
     service, peers = state.config.services[name], rivals(state, state.instances[name])
     if rule.id == CLAIM_REFUSED:
         for peer in peers:
-            refused = peer.claim.refused or peer.claim.before if peer.claim is not None else ""
-            if refused:
-                return _of_a_lease(peer, refused, rule.sentence)
+            refusal = peer.claim.refusal or peer.claim.last_refusal if peer.claim is not None else ""
+            if refusal:
+                return _claim_refused_text(peer, refusal, rule.sentence)
     if rule.id == NOT_FENCED:
         for peer in peers:
-            refused = peer.fence.refused or peer.fence.before if peer.fence is not None else ""
-            if refused:
-                return _of_a_device(peer, refused, rule.sentence)
-    sentence = rule.sentence.partition(":")[0] if rule.id in _SAYS_WHAT_TO_DO else rule.sentence
+            refusal = peer.fence.refusal or peer.fence.last_refusal if peer.fence is not None else ""
+            if refusal:
+                return _fence_refused_text(peer, refusal, rule.sentence)
+    sentence = rule.sentence.partition(":")[0] if rule.id in _RULES_WITH_ADVICE else rule.sentence
     sentence = _with_reason(sentence, cause) if cause else sentence
     for peer in peers:
-        if rule.id == "S5" and not peer.follows_wishes:
-            return f"{sentence}; after the repair, on {peer.node}:", typed_there(peer, name)
-    known = {
+        if rule.id == "S5" and not peer.follows_targets:
+            return f"{sentence}; after the repair, on {peer.node}:", command_for_peer(peer, name)
+    values = {
         "name": name,
         "svcname": service.svcname,
         "peer": next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), ""),
-        "retry": retry_word(state.instances[name]),
+        "retry": retry_verb(state.instances[name]),
         "agent": f"svcmgr -s {service.svcname} {'enable' if service.is_disabled else 'thaw'}",
     }
-    when, command = COMMANDS.get(rule.id, ("", ""))
+    lead_in, command = COMMANDS.get(rule.id, ("", ""))
     if rule.id == "O9" and state.instances[name].health.force_started:
         # a service that was only declared to be running is not started there
-        when, command = "to have it started:", "hbmgr stop {name}"
-    elif rule.id == "O9" and UNREACHED in cause:
-        when, command = "to have it where users reach it:", "hbmgr switch {name}"
+        lead_in, command = "to have it started:", "hbmgr stop {name}"
+    elif rule.id == "O9" and NO_CARRIER in cause:
+        lead_in, command = "to have it where users reach it:", "hbmgr switch {name}"
     if not command:
         return sentence, ""
-    return f"{sentence}; {when.format(**known)}".rstrip(), command.format(**known)
+    return f"{sentence}; {lead_in.format(**values)}".rstrip(), command.format(**values)
 
 
-def _of_a_device(peer: Peer, refused: str, sentence: str) -> Advice:
+def _fence_refused_text(peer: Peer, refusal: str, sentence: str) -> Advice:
     """Return the alarm text for a fence device that has not proven the silent node to be off."""
     node = peer.node
-    if peer.fence is not None and peer.fence.is_on:
-        return f"{node} has power and may run it ({refused}); repair the networks:", "hbmgr links"
-    return only_if_dead(_with_reason(sentence, refused), node)
+    if peer.fence is not None and peer.fence.was_on:
+        return f"{node} has power and may run it ({refusal}); repair the networks:", "hbmgr links"
+    return or_confirm_dead(_with_reason(sentence, refusal), node)
 
 
-def _of_a_lease(peer: Peer, refused: str, sentence: str) -> Advice:
+def _claim_refused_text(peer: Peer, refusal: str, sentence: str) -> Advice:
     """Return the alarm text for a silent node whose lease could not be acquired."""
     node = peer.node
-    if peer.claim is not None and peer.claim.lives:
+    if peer.claim is not None and peer.claim.peer_writes:
         return f"{node} is alive and may run it, only the networks have failed; look:", "hbmgr links"
-    if refused.endswith(SlotProblem.NEVER_WRITTEN.value):
-        what = f"{node} has never written its slot, so nothing proves that it does not run there"
-        return f"{what}; if its daemon was never started, type there:", "systemctl start opensvc-hb"
-    return only_if_dead(_with_reason(sentence, refused), node)
+    if refusal.endswith(SlotProblem.NEVER_WRITTEN.value):
+        problem = f"{node} has never written its slot, so nothing proves that it does not run there"
+        return f"{problem}; if its daemon was never started, type there:", "systemctl start opensvc-hb"
+    return or_confirm_dead(_with_reason(sentence, refusal), node)
 
 
 def _with_reason(sentence: str, reason: str) -> str:
     """Insert the reason into a sentence, between the problem and the advice."""
-    matter, colon, remedy = sentence.partition(":")
-    return f"{matter} ({reason}){colon}{remedy}"
+    problem, colon, remedy = sentence.partition(":")
+    return f"{problem} ({reason}){colon}{remedy}"

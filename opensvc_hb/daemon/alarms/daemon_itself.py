@@ -11,45 +11,45 @@ STALL_SHOWN_S = 600.0  # how long a stall stays among the alarms
 RESET_SHOWN_S = 3600.0  # and a reset or a damaged store, from the daemon's start on
 
 
-def holding_back(sight: AlarmInput) -> Iterator[Alarm]:
+def start_blockers(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report what keeps services from starting here."""
-    notices = sight.notices
-    if notices.store:
-        what = "states are not stored, so none is announced and nothing starts"
-        yield Alarm("store-unwritable", f"{what}: {notices.store}; look:", "df -h /var/lib/opensvc")
-    if notices.damaged and sight.now - sight.state.started_at < RESET_SHOWN_S:
-        what = f"the states stored here could not be read when the daemon started ({notices.damaged})"
-        todo = "check which services are frozen here:"
-        yield Alarm("store-damaged", f"{what}: {todo}", "hbmgr status", severity=WARNING)
-    if notices.guardian:
-        what = f"the guardian does not answer, nothing starts: {notices.guardian}"
-        yield Alarm("guardian-unresponsive", f"{what}; look:", "tail /var/log/opensvc/guardian.log")
+    problems = inputs.problems
+    if problems.store:
+        text = "states are not stored, so none is announced and nothing starts"
+        yield Alarm("store-unwritable", f"{text}: {problems.store}; look:", "df -h /var/lib/opensvc")
+    if problems.store_damage and inputs.now - inputs.state.started_at < RESET_SHOWN_S:
+        text = f"the states stored here could not be read when the daemon started ({problems.store_damage})"
+        advice = "check which services are frozen here:"
+        yield Alarm("store-damaged", f"{text}: {advice}", "hbmgr status", severity=WARNING)
+    if problems.guardian:
+        text = f"the guardian does not answer, nothing starts: {problems.guardian}"
+        yield Alarm("guardian-unresponsive", f"{text}; look:", "tail /var/log/opensvc/guardian.log")
 
 
-def stalled(sight: AlarmInput) -> Iterator[Alarm]:
-    state, now = sight.state, sight.now
+def recent_stall(inputs: AlarmInput) -> Iterator[Alarm]:
+    state, now = inputs.state, inputs.now
     if state.stalled_at is not None and now - state.stalled_at < STALL_SHOWN_S:
-        what = f"this node was stalled for {state.stalled_s:.1f} s, {now - state.stalled_at:.0f} s ago"
-        what += ": it was paused, or is swapping; look:"
-        yield Alarm("node-stalled", what, "vmstat 1 5", severity=WARNING)
+        problem = f"this node was stalled for {state.stalled_s:.1f} s, {now - state.stalled_at:.0f} s ago"
+        problem += ": it was paused, or is swapping; look:"
+        yield Alarm("node-stalled", problem, "vmstat 1 5", severity=WARNING)
 
 
-def reset(sight: AlarmInput) -> Iterator[Alarm]:
+def recent_reset(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report that the guardian has reset this node, because nothing else explains the outage."""
-    if sight.notices.reset and sight.now - sight.state.started_at < RESET_SHOWN_S:
-        yield Alarm("node-was-reset", f"{sight.notices.reset}; what happened before:", "hbmgr events")
+    if inputs.problems.reset and inputs.now - inputs.state.started_at < RESET_SHOWN_S:
+        yield Alarm("node-was-reset", f"{inputs.problems.reset}; what happened before:", "hbmgr events")
 
 
-def files(sight: AlarmInput) -> Iterator[Alarm]:
+def file_problems(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report files that cannot be read or written; these problems delay nothing."""
-    notices = sight.notices
-    for error in notices.services:  # each begins with its file or its service, and a colon
+    problems = inputs.problems
+    for error in problems.services:  # each begins with its file or its service, and a colon
         place = error.partition(":")[0]
         name = place.rpartition("/")[2].removesuffix(".env").removesuffix(".conf")
         yield Alarm("configuration-error", error, subject=place if "/hb/" in place else name)
-    if notices.journal:
-        what = f"the event journal cannot be written: {notices.journal}"
-        yield Alarm("journal-unwritable", f"{what}; look:", "df -h /var/log/opensvc", severity=WARNING)
-    if notices.state_files:
-        what = f"OpenHA's state files are out of date: {notices.state_files}"
-        yield Alarm("openha-state-outdated", what, severity=WARNING)
+    if problems.journal:
+        problem = f"the event journal cannot be written: {problems.journal}"
+        yield Alarm("journal-unwritable", f"{problem}; look:", "df -h /var/log/opensvc", severity=WARNING)
+    if problems.state_files:
+        problem = f"OpenHA's state files are out of date: {problems.state_files}"
+        yield Alarm("openha-state-outdated", problem, severity=WARNING)

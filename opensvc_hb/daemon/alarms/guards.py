@@ -10,26 +10,26 @@ from opensvc_hb.daemon.alarms.alarm_input import ERROR, WARNING, Alarm, AlarmInp
 from opensvc_hb.links.slot import SlotProblem
 
 
-def without_power_device(sight: AlarmInput) -> Iterator[Alarm]:
+def failing_fence_devices(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report each node with a device that does not answer, and whether another device would do."""
-    for node, look in sight.notices.fences.items():
-        if look.is_well:
+    for node, status in inputs.problems.fences.items():
+        if status.is_healthy:
             continue
-        what, severity = "could not be powered off, so nothing would be taken over from it", ERROR
-        if look.is_able:
-            what, severity = "can be powered off, but not by all of its devices", WARNING
-        what = f"{node} {what} ({look.text}): fix that, then:"
-        yield Alarm("fence-device-fails", what, f"hbmgr fence test {node}", subject=node, severity=severity)
+        text, severity = "could not be powered off, so nothing would be taken over from it", ERROR
+        if status.can_power_off:
+            text, severity = "can be powered off, but not by all of its devices", WARNING
+        text = f"{node} {text} ({status.text}): fix that, then:"
+        yield Alarm("fence-device-fails", text, f"hbmgr fence test {node}", subject=node, severity=severity)
 
 
-def at_another_etcd(sight: AlarmInput) -> Iterator[Alarm]:
+def different_etcd(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report a live node that has never written to the etcd that this node uses."""
-    for link in sight.state.config.links:
-        peer, counters = sight.state.peers.get(link.node), sight.counters.get(link.id)
+    for link in inputs.state.config.links:
+        peer, counters = inputs.state.peers.get(link.node), inputs.counters.get(link.id)
         if link.type is not LinkType.ETCD or peer is None or counters is None:
             continue
-        is_young = sight.now < sight.state.started_at + 2 * link.timeout_s
-        if is_young or peer.liveness is not Liveness.ALIVE or counters.failing:
+        is_starting = inputs.now < inputs.state.started_at + 2 * link.timeout_s
+        if is_starting or peer.liveness is not Liveness.ALIVE or counters.failing:
             continue
         if counters.note == SlotProblem.NEVER_WRITTEN.value:
             yield Alarm(

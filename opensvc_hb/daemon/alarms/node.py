@@ -2,60 +2,60 @@
 
 from __future__ import annotations
 
-from typing import Dict, Iterator, List
+from typing import Iterator
 
 from opensvc_hb.core.config import Link
 from opensvc_hb.core.node_state import Liveness, NodeState
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 
-HEARD = (Liveness.ALIVE, Liveness.ONE_WAY)
+HEARD_STATES = (Liveness.ALIVE, Liveness.ONE_WAY)
 
 
-def is_for_another(state: NodeState, link: Link) -> bool:
+def is_for_third_node(state: NodeState, link: Link) -> bool:
     """Tell whether a peer's link is addressed to a third node, and was never heard here."""
     peer = state.peers.get(link.node)
-    known = peer.links.get(link.id) if peer is not None else None
-    if not state.config.is_for_one(link) or known is None or known.heard_at is not None:
+    peer_link = peer.links.get(link.id) if peer is not None else None
+    if not state.config.reaches_one_peer(link) or peer_link is None or peer_link.heard_at is not None:
         return False
-    return not known.error or known.error.endswith(f"interface {link.device} does not exist")
+    return not peer_link.error or peer_link.error.endswith(f"interface {link.device} does not exist")
 
 
-def without_a_path(sight: AlarmInput) -> Iterator[Alarm]:
+def failing_links(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report links that cannot be used here, each cause once."""
-    causes: Dict[str, List[str]] = {}
-    for link in sight.state.config.links:
-        counters = sight.counters.get(link.id)
-        if counters is not None and counters.failing and not is_for_another(sight.state, link):
+    causes: dict[str, list[str]] = {}
+    for link in inputs.state.config.links:
+        counters = inputs.counters.get(link.id)
+        if counters is not None and counters.failing and not is_for_third_node(inputs.state, link):
             causes.setdefault(counters.last_error, []).append(link.id)
     for cause, links in causes.items():
         names = ", ".join(links)
-        what = f"{names}: DOWN here, and tried again: {cause}; look:"
-        yield Alarm("link-unusable", what, "hbmgr links", subject=names, severity=WARNING)
+        problem = f"{names}: DOWN here, and tried again: {cause}; look:"
+        yield Alarm("link-unusable", problem, "hbmgr links", subject=names, severity=WARNING)
 
 
-def ailing(sight: AlarmInput) -> Iterator[Alarm]:
+def degraded_nodes(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report why services may fail to start here, and which peers report such trouble."""
-    notices = sight.notices
-    if notices.room:
-        what = f"programs cannot write their files here, and services may fail to start: {notices.room}"
-        yield Alarm("disk-full", what)
-    if notices.processes:
-        yield Alarm("cannot-fork", f"{notices.processes}; look:", "systemd-cgtop --order=tasks -n 1")
-    if notices.agent:
-        what = f"this node can start nothing: {notices.agent}; look:"
-        yield Alarm("agent-unusable", what, "hbmgr agent check")
-    if notices.slow_agent:
-        what = f"the agent of this node is slow, and so are its starts and stops: {notices.slow_agent}"
-        yield Alarm("agent-slow", f"{what}; see what else runs:", "top -b -n 1 | head -20", severity=WARNING)
-    if notices.spared and not notices.store:
-        what = "states are kept in memory alone, and a power cut would undo what is ordered now"
-        yield Alarm("store-in-memory", f"{what}: {notices.spared}; look:", "dmesg | tail -20")
-    for peer in sight.state.peers.values():
-        if peer.ails and peer.liveness in HEARD:
-            what = f"services may fail to start on {peer.node}, so it says"
-            yield Alarm("peer-degraded", f"{what}; there:", "hbmgr status", subject=peer.node)
+    problems = inputs.problems
+    if problems.folders:
+        text = f"programs cannot write their files here, and services may fail to start: {problems.folders}"
+        yield Alarm("disk-full", text)
+    if problems.processes:
+        yield Alarm("cannot-fork", f"{problems.processes}; look:", "systemd-cgtop --order=tasks -n 1")
+    if problems.agent:
+        text = f"this node can start nothing: {problems.agent}; look:"
+        yield Alarm("agent-unusable", text, "hbmgr agent check")
+    if problems.slow_agent:
+        text = f"the agent of this node is slow, and so are its starts and stops: {problems.slow_agent}"
+        yield Alarm("agent-slow", f"{text}; see what else runs:", "top -b -n 1 | head -20", severity=WARNING)
+    if problems.memory_only and not problems.store:
+        text = "states are kept in memory alone, and a power cut would undo what is ordered now"
+        yield Alarm("store-in-memory", f"{text}: {problems.memory_only}; look:", "dmesg | tail -20")
+    for peer in inputs.state.peers.values():
+        if peer.node_degraded and peer.liveness in HEARD_STATES:
+            text = f"services may fail to start on {peer.node}, so it says"
+            yield Alarm("peer-degraded", f"{text}; there:", "hbmgr status", subject=peer.node)
 
 
-def openha_runs_here(sight: AlarmInput) -> Iterator[Alarm]:
+def openha_runs_here(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report OpenHA on this node, because it may start a service a second time."""
-    yield from sight.notices.openha
+    yield from inputs.problems.openha

@@ -7,14 +7,14 @@ from typing import Iterator
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 
 
-def untold(sight: AlarmInput) -> Iterator[Alarm]:
+def undelivered(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report events that could not be delivered, and outdated metrics."""
-    told = sight.notices.notify
-    if told is not None and told["problem"]:
-        lost = told["failed"] + told["dropped"]
-        so_far = f", {lost} events reached nobody" if lost else ""
-        what = f"the command of notify fails{so_far}: {told['problem']}: try it by hand:"
-        yield Alarm("notify-fails", what, f"OPENSVC_TEXT=test {told['command']}", severity=WARNING)
-    if sight.notices.metrics:
-        what = f"metrics are out of date: {sight.notices.metrics}: fix metrics_directory in hb.conf, then:"
-        yield Alarm("metrics-outdated", what, "hbmgr reload", severity=WARNING)
+    stats = inputs.problems.notify
+    if stats is not None and stats["problem"]:
+        lost = stats["failed"] + stats["dropped"]
+        lost_text = f", {lost} events reached nobody" if lost else ""
+        text = f"the command of notify fails{lost_text}: {stats['problem']}: try it by hand:"
+        yield Alarm("notify-fails", text, f"OPENSVC_TEXT=test {stats['command']}", severity=WARNING)
+    if inputs.problems.metrics:
+        text = f"metrics are out of date: {inputs.problems.metrics}: fix metrics_directory in hb.conf, then:"
+        yield Alarm("metrics-outdated", text, "hbmgr reload", severity=WARNING)

@@ -5,105 +5,107 @@ from __future__ import annotations
 from typing import Any, Iterator, Mapping
 
 from opensvc_hb.core.config import Service
-from opensvc_hb.core.health import Reported, alarms_of, named, parts_of
+from opensvc_hb.core.health import AgentStatus, alarms_of, probes_of, summary
 from opensvc_hb.core.instance import Instance
-from opensvc_hb.core.monitoring import MONITOR, monitor_rows
-from opensvc_hb.core.negotiation import held_back_by, unwatched
+from opensvc_hb.core.monitoring import BY_MONITOR, monitor_rows
+from opensvc_hb.core.negotiation import retry_blocker, unmonitored_problems
 from opensvc_hb.core.node_state import NodeState, Phase
-from opensvc_hb.core.owners import listed
-from opensvc_hb.core.retrying import is_lately
-from opensvc_hb.core.rows.running import TRIED_AGAIN
+from opensvc_hb.core.owners import listed_peers
+from opensvc_hb.core.retrying import is_consecutive
+from opensvc_hb.core.rows.running import RETRY_LATER
 from opensvc_hb.core.situation import Rule
-from opensvc_hb.core.split_brain import HEALED
+from opensvc_hb.core.split_brain import BY_HEALING
 from opensvc_hb.core.states import Avail, State
 from opensvc_hb.core.takeover_candidates import candidates
 from opensvc_hb.core.target import TargetState
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
-from opensvc_hb.daemon.alarms.causes import cause_of
-from opensvc_hb.daemon.alarms.commands import advised
+from opensvc_hb.daemon.alarms.causes import failure_cause
+from opensvc_hb.daemon.alarms.commands import rule_advice
 
-SETTLES_S = 10.0  # time for a repeated probe to answer, before an alarm is raised
+SETTLE_S = 10.0  # time for a repeated probe to answer, before an alarm is raised
 _STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})
 _UP = frozenset({Avail.UP, Avail.MIXED})
 _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
 
 
-def by_rule(sight: AlarmInput) -> Iterator[Alarm]:
+def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report the alarms of each service's rule, its freeze, and its monitored resources."""
-    state = sight.state
-    for name, rule in sight.rules.items():
+    state = inputs.state
+    for name, rule in inputs.rules.items():
         instance = state.instances[name]
-        if _is_tried(instance, rule, sight.now):
-            yield _of_tries(state, instance, sight.now)
+        if _is_retrying(instance, rule, inputs.now):
+            yield _retry_text(state, instance, inputs.now)
         elif rule.alarm:
             if instance.state.name.endswith("FAILED"):
                 # resources that are down after a failure are its result, and are not listed
                 cause = f"hbmgr events {name} tells why"  # an earlier daemon saw the failure
                 if instance.health.detail:
-                    cause = cause_of(instance.health.detail, state.config.services[name].svcname)
-                advice = advised(state, name, rule, cause)
+                    cause = failure_cause(instance.health.detail, state.config.services[name].svcname)
+                advice = rule_advice(state, name, rule, cause)
                 is_stop = instance.state is State.STOP_FAILED
                 yield Alarm("stop-failed" if is_stop else "start-failed", *advice, name, rule.id)
             else:
-                ails = named(unwatched(state.config.services[name], instance))
-                what, command = advised(state, name, rule)
-                yield Alarm("service-rule", f"{ails or instance.state.name}: {what}", command, name, rule.id)
-        if instance.freeze is not None and instance.freeze.who == HEALED:
-            what = "both nodes ran it, and it was stopped here: check its data, then type here:"
-            yield Alarm("frozen-after-split-brain", what, f"hbmgr unfreeze {name}", name)
-        if instance.freeze is not None and instance.freeze.who == MONITOR:
-            what = (
+                broken = summary(unmonitored_problems(state.config.services[name], instance))
+                msg, command = rule_advice(state, name, rule)
+                yield Alarm("service-rule", f"{broken or instance.state.name}: {msg}", command, name, rule.id)
+        if instance.freeze is not None and instance.freeze.who == BY_HEALING:
+            msg = "both nodes ran it, and it was stopped here: check its data, then type here:"
+            yield Alarm("frozen-after-split-brain", msg, f"hbmgr unfreeze {name}", name)
+        if instance.freeze is not None and instance.freeze.who == BY_MONITOR:
+            msg = (
                 f"{instance.freeze.reason}, so the resource monitor stopped it: repair that, then type here:"
             )
-            yield Alarm("frozen-by-monitor", what, f"hbmgr unfreeze {name}", name)
-        for resource, row in monitor_rows(state, instance, sight.now):
+            yield Alarm("frozen-by-monitor", msg, f"hbmgr unfreeze {name}", name)
+        for resource, row in monitor_rows(state, instance, inputs.now):
             if row.alarm:
-                known = instance.watching.resource(resource.rid)
-                detail = f" ({known.detail})" if known.detail else ""
-                others = candidates(state, name) if row.taker is not None else ()
-                nobody = "; ".join(each.why for each in others if each.why)
-                why = f" ({nobody})" if nobody else ""
-                what = f"{resource.rid} is {known.answer_text}{detail}: {row.sentence}{why}"
-                yield Alarm("resource-failed", what, service=name, subject=f"{resource.rid} {row.id}")
+                monitored = instance.monitored.resource(resource.rid)
+                detail = f" ({monitored.detail})" if monitored.detail else ""
+                takers = candidates(state, name) if row.taker is not None else ()
+                reasons = "; ".join(taker.why for taker in takers if taker.why)
+                why = f" ({reasons})" if reasons else ""
+                msg = f"{resource.rid} is {monitored.status_text}{detail}: {row.sentence}{why}"
+                yield Alarm("resource-failed", msg, service=name, subject=f"{resource.rid} {row.id}")
 
 
-def _is_tried(instance: Instance, rule: Rule, now: float) -> bool:
+def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:
     """Tell whether a failed start awaits a retry or is being retried; both show the same alarm."""
     failure = instance.next_start.failure
-    tries = instance.state in (State.START_READY, State.STARTING) and failure is not None
-    return rule.id == TRIED_AGAIN or (tries and failure is not None and is_lately(failure, now))
+    is_starting = instance.state in (State.START_READY, State.STARTING) and failure is not None
+    return rule.id == RETRY_LATER or (is_starting and failure is not None and is_consecutive(failure, now))
 
 
-def _of_tries(state: NodeState, instance: Instance, now: float) -> Alarm:
+def _retry_text(state: NodeState, instance: Instance, now: float) -> Alarm:
     """Return the alarm for a failed start: its cause, the attempts so far, and the next retry."""
     failure, name = instance.next_start.failure, instance.service
     assert failure is not None, "it is tried again"
-    cause = cause_of(instance.health.detail, state.config.services[name].svcname)
-    what = f"its start failed here{f' ({cause})' if cause else ''}"
+    cause = failure_cause(instance.health.detail, state.config.services[name].svcname)
+    problem = f"its start failed here{f' ({cause})' if cause else ''}"
     times = "1 time" if failure.count == 1 else f"{failure.count} times"
-    blocked = held_back_by(state, instance, now)
-    left_s = max(0.0, (failure.until or now) - now)
+    blocked = retry_blocker(state, instance, now)
+    left_s = max(0.0, (failure.retry_at or now) - now)
     when = f"not now: {blocked}" if blocked else f"the next try in {left_s:.0f} s"
-    return Alarm("start-retried", f"{what}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
+    return Alarm("start-retried", f"{problem}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
 
 
-def failed_earlier(sight: AlarmInput) -> Iterator[Alarm]:
+def failed_earlier(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report the nodes on which the last start of a service failed, until a start succeeds there."""
-    state = sight.state
+    state = inputs.state
     for name, instance in state.instances.items():
         service, error = state.config.services[name], instance.next_start.last_error
-        if len(service.nodes) < 2 or (instance.wish is not None and instance.wish.word is TargetState.OFF):
+        if len(service.nodes) < 2 or (
+            instance.target is not None and instance.target.state is TargetState.OFF
+        ):
             continue
         advice = "so a takeover may fail; after the repair, test a start with:"
         if error is not None and instance.state in _STOPPED:
-            cause = f" ({cause_of(error, service.svcname)})" if error else ""
-            what = f"its last start here failed{cause}, {advice}"
-            yield Alarm("start-failed-earlier", what, _trial(service, state.config.node), name)
-        for peer in listed(state, name):
+            cause = f" ({failure_cause(error, service.svcname)})" if error else ""
+            problem = f"its last start here failed{cause}, {advice}"
+            yield Alarm("start-failed-earlier", problem, _trial(service, state.config.node), name)
+        for peer in listed_peers(state, name):
             entry = peer.table.get(name)
             if entry is not None and entry.start_failed and entry.state in _STOPPED:
-                what = f"its last start on {peer.node} failed (see hbmgr status there), {advice}"
-                yield Alarm("peer-start-failed-earlier", what, _trial(service, peer.node), name, peer.node)
+                problem = f"its last start on {peer.node} failed (see hbmgr status there), {advice}"
+                yield Alarm("peer-start-failed-earlier", problem, _trial(service, peer.node), name, peer.node)
 
 
 def _trial(service: Service, node: str) -> str:
@@ -112,38 +114,38 @@ def _trial(service: Service, node: str) -> str:
     return f"hbmgr drill {name}" if len(service.nodes) == 2 else f"hbmgr switch {name} --to {node}"
 
 
-def untold(sight: AlarmInput) -> Iterator[Alarm]:
+def unknown_status(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services whose status on this node is unknown."""
-    for name, instance in sight.state.instances.items():
+    for name, instance in inputs.state.instances.items():
         may_run = instance.verified and instance.resources is Avail.UNKNOWN and instance.state in _MAY_RUN
-        if may_run and sight.now >= instance.since + SETTLES_S:
+        if may_run and inputs.now >= instance.since + SETTLE_S:
             why = f" ({instance.health.detail})" if instance.health.detail else ""
-            svcname = sight.state.config.services[name].svcname
-            what = f"whether it runs here is unknown{why}, so this node does not take it over:"
-            yield Alarm("status-unknown", what, f"svcmgr -s {svcname} print status", name)
+            svcname = inputs.state.config.services[name].svcname
+            problem = f"whether it runs here is unknown{why}, so this node does not take it over:"
+            yield Alarm("status-unknown", problem, f"svcmgr -s {svcname} print status", name)
 
 
-def up_though_stopped(sight: AlarmInput) -> Iterator[Alarm]:
+def up_though_stopped(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that were started manually here, because another node will also start them."""
-    for name, instance in sight.state.instances.items():
+    for name, instance in inputs.state.instances.items():
         is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED
-        if is_stopped and instance.resources in _UP and sight.now >= instance.since + SETTLES_S:
-            svcname = sight.state.config.services[name].svcname
-            how = "all" if instance.resources is Avail.UP else "a part"
-            what = (
-                f"it is stopped here, but {how} of it is up: if the other node runs it, both write to its "
+        if is_stopped and instance.resources in _UP and inputs.now >= instance.since + SETTLE_S:
+            svcname = inputs.state.config.services[name].svcname
+            extent = "all" if instance.resources is Avail.UP else "a part"
+            problem = (
+                f"it is stopped here, but {extent} of it is up: if the other node runs it, both write to its "
                 f"data; svcmgr -s {svcname} print status shows what is up; to stop it here:"
             )
-            yield Alarm("up-though-stopped", what, f"svcmgr -s {svcname} --cluster stop", name)
+            yield Alarm("up-though-stopped", problem, f"svcmgr -s {svcname} --cluster stop", name)
 
 
-def endangered(sight: AlarmInput) -> Iterator[Alarm]:
+def resource_problems(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report problems that resources find on this machine, such as a disk that the system mounts."""
-    for alarm in sight.notices.resources:
-        instance = sight.state.instances.get(alarm.service)
+    for alarm in inputs.problems.resources:
+        instance = inputs.state.instances.get(alarm.service)
         # Where the service runs, its rules report what is down. After a boot, the start takes a moment.
         is_idle = instance is not None and instance.state in _STOPPED and instance.action is None
-        if alarm.id != "standby-down" or (is_idle and sight.now >= sight.state.started_at + SETTLES_S):
+        if alarm.id != "standby-down" or (is_idle and inputs.now >= inputs.state.started_at + SETTLE_S):
             yield alarm
 
 
@@ -151,47 +153,53 @@ def resource_alarms(name: str, svcname: str, document: Mapping[str, Any]) -> Ite
     """Report the dangers in a service's status document, and its `always_on` resources that are down."""
     for rid, text in alarms_of(document):
         yield Alarm("resource-danger", f"{rid}: {text}", service=name, subject=rid)
-    down = ", ".join(part.rid for part in parts_of(document) if part.standby and part.says is Reported.DOWN)
+    down = ", ".join(
+        part.rid for part in probes_of(document) if part.standby and part.status is AgentStatus.DOWN
+    )
     if down and not document.get("in_hand"):
-        what = f"{down}: down, but must stay up on this node without the service (always_on); to start it:"
-        yield Alarm("standby-down", what, f"svcmgr -s {svcname} startstandby", name, down)
+        problem = f"{down}: down, but must stay up on this node without the service (always_on); to start it:"
+        yield Alarm("standby-down", problem, f"svcmgr -s {svcname} startstandby", name, down)
 
 
-def lacking(sight: AlarmInput) -> Iterator[Alarm]:
+def missing_prerequisites(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that this node could not take over, because something is missing here."""
-    for name, instance in sight.state.instances.items():
+    for name, instance in inputs.state.instances.items():
         missing = instance.health.missing_prerequisite
         if missing and instance.state in _STOPPED and instance.action is None:
             yield Alarm("cannot-start", f"it could not start here: {missing}", service=name)
-    names = {service.svcname: name for name, service in sight.state.config.services.items()}
-    for svcname, node, text in sight.notices.differences:
+    names = {service.svcname: name for name, service in inputs.state.config.services.items()}
+    for svcname, node, text in inputs.problems.differences:
         yield Alarm("nodes-differ", text, service=names.get(svcname, svcname), subject=node)
 
 
-def frozen_everywhere(sight: AlarmInput) -> Iterator[Alarm]:
+def frozen_everywhere(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that are to run, but that operators have frozen on one node after the other."""
-    state = sight.state
+    state = inputs.state
     for name, instance in state.instances.items():
-        is_wanted = instance.wish is not None and instance.wish.word is TargetState.ON
-        is_frozen = instance.state is State.FROZEN_STOP and sight.now >= instance.since + SETTLES_S
-        if is_wanted and is_frozen and not (instance.freeze and instance.freeze.who in (HEALED, MONITOR)):
-            others = [state.peers[it] for it in state.config.services[name].nodes if it in state.peers]
-            if all(peer.state_of(name) is State.FROZEN_STOP for peer in others):
-                what = "its target is on, but it is frozen on all its nodes; to start it here:"
-                yield Alarm("frozen-everywhere", what, f"hbmgr unfreeze {name}", name)
+        is_wanted = instance.target is not None and instance.target.state is TargetState.ON
+        is_frozen = instance.state is State.FROZEN_STOP and inputs.now >= instance.since + SETTLE_S
+        if (
+            is_wanted
+            and is_frozen
+            and not (instance.freeze and instance.freeze.who in (BY_HEALING, BY_MONITOR))
+        ):
+            takers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
+            if all(peer.state_of(name) is State.FROZEN_STOP for peer in takers):
+                problem = "its target is on, but it is frozen on all its nodes; to start it here:"
+                yield Alarm("frozen-everywhere", problem, f"hbmgr unfreeze {name}", name)
 
 
-def without_a_file(sight: AlarmInput) -> Iterator[Alarm]:
+def without_a_file(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that ran here and whose file is now missing or unreadable."""
-    state = sight.state
-    for name, was in sorted(state.abandoned.items()):
-        what = (
-            f"its file is gone, or has no heartbeat section any more, and it was {was.name} here: it "
+    state = inputs.state
+    for name, last_state in sorted(state.abandoned.items()):
+        problem = (
+            f"its file is gone, or has no heartbeat section any more, and it was {last_state.name} here: it "
             "is unmanaged now. Put the file back; or, if it has ended or has another name now:"
         )
-        yield Alarm("service-unmanaged", what, "hbmgr reload --force", name)
-    unread = [name for name, _svcname in state.left_guarded if name not in state.instances]
-    for name in unread if state.phase is Phase.RUNNING else ():
+        yield Alarm("service-unmanaged", problem, "hbmgr reload --force", name)
+    unreadable = [name for name, _svcname in state.inherited if name not in state.instances]
+    for name in unreadable if state.phase is Phase.RUNNING else ():
         yield Alarm(
             "service-file-unreadable",
             "it ran here when this daemon started, and its file cannot be read: the guardian stops "

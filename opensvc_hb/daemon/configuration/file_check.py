@@ -8,15 +8,14 @@ from __future__ import annotations
 
 import logging
 import threading
-from typing import Tuple
 
 from opensvc_hb.daemon.configuration.composing import compose
 from opensvc_hb.daemon.configuration.files import read_cluster_files
-from opensvc_hb.daemon.configuration.protection import losses
+from opensvc_hb.daemon.configuration.protection import lost_protections
 from opensvc_hb.daemon.configuration.reloading import Configuration, LostProtectionError
-from opensvc_hb.daemon.configuration.watch import look_of
+from opensvc_hb.daemon.configuration.watch import directory_state
 from opensvc_hb.errors import HbError
-from opensvc_hb.printable import one_for_each_file
+from opensvc_hb.printable import limit_per_file
 
 INTERVAL_S = 10.0
 
@@ -26,10 +25,10 @@ class FileCheck(threading.Thread):
 
     def __init__(self, configuration: Configuration) -> None:
         super().__init__(name="file-check", daemon=True)
-        self.errors: Tuple[str, ...] = ()  # found twice in a row: a file may be half written for a moment
+        self.errors: tuple[str, ...] = ()  # found twice in a row: a file may be half written for a moment
         self.closing = threading.Event()
         self._configuration = configuration
-        self._last_errors: Tuple[str, ...] = ()
+        self._last_errors: tuple[str, ...] = ()
         self._last_seen: object = None
 
     def check(self) -> None:
@@ -39,15 +38,17 @@ class FileCheck(threading.Thread):
             files = read_cluster_files(root, node, with_machine=False, may_be_late=lambda _link: True)
             if files.links != loaded.files.links:  # only then are disks opened
                 read_cluster_files(root, node, may_be_late=lambda _link: True)
-            lost = losses(loaded.config, compose(node, files, services), loaded.files.keyring, files.keyring)
+            lost = lost_protections(
+                loaded.config, compose(node, files, services), loaded.files.keyring, files.keyring
+            )
             if lost:
                 raise LostProtectionError(lost)
         except HbError as error:
-            errors = tuple(one_for_each_file(error.each_line()))
+            errors = tuple(limit_per_file(error.each_line()))
         else:
             errors = tuple(map(str, (*files.settings.late, *files.services.errors[:1])))
-            seen = (look_of(root), loaded.refused)
-            if seen not in ((loaded.seen, False), self._last_seen):
+            seen = (directory_state(root), loaded.refused)
+            if seen not in ((loaded.listing, False), self._last_seen):
                 # If the files are as they were, a complete reload only ends the alarm of a refused one.
                 self._configuration.reload(only_services=files != loaded.files)
             self._last_seen = seen

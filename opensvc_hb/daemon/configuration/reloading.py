@@ -14,26 +14,26 @@ import threading
 from dataclasses import dataclass, replace
 from operator import attrgetter
 from pathlib import Path
-from typing import Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Callable, NamedTuple, Optional, Sequence
 
 from opensvc_hb import service_history
 from opensvc_hb.core.config import Config
 from opensvc_hb.core.events import ConfigurationChanged
-from opensvc_hb.daemon.configuration.composing import Loaded, combine, too_much
+from opensvc_hb.daemon.configuration.composing import Loaded, combine, protocol_errors
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.configuration.keeping import FORGET_S
-from opensvc_hb.daemon.configuration.protection import losses
+from opensvc_hb.daemon.configuration.protection import lost_protections
 from opensvc_hb.daemon.configuration.settings import waiting_for_restart
-from opensvc_hb.daemon.configuration.watch import look_of
-from opensvc_hb.daemon.fences import judge
+from opensvc_hb.daemon.configuration.watch import directory_state
+from opensvc_hb.daemon.fences import validate_devices
 from opensvc_hb.daemon.inbox import Inbox, Reconfigured
 from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.links.base import Links
 from opensvc_hb.linux.wakeup import TimedQueue
-from opensvc_hb.ownership import compared
+from opensvc_hb.ownership import comparable_names
 from opensvc_hb.paths import Root
-from opensvc_hb.printable import one_for_each_file
+from opensvc_hb.printable import limit_per_file
 from opensvc_hb.runner.client import DeclareAnswer, NotEvaluated, Runner
 
 log = logging.getLogger("configuration")
@@ -43,7 +43,7 @@ DECLARE_WAIT_S = 60.0
 DECLARE_RETRY_S = 10.0
 LINKS_CLOSE_S = 2.0
 # If one of these changes, the links are made again.
-_OF_LINKS = attrgetter("links", "keyring", "settings.protocol", "settings.etcd")
+_LINK_SETTINGS = attrgetter("links", "keyring", "settings.protocol", "settings.etcd")
 
 
 def declare_now(runner: Runner, at_once: bool = False) -> DeclareAnswer:
@@ -56,15 +56,15 @@ def declare_now(runner: Runner, at_once: bool = False) -> DeclareAnswer:
         return NotEvaluated("", f"the agent did not say within {DECLARE_WAIT_S:g} s which services there are")
 
 
-def keep_ran(root: Root, config: Config, has_run: Callable[[str], bool]) -> None:
+def save_run_history(root: Root, config: Config, has_run: Callable[[str], bool]) -> None:
     """Save which services have run, and the files that they may be started from."""
     services = config.services
-    free = {
-        name: service_history.Ran(one.svcname, one.file, _suffix(root, one.svcname))
-        for name, one in services.items()
-        if not one.obstacle
+    startable = {
+        name: service_history.RunRecord(service.svcname, service.file, _suffix(root, service.svcname))
+        for name, service in services.items()
+        if not service.obstacle
     }
-    service_history.keep(root, free, services.keys() - free.keys(), has_run)
+    service_history.update(root, startable, services.keys() - startable.keys(), has_run)
 
 
 def _suffix(root: Root, svcname: str) -> str:
@@ -87,9 +87,9 @@ class RefusedFenceError(HbError):
 class _Request(NamedTuple):
     """A request to reload the configuration."""
 
-    done: Callable[[Loaded], None]
+    reply: Callable[[Loaded], None]
     is_final: bool
-    forget: Tuple[str, ...]
+    forget: tuple[str, ...]
     only_services: bool = False  # reread only the services; the cluster's files stay as they are
 
 
@@ -104,17 +104,17 @@ class Configuration:
     inbox: Inbox
     make_links: Callable[[Config, ClusterFiles], Links]
     start_links: Callable[[Links], None]
-    changed: Callable[[Loaded], None]  # gets the configuration in force, on the configuration thread
+    on_changed: Callable[[Loaded], None]  # gets the configuration in force, on the configuration thread
     clock: Callable[[], float]  # returns the time, in seconds
     forget_s: Callable[[str], float]  # given an hb name, as `merge_services` expects it
     has_run: Callable[[str], bool]  # tells whether a service has run, here or elsewhere
     # given a key's fingerprint, returns the live peers that report that they lack the key
-    who_lacks: Callable[[bytes], Sequence[str]]
+    peers_lacking_key: Callable[[bytes], Sequence[str]]
 
     def __post_init__(self) -> None:
-        self._at_start = self.loaded.files.settings
-        self._has_read_again = False
-        self._compared: Dict[str, Tuple[List[str], List[str]]] = {}  # used by the statuses thread
+        self._initial = self.loaded.files.settings
+        self._has_reloaded = False
+        self._compared: dict[str, tuple[list[str], list[str]]] = {}  # used by the statuses thread
         self._requests: TimedQueue[Optional[_Request]] = TimedQueue()
         self._thread = threading.Thread(target=self._run, name="configuration", daemon=True)
 
@@ -123,19 +123,19 @@ class Configuration:
 
     def reload(
         self,
-        done: Callable[[Loaded], None] = lambda _loaded: None,
+        on_done: Callable[[Loaded], None] = lambda _loaded: None,
         is_final: bool = False,
-        forget: Tuple[str, ...] = (),
+        forget: tuple[str, ...] = (),
         only_services: bool = False,
     ) -> None:
         """Request a reload of the whole configuration; safe in a signal handler."""
         # `is_final`: accept the files even if protection is lost, or services are forgotten. `forget`: hb
         # names of services that were removed, and are not waited for.
-        self._requests.put(_Request(done, is_final, forget, only_services))
+        self._requests.put(_Request(on_done, is_final, forget, only_services))
 
-    def compare_holdings(self, svcname: str, found: List[str]) -> None:
+    def compare_holdings(self, svcname: str, found: list[str]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
-        pair = (found, compared(self.loaded.held.get(svcname, ())))
+        pair = (found, comparable_names(self.loaded.holdings.get(svcname, ())))
         # If one reload has not removed a difference, a second one would not.
         if pair[0] != pair[1] and self._compared.get(svcname) != pair and self._requests.empty():
             self._compared[svcname] = pair
@@ -143,13 +143,13 @@ class Configuration:
         elif pair[0] == pair[1]:
             self._compared.pop(svcname, None)
 
-    def is_behind(self) -> bool:
+    def is_outdated(self) -> bool:
         """Tell whether a service's file has changed since it was last read."""
-        return look_of(self.root) != self.loaded.seen
+        return directory_state(self.root) != self.loaded.listing
 
-    def catch_up(self) -> None:
+    def reload_if_outdated(self) -> None:
         """Reload if the services' files changed while they were not being watched."""
-        if self.is_behind():
+        if self.is_outdated():
             self.reload()
 
     def close(self) -> None:
@@ -162,7 +162,7 @@ class Configuration:
     def _run(self) -> None:
         while True:
             try:
-                request = self._requests.get(timeout=self._next_look_s())
+                request = self._requests.get(timeout=self._next_reload_s())
             except queue.Empty:
                 self.reload()
                 continue
@@ -170,79 +170,81 @@ class Configuration:
                 return
             try:
                 self._reload(request.is_final, request.forget, request.only_services)
-                request.done(self.loaded)
+                request.reply(self.loaded)
             except Exception:
                 log.exception("the configuration could not be read again; the last one stays in force")
-                request.done(replace(self.loaded, problems=("failed, see the daemon's log",), refused=True))
+                request.reply(replace(self.loaded, problems=("failed, see the daemon's log",), refused=True))
 
-    def _next_look_s(self) -> Optional[float]:
+    def _next_reload_s(self) -> Optional[float]:
         """Return the seconds until the next automatic reload; None for never."""
         if not self.loaded.answered or self.loaded.files.settings.late:
             return DECLARE_RETRY_S
-        is_settled = self.loaded.is_whole or (self._has_read_again and not self.loaded.gone)
+        is_settled = self.loaded.complete or (self._has_reloaded and not self.loaded.gone_since)
         return None if is_settled else FORGET_S
 
-    def _reload(self, is_final: bool, forget: Tuple[str, ...], only_services: bool) -> None:
-        gone = {**self.loaded.gone, **dict.fromkeys(forget, float("-inf"))}
-        before = replace(self.loaded, gone=gone)
-        self._has_read_again = True
+    def _reload(self, is_final: bool, forget: tuple[str, ...], only_services: bool) -> None:
+        gone = {**self.loaded.gone_since, **dict.fromkeys(forget, float("-inf"))}
+        old = replace(self.loaded, gone_since=gone)
+        self._has_reloaded = True
         try:
             # Only a known link may lack its disk or interface; on a new line that is probably a mistake.
-            known = {link.id for link in before.files.links}
-            files = before.files
+            known = {link.id for link in old.files.links}
+            files = old.files
             if not only_services:
-                files = read_cluster_files(self.root, before.config.node, may_be_late=lambda k: k.id in known)
+                files = read_cluster_files(self.root, old.config.node, may_be_late=lambda k: k.id in known)
             if not is_final:
-                self._judge_fences(files.settings.fences, before.files.settings.fences)
+                self._validate_fences(files.settings.fences, old.files.settings.fences)
         except HbError as error:
             self._refuse(error)
             return
-        seen = look_of(self.root)
-        keep_ran(self.root, before.config, self.has_run)  # the declaration reads this history
+        listing = directory_state(self.root)
+        save_run_history(self.root, old.config, self.has_run)  # the declaration reads this history
         answer = declare_now(self.runner)
-        node, now = before.config.node, self.clock()
-        loaded = combine(self.root, node, files, answer, before, now, self.forget_s, is_final)
-        broken = too_much(self.root, files, loaded.config)
-        if broken:
-            self._refuse(ConfigurationErrors(broken))
+        node, now = old.config.node, self.clock()
+        loaded = combine(self.root, node, files, answer, old, now, self.forget_s, is_final)
+        errors = protocol_errors(self.root, files, loaded.config)
+        if errors:
+            self._refuse(ConfigurationErrors(errors))
             return
-        without_key = self.who_lacks(files.keyring.sealing.mark)
-        lost = losses(before.config, loaded.config, before.files.keyring, files.keyring, without_key)
+        without_key = self.peers_lacking_key(files.keyring.sealing_key.fingerprint)
+        lost = lost_protections(old.config, loaded.config, old.files.keyring, files.keyring, without_key)
         if lost and not is_final:
             self._refuse(LostProtectionError(lost), lost)
             return
-        loaded = replace(loaded, waiting=waiting_for_restart(files.settings, self._at_start), seen=seen)
-        if only_services and before.refused:
-            loaded = replace(loaded, problems=before.problems, refused=True, lost=before.lost)
+        loaded = replace(
+            loaded, needs_restart=waiting_for_restart(files.settings, self._initial), listing=listing
+        )
+        if only_services and old.refused:
+            loaded = replace(loaded, problems=old.problems, refused=True, losses=old.losses)
         links: Optional[Links] = None
-        if _OF_LINKS(files) != _OF_LINKS(before.files):
+        if _LINK_SETTINGS(files) != _LINK_SETTINGS(old.files):
             # No beat leaves until the new links exist, so wait only briefly for a thread on a hung disk.
-            shortest_s = min((link.timeout_s for link in before.files.links), default=LINKS_CLOSE_S)
-            self.links.give_up({link.id for link in before.files.links} - {link.id for link in files.links})
+            shortest_s = min((link.timeout_s for link in old.files.links), default=LINKS_CLOSE_S)
+            self.links.erase_later({link.id for link in old.files.links} - {link.id for link in files.links})
             self.links.close(min(LINKS_CLOSE_S, shortest_s / 5))
             self.links = links = self.make_links(loaded.config, files)
         self.links.order_services(loaded.config.services)
         self.loaded = loaded
-        self.changed(loaded)
-        keep_ran(self.root, loaded.config, self.has_run)
-        is_new = (loaded.config, loaded.is_whole) != (before.config, before.is_whole)
+        self.on_changed(loaded)
+        save_run_history(self.root, loaded.config, self.has_run)
+        is_new = (loaded.config, loaded.complete) != (old.config, old.complete)
         if links is not None or is_new or is_final:
-            event = ConfigurationChanged(loaded.config, loaded.is_whole, is_final, links is not None)
+            event = ConfigurationChanged(loaded.config, loaded.complete, is_final, links is not None)
             self.inbox.put(Reconfigured(event, links))
         if links is not None:
             self.start_links(links)  # after the core has their configuration, or it would ignore their events
 
-    def _judge_fences(self, fences: Sequence[Device], before: Sequence[Device]) -> None:
+    def _validate_fences(self, fences: Sequence[Device], previous: Sequence[Device]) -> None:
         """Let the fence agents check each section of hb.conf that is new or changed."""
         # Raises RefusedFenceError if an agent rejects its settings.
-        known = {replace(device, line=0) for device in before}
-        wrong = judge([device for device in fences if replace(device, line=0) not in known])
-        if wrong:
-            raise RefusedFenceError("\n".join(wrong))
+        known = {replace(device, line=0) for device in previous}
+        errors = validate_devices([device for device in fences if replace(device, line=0) not in known])
+        if errors:
+            raise RefusedFenceError("\n".join(errors))
 
-    def _refuse(self, error: HbError, lost: Tuple[str, ...] = ()) -> None:
+    def _refuse(self, error: HbError, lost: tuple[str, ...] = ()) -> None:
         log.error("nothing was changed: %s", error)
-        of_services = (line for line in self.loaded.problems if "etc/opensvc/hb/" not in line)
-        problems = (*of_services, *one_for_each_file(error.each_line()))
-        self.loaded = replace(self.loaded, problems=problems, refused=True, lost=lost)
-        self.changed(self.loaded)
+        service_problems = (line for line in self.loaded.problems if "etc/opensvc/hb/" not in line)
+        problems = (*service_problems, *limit_per_file(error.each_line()))
+        self.loaded = replace(self.loaded, problems=problems, refused=True, losses=lost)
+        self.on_changed(self.loaded)

@@ -11,19 +11,19 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple, Type, TypeVar
+from typing import Any, Callable, Mapping, Optional, TypeVar
 
 from opensvc_hb.core.config import HealPolicy, LeasePolicy, Policies, Protocol, ResetKind, TakeoverPolicy
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.fencing.device import Device, is_device, of_one_node_each, read_device
-from opensvc_hb.ini import Words, read
+from opensvc_hb.fencing.device import Device, is_device_section, read_device, reject_shared_devices
+from opensvc_hb.ini import Keywords, read
 from opensvc_hb.installed_agent import AUTO, Driver
 from opensvc_hb.links import etcd_access
 from opensvc_hb.links.etcd_access import NO_ACCESS, Access, read_access
-from opensvc_hb.linux.names import NotToldError, group_number, user_number
-from opensvc_hb.refused_guards import both_would_win
-from opensvc_hb.text_file import stranger
-from opensvc_hb.values import Kind, meant, number_of, one_word
+from opensvc_hb.linux.names import LookupTimedOutError, gid_of, uid_of
+from opensvc_hb.refused_guards import tie_breaker_refusal
+from opensvc_hb.text_file import non_ascii_hint
+from opensvc_hb.values import Kind, one_word, parse_number, parse_value
 
 SECTION = "hb"
 
@@ -49,17 +49,17 @@ class Settings:
     notify: Optional[Path] = None  # the site's notification command, None for none
     notify_user: str = ""  # the user that runs the `notify` command, "" for root
     metrics_directory: Optional[Path] = None  # the directory of the metrics file, None for none
-    agent: str = AUTO  # the agent that drives the services, see `installed_agent.choose`
-    fences: Tuple[Device, ...] = ()  # the devices that power other nodes off
+    agent: str = AUTO  # the agent that drives the services, see `installed_agent.choose_agent`
+    fences: tuple[Device, ...] = ()  # the devices that power other nodes off
     etcd: Access = NO_ACCESS  # the credentials for etcd
     # one line for each thing that may just be unavailable so far: a directory server's group, a certificate
-    late: Tuple[str, ...] = field(default=(), compare=False, repr=False)
+    late: tuple[str, ...] = field(default=(), compare=False, repr=False)
     # Errors that do not stop the daemon: a keyword that a file has twice with different values (the last one
     # counts), and fence devices that prove nothing, and so are never used.
-    contradictions: Tuple[str, ...] = field(default=(), compare=False, repr=False)
+    contradictions: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     @property
-    def advice(self) -> Tuple[str, ...]:
+    def advice(self) -> tuple[str, ...]:
         """Settings that are accepted but may not be intended."""
         if not self.control_group or self.control_admin_group:
             return ()
@@ -73,15 +73,15 @@ class Settings:
 READ_AT_START = ("status_interval_s", "monitor_interval_s", "max_parallel", "agent")
 
 
-def waiting_for_restart(now: Settings, at_start: Settings) -> Tuple[str, ...]:
+def waiting_for_restart(current: Settings, at_start: Settings) -> tuple[str, ...]:
     """Return the changed keywords that take effect only when the daemon restarts."""
-    changed = (name for name in READ_AT_START if getattr(now, name) != getattr(at_start, name))
+    changed = (name for name in READ_AT_START if getattr(current, name) != getattr(at_start, name))
     return tuple(name.removesuffix("_s") for name in changed)
 
 
-def _seconds(low: float, high: float) -> Callable[[str], float]:
+def _seconds_in(low: float, high: float) -> Callable[[str], float]:
     def convert(text: str) -> float:
-        value = number_of(text, f"seconds ({low:g} to {high:g})")
+        value = parse_number(text, f"seconds ({low:g} to {high:g})")
         if not low <= value <= high:
             raise ValueError(f"{text} is out of range ({low:g} to {high:g} seconds)")
         return value
@@ -89,7 +89,7 @@ def _seconds(low: float, high: float) -> Callable[[str], float]:
     return convert
 
 
-def _one_of(kind: Type[Enum]) -> Callable[[str], Enum]:
+def _one_of(kind: type[Enum]) -> Callable[[str], Enum]:
     return lambda text: kind(_choice(*(member.value for member in kind))(text))
 
 
@@ -111,35 +111,35 @@ def _yes_or_no(text: str) -> bool:
     raise ValueError(f"'{text}' is not yes or no")
 
 
-def _count(text: str) -> Optional[int]:
+def _action_count(text: str) -> Optional[int]:
     if not text.isdigit():
         raise ValueError(f"'{text}' is not a number of actions (0: no bound)")
     return int(text) or None
 
 
-class _StrangerError(ValueError):
+class _UnknownAccountError(ValueError):
     """The group or user does not exist, or the name service cannot be reached."""
 
 
 def _group(text: str) -> Optional[str]:
     if text:
         try:
-            group_number(text)
+            gid_of(text)
         except KeyError:
-            raise _StrangerError(f"there is no group '{text}': see getent group") from None
-        except NotToldError as error:
-            raise _StrangerError(f"group '{text}' has no rights yet: {error}") from None
+            raise _UnknownAccountError(f"there is no group '{text}': see getent group") from None
+        except LookupTimedOutError as error:
+            raise _UnknownAccountError(f"group '{text}' has no rights yet: {error}") from None
     return text or None
 
 
 def _user(text: str) -> str:
     if text:
         try:
-            user_number(text)
+            uid_of(text)
         except KeyError:
-            raise _StrangerError(f"there is no user '{text}': see getent passwd") from None
-        except NotToldError as error:
-            raise _StrangerError(f"user '{text}' is not known yet: {error}") from None
+            raise _UnknownAccountError(f"there is no user '{text}': see getent passwd") from None
+        except LookupTimedOutError as error:
+            raise _UnknownAccountError(f"user '{text}' is not known yet: {error}") from None
     return text
 
 
@@ -165,7 +165,7 @@ class Option:
     text: str
 
 
-OPTIONS: Tuple[Option, ...] = (
+OPTIONS: tuple[Option, ...] = (
     Option(
         "protocol",
         _one_of(Protocol),
@@ -175,7 +175,7 @@ OPTIONS: Tuple[Option, ...] = (
     ),
     Option(
         "wait_for_peer",
-        _seconds(0, 86400),
+        _seconds_in(0, 86400),
         "90",
         "Seconds from the daemon's start during which a peer that was never heard is waited for "
         "before anything is started; 0 waits for the timeout only.",
@@ -221,19 +221,19 @@ OPTIONS: Tuple[Option, ...] = (
     ),
     Option(
         "restart_within",
-        _seconds(1, 3600),
+        _seconds_in(1, 3600),
         "60",
         "Seconds that the peers are asked to wait when this daemon stops and its services run on.",
     ),
     Option(
         "leave_within",
-        _seconds(1, 86400),
+        _seconds_in(1, 86400),
         "600",
         "Seconds that the instances have to end when this node leaves.",
     ),
     Option(
         "fence_delay",
-        _seconds(0, 3600),
+        _seconds_in(0, 3600),
         "5",
         "Seconds by which a node that ran fewer services lets the other one go first, before it has that one "
         "powered off: more than a device takes for it.",
@@ -245,17 +245,17 @@ OPTIONS: Tuple[Option, ...] = (
         "Who starts and stops the services: auto is the OpenSVC agent that is installed here, else the "
         "embedded one; none has services of scripts alone.",
     ),
-    Option("status_interval", _seconds(1, 86400), "55", "Seconds between evaluations of a service."),
+    Option("status_interval", _seconds_in(1, 86400), "55", "Seconds between evaluations of a service."),
     Option(
-        "status_max_age", _seconds(1, 86400), "120", "svcmon shows no result older than this, in seconds."
+        "status_max_age", _seconds_in(1, 86400), "120", "svcmon shows no result older than this, in seconds."
     ),
     Option(
         "monitor_interval",
-        _seconds(1, 3600),
+        _seconds_in(1, 3600),
         "10",
         "Seconds between evaluations of a service that runs here and has monitored resources.",
     ),
-    Option("max_parallel", _count, "0", "The most actions at a time; 0 is no bound."),
+    Option("max_parallel", _action_count, "0", "The most actions at a time; 0 is no bound."),
     Option(
         "control_group",
         _group,
@@ -291,81 +291,81 @@ OPTIONS: Tuple[Option, ...] = (
 )
 
 
-def read_settings(directory: Path, under_root: bool = False, takes_late: bool = False) -> Settings:
+def read_settings(directory: Path, under_root: bool = False, allows_late: bool = False) -> Settings:
     """Read hb.conf and conf.d/*.conf of a directory."""
     # `under_root`: the node has its own root directory (OSVC_ROOT), and shares its machine. `allows_late`: an
     # unavailable group or certificate is no error, but goes into `late`. Raises ConfigurationErrors with
     # every error of all files, each with file, line and keyword.
-    values: Dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
+    values: dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
     values.update(etcd=NO_ACCESS, fences=())
-    errors: List[ConfigurationError] = []
-    late: List[ConfigurationError] = []
-    contradictions: List[str] = []
+    errors: list[ConfigurationError] = []
+    late: list[ConfigurationError] = []
+    contradictions: list[str] = []
     for path in (directory / "hb.conf", *sorted((directory / "conf.d").glob("*.conf"))):
         if path.exists():
-            contradictions += _read_file(path, values, under_root, errors, late if takes_late else errors)
+            contradictions += _read_file(path, values, under_root, errors, late if allows_late else errors)
     if errors:
         raise ConfigurationErrors(errors)
-    devices = of_one_node_each(values["fences"])
+    devices = reject_shared_devices(values["fences"])
     contradictions += (device.refusal for device in devices if device.wrong)
     values["resets_at_once"] = _resets_at_once(values["reset"], values["watchdog"])
     values.update(fences=devices, contradictions=tuple(contradictions), late=tuple(map(str, late)))
-    return _filled(Settings, {**values, "policies": _filled(Policies, values)})
+    return _build_record(Settings, {**values, "policies": _build_record(Policies, values)})
 
 
 def _read_file(
     path: Path,
-    values: Dict[str, Any],
+    values: dict[str, Any],
     under_root: bool,
-    errors: List[ConfigurationError],
-    late: List[ConfigurationError],
-) -> Tuple[str, ...]:
+    errors: list[ConfigurationError],
+    late: list[ConfigurationError],
+) -> tuple[str, ...]:
     """Read the settings of one file into `values`; return the file's contradictions."""
     known = {o.name: o for o in OPTIONS}
     try:
-        configuration = read(path, words=Words(frozenset(known)))
+        configuration = read(path, known=Keywords(frozenset(known)))
     except ConfigurationErrors as unreadable:
         errors.extend(unreadable.errors)
         return ()
     for section in configuration.sections:
-        if is_device(section):
-            device, wrong = read_device(configuration, section)
-            errors.extend(wrong)
+        if is_device_section(section):
+            device, section_errors = read_device(configuration, section)
+            errors.extend(section_errors)
             values["fences"] += () if device is None else (device,)
             continue
         if section == etcd_access.SECTION:
-            values[section], wrong, unusable = read_access(configuration)
-            errors.extend(wrong)
+            values[section], section_errors, unusable = read_access(configuration)
+            errors.extend(section_errors)
             late.extend(unusable)
             continue
         for entry in configuration.entries(section):
             error_here = partial(ConfigurationError, str(path), entry.line, f"{section}.{entry.key}")
             option = known.get(entry.key)
             if section != SECTION:
-                what = f"unknown section [{section}]; only [{SECTION}], [etcd] and [fence#N] are read here"
-                errors.append(error_here(both_would_win(section) or what))
+                text = f"unknown section [{section}]; only [{SECTION}], [etcd] and [fence#N] are read here"
+                errors.append(error_here(tie_breaker_refusal(section) or text))
             elif option is None:
-                what = both_would_win(entry.key) or f"unknown keyword (have {', '.join(sorted(known))})"
-                errors.append(error_here(what))
+                text = tie_breaker_refusal(entry.key) or f"unknown keyword (have {', '.join(sorted(known))})"
+                errors.append(error_here(text))
             else:
                 try:
                     _check_program(option.name, entry.value)
                     value = option.convert(one_word(entry.value))
                     _check_reset(option.name, value, under_root)
-                except _StrangerError as error:
+                except _UnknownAccountError as error:
                     values[option.name] = one_word(entry.value)
                     late.append(error_here(str(error)))
                 except ValueError as error:
-                    errors.append(error_here(f"{error}{stranger(entry.value)}"))
+                    errors.append(error_here(f"{error}{non_ascii_hint(entry.value)}"))
                 else:
                     values[option.name] = value
     return tuple(str(notice) for notice in configuration.contradictions)
 
 
-def _check_program(name: str, written: str) -> None:
+def _check_program(name: str, raw: str) -> None:
     """Refuse arguments after the `notify` program, which is called without any."""
     # Raises ValueError: with the remedy.
-    text, _, is_quoted = meant(written, Kind.PATH)
+    text, _, is_quoted = parse_value(raw, Kind.PATH)
     if name == "notify" and len(text.split()) > 1 and not is_quoted:
         program = text.split()[0]
         raise ValueError(f"{program} gets no arguments here: name a script that calls it with them")
@@ -394,7 +394,7 @@ def _resets_at_once(kind: ResetKind, watchdog: str) -> bool:
     return kind is ResetKind.PROCESS1 or (kind is ResetKind.AUTO and bool(watchdog))
 
 
-def _filled(kind: Callable[..., Record], values: Mapping[str, Any]) -> Record:
+def _build_record(kind: Callable[..., Record], values: Mapping[str, Any]) -> Record:
     """Build a record from the keywords that match its fields; a field's suffix `_s` is ignored."""
     names = inspect.signature(kind).parameters
     known = {name: values[name.removesuffix("_s")] for name in names if name.removesuffix("_s") in values}

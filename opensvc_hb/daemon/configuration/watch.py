@@ -14,7 +14,7 @@ import os
 import select
 import threading
 from pathlib import Path
-from typing import Callable, FrozenSet, Sequence, Tuple
+from typing import Callable, Sequence
 
 from opensvc_hb.paths import Root
 
@@ -30,19 +30,19 @@ _UNNOTICED = "changes of services are not noticed by themselves, type hbmgr relo
 
 
 # Path, size and mtime of each of the services' files at one moment.
-Look = FrozenSet[Tuple[str, int, int]]
+DirectoryState = frozenset[tuple[str, int, int]]
 
 
-def look_of(root: Root) -> Look:
+def directory_state(root: Root) -> DirectoryState:
     """Return path, size and ctime of the services' files; an unreadable directory counts as empty."""
-    found = set()
+    files = set()
     for directory in (root.etc, *root.namespace_folders()):
         with contextlib.suppress(OSError), os.scandir(directory) as entries:
             for entry in entries:
                 with contextlib.suppress(FileNotFoundError):
                     status = entry.stat()
-                    found.add((entry.path, status.st_size, status.st_ctime_ns))
-    return frozenset(found)
+                    files.add((entry.path, status.st_size, status.st_ctime_ns))
+    return frozenset(files)
 
 
 class DirectoryWatch:
@@ -51,14 +51,14 @@ class DirectoryWatch:
     def __init__(
         self,
         directories: Sequence[Path],
-        changed: Callable[[], None],  # called on the watch thread after a burst of changes; must not wait
-        begun: Callable[[], None] = lambda: None,  # called on that thread once all watches are set
-        more: Callable[[], Sequence[Path]] = tuple,  # returns directories that come and go
+        on_change: Callable[[], None],  # called on the watch thread after a burst of changes; must not wait
+        on_ready: Callable[[], None] = lambda: None,  # called on that thread once all watches are set
+        extra_directories: Callable[[], Sequence[Path]] = tuple,  # returns directories that come and go
     ) -> None:
         self._directories = tuple(directories)
-        self._changed = changed
-        self._begun = begun
-        self._more = more
+        self._on_change = on_change
+        self._on_ready = on_ready
+        self._extra_directories = extra_directories
         self._wake_reader, self._wake_writer = os.pipe()
         self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
 
@@ -72,18 +72,18 @@ class DirectoryWatch:
 
     def _run(self) -> None:
         try:
-            self._tell_changes()
+            self._report_changes()
         except Exception:  # the top of the thread: the daemon works without the watch
             log.exception("the watch thread ended; the configuration is read again by hbmgr reload only")
 
-    def _tell_changes(self) -> None:
-        """Call `changed` after each burst of changes, until closed."""
+    def _report_changes(self) -> None:
+        """Call `on_change` after each burst of changes, until closed."""
         descriptor = int(ctypes.CDLL(None, use_errno=True).inotify_init1(os.O_CLOEXEC))
         if descriptor < 0:
             log.warning(_UNNOTICED, os.strerror(ctypes.get_errno()))
             return
         self._watch_all(descriptor)
-        self._begun()
+        self._on_ready()
         poll = select.poll()
         poll.register(descriptor, select.POLLIN)
         poll.register(self._wake_reader, select.POLLIN | select.POLLHUP)
@@ -98,7 +98,7 @@ class DirectoryWatch:
             elif pending:
                 pending = False
                 self._watch_all(descriptor)
-                self._changed()
+                self._on_change()
         os.close(descriptor)
         os.close(self._wake_reader)
 
@@ -106,7 +106,7 @@ class DirectoryWatch:
         libc = ctypes.CDLL(None, use_errno=True)
         for directory in (
             *self._directories,
-            *self._more(),
+            *self._extra_directories(),
         ):  # watching a directory twice is harmless
             if libc.inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
                 log.warning(_UNNOTICED, f"{directory}: {os.strerror(ctypes.get_errno())}")

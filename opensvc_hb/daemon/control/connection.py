@@ -13,7 +13,7 @@ import socket
 import struct
 import time
 from dataclasses import dataclass
-from typing import Callable, Dict, Mapping, Optional, Tuple, Union
+from typing import Callable, Mapping, Optional, Union
 
 from opensvc_hb.client import VERSION
 from opensvc_hb.errors import ExitCode
@@ -37,10 +37,10 @@ class PeerCredentials:
     pid: int
     uid: int
     gid: int
-    groups: Tuple[int, ...] = ()
+    groups: tuple[int, ...] = ()
 
 
-def refusal(code: ExitCode, error: str) -> Dict[str, object]:
+def error_answer(code: ExitCode, error: str) -> dict[str, object]:
     """Return an error answer with this exit code and message."""
     return {"ok": False, "code": int(code), "error": error}
 
@@ -63,19 +63,19 @@ def read_request(line: bytes) -> Union[Mapping[str, object], str]:
 def encode_answer(answer: Mapping[str, object]) -> bytes:
     """Encode an answer and the version as a JSON line; if that fails, log it and encode an error."""
     try:
-        return _in_pieces({"version": VERSION, **answer}, PIECES_DEPTH).encode() + b"\n"
+        return _encode_in_pieces({"version": VERSION, **answer}, PIECES_DEPTH).encode() + b"\n"
     except (TypeError, ValueError):
         log.exception("an answer on the control socket is no JSON: %r", answer)
         return encode_answer(
-            refusal(ExitCode.FAILED, "the daemon's answer could not be written; see its log")
+            error_answer(ExitCode.FAILED, "the daemon's answer could not be written; see its log")
         )
 
 
-def _in_pieces(content: object, depth: int) -> str:
+def _encode_in_pieces(content: object, depth: int) -> str:
     """Return `content` as JSON; dictionaries are encoded item by item, down to `depth` levels."""
     if depth == 0 or not isinstance(content, dict) or not all(isinstance(key, str) for key in content):
         return json.dumps(content)
-    pieces = (f"{json.dumps(key)}: {_in_pieces(value, depth - 1)}" for key, value in content.items())
+    pieces = (f"{json.dumps(key)}: {_encode_in_pieces(value, depth - 1)}" for key, value in content.items())
     return f"{{{', '.join(pieces)}}}"
 
 
@@ -87,22 +87,22 @@ class ClientConnection:
         self.peer = credentials_of(accepted)
         self.idle_since: Optional[float] = time.monotonic()  # None while a request is in progress
         self._unread = bytearray()
-        self._requests = 0
-        self._answers: TimedQueue[Tuple[int, Optional[Mapping[str, object]]]] = TimedQueue()
+        self._request_count = 0
+        self._answers: TimedQueue[tuple[int, Optional[Mapping[str, object]]]] = TimedQueue()
 
     def read_line(self, bytes_max: int, idle_s: float, slow_s: float) -> Optional[bytes]:
         """Return the next line without its newline; None if the client has stopped writing."""
         # Raises OSError if nothing comes for `idle_s`, or the rest of a line takes longer than `slow_s`.
-        until = time.monotonic() + (slow_s if self._unread else idle_s)
+        deadline = time.monotonic() + (slow_s if self._unread else idle_s)
         while (end := self._unread.find(b"\n")) < 0 and len(self._unread) <= bytes_max:
             if not self._unread:
                 self.idle_since = time.monotonic()
-            self.socket.settimeout(max(0.001, until - time.monotonic()))
+            self.socket.settimeout(max(0.001, deadline - time.monotonic()))
             data = self.socket.recv(READ_BYTES)
             if not data:
                 return None
             if not self._unread:
-                until = time.monotonic() + slow_s
+                deadline = time.monotonic() + slow_s
             self.idle_since = None
             self._unread += data
         end = end if end >= 0 else len(self._unread)
@@ -112,24 +112,24 @@ class ClientConnection:
 
     def new_request(self) -> Callable[[Mapping[str, object]], None]:
         """Return the function that receives the answer to the next request, from any thread."""
-        self._requests += 1
-        number = self._requests
+        self._request_count += 1
+        number = self._request_count
         return lambda answer: self._answers.put((number, answer))
 
     def take_answer(self) -> Optional[Mapping[str, object]]:
         """Wait for the first answer to the newest request; None if `end` is called first."""
         while True:
             number, answer = self._answers.get()
-            if number == self._requests or answer is None:
+            if number == self._request_count or answer is None:
                 return answer
 
-    def end(self, how: int = socket.SHUT_RD) -> None:
+    def shut_down(self, how: int = socket.SHUT_RD) -> None:
         """Shut the socket down and end the client's thread; an answer already queued is taken first."""
         self._answers.put((0, None))
         with contextlib.suppress(OSError):  # the client has disconnected
             self.socket.shutdown(how)
 
-    def is_gone(self) -> bool:
+    def is_closed(self) -> bool:
         """Tell whether a client has closed its socket, and not only stopped writing."""
         poll = select.poll()
         try:

@@ -16,10 +16,10 @@ import os
 import struct
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Optional, Tuple
+from typing import Optional
 
 from opensvc_hb.daemon.control.connection import PeerCredentials
-from opensvc_hb.linux.names import NotToldError, group_number
+from opensvc_hb.linux.names import LookupTimedOutError, gid_of
 
 log = logging.getLogger(__name__)
 
@@ -34,24 +34,24 @@ _ACL = "system.posix_acl_access"
 _ACL_VERSION = struct.Struct("<I")
 _ACL_ENTRY = struct.Struct("<HHI")
 _OWNER, _OWNING_GROUP, _GROUP, _MASK, _OTHERS = 0x01, 0x04, 0x08, 0x10, 0x20
-_NOBODY_NAMED = 0xFFFFFFFF
+_UNDEFINED_ID = 0xFFFFFFFF
 
 
 @dataclass(frozen=True)
 class Rights:
     """The groups of hb.conf and that of `hbmgr web`, by number; None for one that is not named."""
 
-    looks: Optional[int] = None
-    acts: Optional[int] = None
-    web: Optional[int] = None
+    read_group: Optional[int] = None
+    admin_group: Optional[int] = None
+    web_group: Optional[int] = None
 
     @property
-    def groups(self) -> Tuple[int, ...]:
+    def groups(self) -> tuple[int, ...]:
         """The ids of the groups with read access; the group that may give commands comes first."""
-        named = (self.acts, self.looks, self.web)
-        return tuple(dict.fromkeys(group for group in named if group is not None and group != NO_GROUP))
+        configured = (self.admin_group, self.read_group, self.web_group)
+        return tuple(dict.fromkeys(group for group in configured if group is not None and group != NO_GROUP))
 
-    def may_look(self, peer: PeerCredentials) -> bool:
+    def may_read(self, peer: PeerCredentials) -> bool:
         """Tell whether a connected client may still read."""
         return peer.uid in (0, os.geteuid()) or bool({peer.gid, *peer.groups} & set(self.groups))
 
@@ -59,28 +59,28 @@ class Rights:
         """Tell whether a connected client may give commands."""
         if peer.uid in (0, os.geteuid()):
             return True
-        acting = self.looks if self.acts is None else self.acts
-        return acting is not None and acting in (peer.gid, *peer.groups)
+        allowed = self.read_group if self.admin_group is None else self.admin_group
+        return allowed is not None and allowed in (peer.gid, *peer.groups)
 
 
-ROOT_ALONE = Rights()
+ROOT_ONLY = Rights()
 
 
 def rights_of(control_group: Optional[str], control_admin_group: Optional[str]) -> Rights:
     """Return the rights for these two group names; an unknown group has no members."""
-    return Rights(_number_of(control_group), _number_of(control_admin_group), _number_of(WEB_USER))
+    return Rights(_group_id(control_group), _group_id(control_admin_group), _group_id(WEB_USER))
 
 
-def _number_of(group: Optional[str]) -> Optional[int]:
+def _group_id(group: Optional[str]) -> Optional[int]:
     if not group:
         return None
     try:
-        return group_number(group)
-    except (KeyError, NotToldError):
+        return gid_of(group)
+    except (KeyError, LookupTimedOutError):
         return NO_GROUP
 
 
-def share(file: Path, groups: Tuple[int, ...], permission: int) -> None:
+def restrict_access(file: Path, groups: tuple[int, ...], permission: int) -> None:
     """Restrict access to a file to its owner and these groups; raises OSError."""
     # `groups`: the first becomes the file's group; with none, the file gets this process's group.
     # `permission`: for the groups, `READ` or `READ_AND_WRITE`; 0 for none.
@@ -92,11 +92,11 @@ def share(file: Path, groups: Tuple[int, ...], permission: int) -> None:
         return
     file.chmod(0o600 | permission << 3)
     entries = (
-        (_OWNER, READ_AND_WRITE, _NOBODY_NAMED),
-        (_OWNING_GROUP, permission, _NOBODY_NAMED),
+        (_OWNER, READ_AND_WRITE, _UNDEFINED_ID),
+        (_OWNING_GROUP, permission, _UNDEFINED_ID),
         *((_GROUP, permission, group) for group in sorted(groups[1:])),
-        (_MASK, permission, _NOBODY_NAMED),
-        (_OTHERS, 0, _NOBODY_NAMED),
+        (_MASK, permission, _UNDEFINED_ID),
+        (_OTHERS, 0, _UNDEFINED_ID),
     )
     try:
         os.setxattr(file, _ACL, _ACL_VERSION.pack(2) + b"".join(_ACL_ENTRY.pack(*entry) for entry in entries))

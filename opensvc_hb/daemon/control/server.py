@@ -26,17 +26,17 @@ import time
 import weakref
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, Mapping, Optional
+from typing import Callable, Mapping, Optional
 
 from opensvc_hb.client import with_address
 from opensvc_hb.daemon.control.connection import (
     ClientConnection,
     PeerCredentials,
     encode_answer,
+    error_answer,
     read_request,
-    refusal,
 )
-from opensvc_hb.daemon.control.rights import READ_AND_WRITE, ROOT_ALONE, Rights, share
+from opensvc_hb.daemon.control.rights import READ_AND_WRITE, ROOT_ONLY, Rights, restrict_access
 from opensvc_hb.errors import ExitCode, HbError
 
 log = logging.getLogger(__name__)
@@ -70,27 +70,27 @@ class ControlServer:
     # call at a time; an `HbError` that it raises becomes the answer. `rights`: the groups that may connect,
     # besides root. Raises ControlError if the socket cannot be made.
     def __init__(
-        self, path: Path, handle: Handler, rights: Rights = ROOT_ALONE, limits: Limits = Limits()
+        self, path: Path, handle: Handler, rights: Rights = ROOT_ONLY, limits: Limits = Limits()
     ) -> None:
         self._path = path
         self._handle = handle
         self._rights = rights
         self._limits = limits
-        self._clients: Dict[ClientConnection, threading.Thread] = {}
+        self._clients: dict[ClientConnection, threading.Thread] = {}
         # One client's request or answer at a time: each thread at work delays those that send heartbeats.
-        self._turn = threading.Lock()
+        self._work_lock = threading.Lock()
         self._is_open = threading.Event()
         self._is_stopping = threading.Event()
         self._stops_within_s = 0.0
         self._thread = threading.Thread(target=self._run, name="control", daemon=True)
         self._listener = self._listen()
         # A forked child that outlives us would keep callers of a dead daemon waiting.
-        myself = weakref.ref(self)
-        os.register_at_fork(after_in_child=lambda: _close_in_child(myself()))
+        self_ref = weakref.ref(self)
+        os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
 
-    def start(self, opens: bool = True) -> None:
-        """Start the thread; unless `opens` is set, it does not answer until `open` is called."""
-        if opens:
+    def start(self, open_now: bool = True) -> None:
+        """Start the thread; unless `open_now` is set, it does not answer until `open` is called."""
+        if open_now:
             self.open()
         self._thread.start()
 
@@ -102,7 +102,7 @@ class ControlServer:
         """Let these groups connect from now on; raises OSError."""
         if rights != self._rights:
             self._rights = rights
-            share(self._path, rights.groups, READ_AND_WRITE if rights.groups else 0)
+            restrict_access(self._path, rights.groups, READ_AND_WRITE if rights.groups else 0)
 
     def stop(self, limit_s: float = 2.0) -> None:
         """Deliver the pending answers, for at most `limit_s` seconds, and close the socket."""
@@ -136,7 +136,7 @@ class ControlServer:
             temporary.unlink(missing_ok=True)
             with_address(str(temporary), listener.bind)
             groups = self._rights.groups
-            share(temporary, groups, READ_AND_WRITE if groups else 0)
+            restrict_access(temporary, groups, READ_AND_WRITE if groups else 0)
             listener.listen(self._limits.connections)
             temporary.replace(self._path)
         except OSError as error:
@@ -154,14 +154,14 @@ class ControlServer:
         finally:
             self._path.unlink(missing_ok=True)
             self._listener.close()
-            self._end_clients()
+            self._shut_down_clients()
 
     def _accept(self) -> None:
         """Wait for a client, and start its thread."""
         try:
             accepted, _ = self._listener.accept()
             if not self._has_room():
-                busy = refusal(ExitCode.TIMED_OUT, "the daemon has too many callers: try again")
+                busy = error_answer(ExitCode.TIMED_OUT, "the daemon has too many callers: try again")
                 with accepted:
                     accepted.setblocking(False)
                     accepted.send(encode_answer(busy))
@@ -188,21 +188,21 @@ class ControlServer:
         if len(clients) < self._limits.connections:
             return True
         idle = {client: client.idle_since for client in clients if client.idle_since is not None}
-        useless = [client for client in clients if client.is_gone()] or sorted(idle, key=lambda c: idle[c])
-        for client in useless[:1]:
+        victims = [client for client in clients if client.is_closed()] or sorted(idle, key=lambda c: idle[c])
+        for client in victims[:1]:
             self._clients.pop(client, None)
-            client.end(socket.SHUT_RDWR)
-        return bool(useless)
+            client.shut_down(socket.SHUT_RDWR)
+        return bool(victims)
 
-    def _end_clients(self) -> None:
+    def _shut_down_clients(self) -> None:
         """Let each client read its answer, for a limited time."""
-        until = time.monotonic() + self._stops_within_s
+        deadline = time.monotonic() + self._stops_within_s
         threads = dict(self._clients)
         for client in threads:
-            client.end()
+            client.shut_down()
         for client, thread in threads.items():
-            thread.join(max(0.0, until - time.monotonic()))
-            client.end(socket.SHUT_RDWR)
+            thread.join(max(0.0, deadline - time.monotonic()))
+            client.shut_down(socket.SHUT_RDWR)
 
     def _serve(self, client: ClientConnection, only_once: bool = False) -> None:
         """Answer one client until it disconnects, is too slow, or the daemon ends."""
@@ -213,12 +213,12 @@ class ControlServer:
                 if line is None:
                     return
                 reply = client.new_request()
-                with self._turn:
-                    self._request(line, client.peer, reply)
+                with self._work_lock:
+                    self._handle_line(line, client.peer, reply)
                 answer = client.take_answer()
                 if answer is None:
                     return
-                with self._turn:
+                with self._work_lock:
                     data = encode_answer(answer)
                 client.socket.settimeout(limits.slow_s)
                 client.socket.sendall(data)
@@ -230,22 +230,22 @@ class ControlServer:
             self._clients.pop(client, None)
             client.socket.close()
 
-    def _request(self, line: bytes, peer: PeerCredentials, reply: Reply) -> None:
+    def _handle_line(self, line: bytes, peer: PeerCredentials, reply: Reply) -> None:
         """Handle one request; any error is sent to the client as the answer."""
         if len(line) > self._limits.line_bytes:
-            reply(refusal(ExitCode.USAGE, f"a request has at most {self._limits.line_bytes} bytes"))
+            reply(error_answer(ExitCode.USAGE, f"a request has at most {self._limits.line_bytes} bytes"))
             return
         request = read_request(line)
         if isinstance(request, str):
-            reply(refusal(ExitCode.USAGE, request))
+            reply(error_answer(ExitCode.USAGE, request))
             return
         try:
             self._handle(request, peer, reply)
         except HbError as error:
-            reply(refusal(error.exit_code, str(error)))
+            reply(error_answer(error.exit_code, str(error)))
         except Exception:  # one request that we cannot handle must not end the thread
             log.exception("request %r on the control socket failed", request.get("request"))
-            reply(refusal(ExitCode.FAILED, "the daemon failed on this request; see its log"))
+            reply(error_answer(ExitCode.FAILED, "the daemon failed on this request; see its log"))
 
 
 def _close_in_child(server: Optional[ControlServer]) -> None:

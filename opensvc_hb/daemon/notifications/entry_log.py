@@ -9,13 +9,12 @@ Runs in: event loop; `journald_fields` in any thread.
 from __future__ import annotations
 
 import logging
-from typing import List, Tuple
 
 from opensvc_hb.core.journal_entry import JournalRecord
 
 log = logging.getLogger("monitor")
 
-SERVICE_LOG = "service."  # followed by a svcname: the logger for the output of actions
+SERVICE_LOGGER_PREFIX = "service."  # followed by a svcname: the logger for the output of actions
 
 
 def log_entry(record: JournalRecord, svcname: str = "") -> None:
@@ -30,9 +29,9 @@ def log_entry(record: JournalRecord, svcname: str = "") -> None:
     log.log(level, "%s%s%s%s", subject, record.text, rule, reason, extra={"fields": fields})
 
 
-def fields_of(record: logging.LogRecord) -> List[Tuple[str, str]]:
+def journald_fields(record: logging.LogRecord) -> list[tuple[str, str]]:
     """Return the journald fields of a log record, other than its text and level."""
-    fields: List[Tuple[str, str]] = list(getattr(record, "fields", ()))
-    if record.name.startswith(SERVICE_LOG):
-        fields.append(("OPENSVC_SVC", record.name[len(SERVICE_LOG) :]))
+    fields: list[tuple[str, str]] = list(getattr(record, "fields", ()))
+    if record.name.startswith(SERVICE_LOGGER_PREFIX):
+        fields.append(("OPENSVC_SVC", record.name[len(SERVICE_LOGGER_PREFIX) :]))
     return [(name, value) for name, value in fields if value]

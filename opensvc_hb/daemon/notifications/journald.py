@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import socket
 import struct
-from typing import Iterable, Tuple
+from typing import Iterable
 
 SOCKET = "/run/systemd/journal/socket"
 
 
-def encode_fields(fields: Iterable[Tuple[str, str]]) -> bytes:
+def encode_fields(fields: Iterable[tuple[str, str]]) -> bytes:
     """Return the datagram of one entry; a field name may be repeated."""
     parts = []
     for name, value in fields:
@@ -36,7 +36,7 @@ class Journald:
     def __init__(self, address: str = SOCKET) -> None:
         self._address = address
 
-    def send(self, fields: Iterable[Tuple[str, str]]) -> bool:
+    def send(self, fields: Iterable[tuple[str, str]]) -> bool:
         """Send an entry without waiting; tell whether journald has accepted it."""
         datagram = encode_fields(fields)
         try:

@@ -9,14 +9,14 @@ Each node tells of its own instances only, so that sums over the nodes of a clus
 
 from __future__ import annotations
 
-from typing import Dict, Iterable, Mapping, Sequence, Tuple
+from typing import Iterable, Mapping, Sequence
 
 from opensvc_hb import __version__
 from opensvc_hb.status_types import UP, LinkStatus, NodeStatus, ServiceStatus
 
 FILE_NAME = "opensvc_hb.prom"
 
-Samples = Sequence[Tuple[Mapping[str, object], float]]  # labels and a value
+Samples = Sequence[tuple[Mapping[str, object], float]]  # labels and a value
 
 _HELP = {
     "up": "Whether the daemon answered when this was written.",
@@ -43,9 +43,9 @@ _HELP = {
 def metrics_text(document: NodeStatus, now_s: float) -> str:
     """Return all metrics of a status; `now_s` is in seconds since 1970, as Prometheus counts them."""
     peers, lease = document["peers"], document["lease"]
-    told: Mapping[str, object] = document.get("notify") or {}
+    notify: Mapping[str, object] = document.get("notify") or {}
     ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
-    return _text(
+    return _render(
         {
             "up": [({}, 1)],
             "info": [({"node": document["node"], "version": __version__}, 1)],
@@ -56,51 +56,53 @@ def metrics_text(document: NodeStatus, now_s: float) -> str:
             "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
             "peer_last_beat_age_seconds": [({"peer": n}, age) for n, age in ages.items() if age is not None],
             "lease_left_seconds": [({}, lease["left_s"])] if lease and lease["left_s"] is not None else [],
-            **_links(document["links"]),
-            **_services(document["node"], document["services"]),
-            "notifications_total": [({"result": word}, n) for word, n in told.items() if isinstance(n, int)],
+            **_link_samples(document["links"]),
+            **_service_samples(document["node"], document["services"]),
+            "notifications_total": [
+                ({"result": kind}, n) for kind, n in notify.items() if isinstance(n, int)
+            ],
         }
     )
 
 
-def down_text() -> str:
+def daemon_down_text() -> str:
     """Return the metrics for a daemon that does not answer."""
-    return _text({"up": [({}, 0)]})
+    return _render({"up": [({}, 0)]})
 
 
-def _links(links: Iterable[LinkStatus]) -> Dict[str, Samples]:
-    known = [
+def _link_samples(links: Iterable[LinkStatus]) -> dict[str, Samples]:
+    labelled = [
         ({"link": link["id"], "type": link["type"], "role": link["role"], "from": link["node"]}, link)
         for link in links
     ]
     return {
-        "link_up": [(labels, link["status"] == "UP") for labels, link in known],
-        "link_beats_total": [(labels, link["sent"] + link["received"]) for labels, link in known],
+        "link_up": [(labels, link["status"] == "UP") for labels, link in labelled],
+        "link_beats_total": [(labels, link["sent"] + link["received"]) for labels, link in labelled],
         "link_rejected_total": [
-            ({**labels, "reason": why}, count)
-            for labels, link in known
-            for why, count in sorted(link["rejected"].items())
+            ({**labels, "reason": reason}, count)
+            for labels, link in labelled
+            for reason, count in sorted(link["rejected"].items())
         ],
-        "link_errors_total": [(labels, link["errors"]) for labels, link in known],
+        "link_errors_total": [(labels, link["errors"]) for labels, link in labelled],
     }
 
 
-def _services(node: str, services: Mapping[str, ServiceStatus]) -> Dict[str, Samples]:
-    known = [
-        ({"service": name, "nodes": " ".join(one["nodes"])}, one["instances"][node]["state"], one["wish"])
-        for name, one in services.items()
+def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[str, Samples]:
+    labelled = [
+        ({"service": name, "nodes": " ".join(svc["nodes"])}, svc["instances"][node]["state"], svc["wish"])
+        for name, svc in services.items()
     ]
     return {
-        "service_running": [(labels, state in UP) for labels, state, _wish in known],
+        "service_running": [(labels, state in UP) for labels, state, _target in labelled],
         "service_wanted": [
-            (labels, state != "FROZEN_STOP" if wish is None else wish["word"] == "on")
-            for labels, state, wish in known
+            (labels, state != "FROZEN_STOP" if target is None else target["word"] == "on")
+            for labels, state, target in labelled
         ],
-        "service_state": [({**labels, "state": state}, 1) for labels, state, _wish in known],
+        "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled],
     }
 
 
-def _text(metrics: Mapping[str, Samples]) -> str:
+def _render(metrics: Mapping[str, Samples]) -> str:
     lines = []
     for name, samples in metrics.items():
         if samples:

@@ -13,12 +13,12 @@ import logging
 import threading
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, List, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.daemon.journal import wall_s, wall_text
 from opensvc_hb.daemon.notifications.happenings import AlarmChanges
 from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text
-from opensvc_hb.daemon.notifications.queue import Teller
+from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.files import WriteError, replace_file
 from opensvc_hb.linux.processes import boottime
 from opensvc_hb.status_types import NodeStatus
@@ -36,15 +36,15 @@ class Observer:
     node: str
     # gives the document of `hbmgr status`, None before there is one
     status: Callable[[], Optional[NodeStatus]]
-    teller: Teller  # gets the alarms
+    notifications: NotificationQueue  # gets the alarms
     directory: Optional[Path]  # the directory of the metrics file, None for none
     settle_s: float = SETTLE_S  # see `SETTLE_S`
 
     def __post_init__(self) -> None:
         self._alarms = AlarmChanges(self.node)
         self._changed = threading.Condition()
-        self._left: List[Path] = []  # metrics files to delete
-        self._has_news = False
+        self._obsolete_files: list[Path] = []  # metrics files to delete
+        self._is_woken = False
         self._stopping = False
         self._thread = threading.Thread(target=self._run, name="observer", daemon=True)
         self.problem = ""  # why the file of metrics is not written, "" when it is, or when there is none
@@ -55,18 +55,18 @@ class Observer:
     def use(self, directory: Optional[Path]) -> None:
         """Write the metrics file to this directory from now on, and delete the previous file."""
         with self._changed:
-            before, self.directory = self.directory, directory
-            if before is not None and before != directory:
-                self._left.append(before / FILE_NAME)
+            previous, self.directory = self.directory, directory
+            if previous is not None and previous != directory:
+                self._obsolete_files.append(previous / FILE_NAME)
                 self.problem = ""
-            self._has_news = True
+            self._is_woken = True
             self._changed.notify()
 
     def wake(self) -> None:
         """Request an early status check, because something has happened. Never blocks."""
-        if not self._has_news:
+        if not self._is_woken:
             with self._changed:
-                self._has_news = True
+                self._is_woken = True
                 self._changed.notify()
 
     def close(self) -> None:
@@ -80,36 +80,36 @@ class Observer:
     def _run(self) -> None:
         try:
             while self._wait():
-                while self._left:
+                while self._obsolete_files:
                     with contextlib.suppress(OSError):
-                        self._left.pop().unlink()
-                if self._is_wanted():
-                    self._look()
+                        self._obsolete_files.pop().unlink()
+                if self._is_needed():
+                    self._check()
         except Exception:  # top of the thread: the status can still be queried
             log.exception("the observer thread ended: alarms are not told, and metrics grow old")
 
-    def _is_wanted(self) -> bool:
-        return self.directory is not None or self.teller.command is not None
+    def _is_needed(self) -> bool:
+        return self.directory is not None or self.notifications.command is not None
 
     def _wait(self) -> bool:
         """Wait until the next check is due; return False if the thread is to stop."""
         with self._changed:
-            pause_s = self.settle_s if self._alarms.is_in_doubt else PERIOD_S
-            if not self._is_wanted():  # `use` ends this wait
-                self._changed.wait_for(lambda: self._stopping or self._left or self._is_wanted())
-            self._changed.wait_for(lambda: self._has_news or self._stopping, pause_s)
-            if self._has_news:
+            pause_s = self.settle_s if self._alarms.has_unconfirmed else PERIOD_S
+            if not self._is_needed():  # `use` ends this wait
+                self._changed.wait_for(lambda: self._stopping or self._obsolete_files or self._is_needed())
+            self._changed.wait_for(lambda: self._is_woken or self._stopping, pause_s)
+            if self._is_woken:
                 self._changed.wait_for(lambda: self._stopping, self.settle_s)
-            self._has_news = False
+            self._is_woken = False
             return not self._stopping
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         document = self.status()
         if document is None or document["phase"] != "running":
             return
         alarms = [alarm for alarm in document["alarms"] if alarm["id"] != "notify-fails"]
-        for event in self._alarms.look(alarms, boottime(), wall_text()):
-            self.teller.tell(event)
+        for event in self._alarms.update(alarms, boottime(), wall_text()):
+            self.notifications.put(event)
         directory = self.directory
         if directory is None:
             self.problem = ""

@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import os
-from typing import List
 
 from opensvc_hb.daemon.configuration.settings import Settings
 
 
-def obstacles_to_telling(settings: Settings) -> List[str]:
+def notification_problems(settings: Settings) -> list[str]:
     """Return a line with a remedy for each unusable `notify` or `metrics_directory`; runs no command."""
-    found: List[str] = []
+    problems: list[str] = []
     command, directory = settings.notify, settings.metrics_directory
     if command is not None and not command.is_file():
-        found.append(f"hb.conf: hb.notify: {command}: there is no such file: nobody is told of a takeover")
+        problems.append(f"hb.conf: hb.notify: {command}: there is no such file: nobody is told of a takeover")
     elif command is not None and not os.access(command, os.X_OK):
-        found.append(f"hb.conf: hb.notify: {command} cannot be run: chmod +x {command}")
+        problems.append(f"hb.conf: hb.notify: {command} cannot be run: chmod +x {command}")
     if directory is not None and not directory.is_dir():
-        found.append(
+        problems.append(
             f"hb.conf: hb.metrics_directory: {directory}: there is no such directory: name that of "
             "node_exporter's --collector.textfile.directory"
         )
-    return found
+    return problems

@@ -14,13 +14,13 @@ from typing import Callable, Optional, cast
 from opensvc_hb.core.journal_entry import JournalRecord
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.notifications.entry_log import log_entry
-from opensvc_hb.daemon.notifications.happenings import TAKEOVER, Happenings
+from opensvc_hb.daemon.notifications.happenings import TAKEOVER, EventFilter
 from opensvc_hb.daemon.notifications.observer import Observer
-from opensvc_hb.daemon.notifications.queue import Notify, Teller
+from opensvc_hb.daemon.notifications.queue import NotificationQueue, Notify
 from opensvc_hb.status_types import NodeStatus, NotifyStatus
 
 
-class Audience:
+class EventDispatcher:
     """Passes events to the log, the `notify` command and the metrics."""
 
     def __init__(
@@ -34,9 +34,9 @@ class Audience:
         svcname_of: Callable[[str], str],
     ) -> None:
         self._svcname_of = svcname_of
-        self._happenings = Happenings()
-        self._teller = Teller(settings.notify, notify, settings.notify_user)
-        self._observer = Observer(node, status, self._teller, settings.metrics_directory)
+        self._filter = EventFilter()
+        self._notifications = NotificationQueue(settings.notify, notify, settings.notify_user)
+        self._observer = Observer(node, status, self._notifications, settings.metrics_directory)
         self.takeovers = 0  # begun here since the daemon started; written by the event loop
 
     def start(self) -> None:
@@ -44,23 +44,23 @@ class Audience:
 
     def use(self, settings: Settings) -> None:
         """Apply the current settings of hb.conf."""
-        self._teller.use(settings.notify, settings.notify_user)
+        self._notifications.use(settings.notify, settings.notify_user)
         self._observer.use(settings.metrics_directory)
 
-    def hear(self, record: JournalRecord) -> None:
+    def dispatch(self, record: JournalRecord) -> None:
         """Log a journal record, and send its notification if it has one. Never blocks."""
         svcname = self._svcname_of(record.service) if record.service else ""
         log_entry(record, svcname)
-        event = self._happenings.of_record(record, svcname)
+        event = self._filter.event_for(record, svcname)
         if event is not None:
             self.takeovers += event["event"] == TAKEOVER and event["to"] == "STARTING"
-            self._teller.tell(event)
+            self._notifications.put(event)
         self._observer.wake()
 
-    def figures(self) -> Optional[NotifyStatus]:
+    def statistics(self) -> Optional[NotifyStatus]:
         """Return statistics of the notifications; None if no `notify` command is configured."""
-        command, told = self._teller.command, self._teller.figures()
-        return None if command is None else cast(NotifyStatus, {"command": str(command), **asdict(told)})
+        command, stats = self._notifications.command, self._notifications.statistics()
+        return None if command is None else cast(NotifyStatus, {"command": str(command), **asdict(stats)})
 
     @property
     def metrics_problem(self) -> str:
@@ -70,4 +70,4 @@ class Audience:
     def close(self) -> None:
         """Pass the queued notifications to the runner, and stop."""
         self._observer.close()
-        self._teller.close()
+        self._notifications.close()

@@ -14,7 +14,7 @@ import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, List, Sequence, Tuple
+from typing import Callable, Sequence
 
 from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.linux.kernel_files import text_of
@@ -22,7 +22,7 @@ from opensvc_hb.paths import Root
 
 log = logging.getLogger("daemon")
 
-Programs = Sequence[Tuple[int, str]]  # pid and name of each running OpenHA daemon
+Programs = Sequence[tuple[int, str]]  # pid and name of each running OpenHA daemon
 
 # OpenHA's daemons, by the name the kernel knows them by.
 PROGRAMS = frozenset(
@@ -32,7 +32,7 @@ PROGRAMS = frozenset(
     }
 )
 # The directories of OpenHA's programs, below the root: the later layout, then the legacy one.
-PLACES = ("usr/lib/openha/bin", "usr/local/cluster/bin")
+PROGRAM_DIRECTORIES = ("usr/lib/openha/bin", "usr/local/cluster/bin")
 # The program that starts services; our own tree with OpenHA's layout has none of that name.
 MONITOR = "nmond"
 START_LINKS = (
@@ -40,19 +40,19 @@ START_LINKS = (
     "etc/rc[2-5].d/S*openha",
     "etc/rc[2-5].d/S*ezha",
 )
-LOOK_S = 10.0  # how long a scan of all processes is cached
+CACHE_S = 10.0  # how long a scan of all processes is cached
 
 
-def running_programs(proc: Path = Path("/proc")) -> Tuple[Tuple[int, str], ...]:
+def running_programs(proc: Path = Path("/proc")) -> tuple[tuple[int, str], ...]:
     """Return pid and name of OpenHA's daemons on this node, excluding those in its containers."""
-    found = []
+    programs = []
     for entry in proc.iterdir():
         if not entry.name.isdigit():
             continue
         name = text_of(entry / "comm").strip()  # empty if it has ended meanwhile
         if name in PROGRAMS and _is_of_this_node(proc, entry):
-            found.append((int(entry.name), name))
-    return tuple(sorted(found))
+            programs.append((int(entry.name), name))
+    return tuple(sorted(programs))
 
 
 def _is_of_this_node(proc: Path, entry: Path) -> bool:
@@ -62,73 +62,73 @@ def _is_of_this_node(proc: Path, entry: Path) -> bool:
         return True
 
 
-def program_places(place: Root) -> List[Path]:
+def program_directories(root: Root) -> list[Path]:
     """Return the directories with OpenHA's programs on this node."""
-    return [place.top / name for name in PLACES if (place.top / name / MONITOR).exists()]
+    return [root.top / name for name in PROGRAM_DIRECTORIES if (root.top / name / MONITOR).exists()]
 
 
-def can_run(directory: Path) -> bool:
+def is_executable(directory: Path) -> bool:
     return bool((directory / MONITOR).stat().st_mode & 0o111)
 
 
-def openha_beside(place: Root, programs: Programs, we_run: bool = True) -> List[Alarm]:
+def openha_warnings(root: Root, programs: Programs, daemon_runs: bool = True) -> list[Alarm]:
     """Return a warning with a remedy if OpenHA runs on this node, or would start at boot."""
     # `daemon_runs`: our daemon runs too. If it does not, OpenHA manages the services, and must keep running.
-    if programs and not we_run:
-        what = "OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"
-        return [Alarm("openha-runs", what)]
-    found: List[Alarm] = []
+    if programs and not daemon_runs:
+        text = "OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"
+        return [Alarm("openha-runs", text)]
+    warnings: list[Alarm] = []
     if programs:
         pid, name = programs[0]
-        pids = " ".join(str(each) for each, _ in programs)
-        what = f"OpenHA runs here ({name}, process {pid}), and starts services a second time"
-        found.append(
-            Alarm("openha-runs", f"{what}: end its daemons, which stops no service:", f"kill {pids}")
+        pids = " ".join(str(process_id) for process_id, _ in programs)
+        text = f"OpenHA runs here ({name}, process {pid}), and starts services a second time"
+        warnings.append(
+            Alarm("openha-runs", f"{text}: end its daemons, which stops no service:", f"kill {pids}")
         )
-    links = [path for pattern in START_LINKS for path in sorted(place.top.glob(pattern))]
-    directories = program_places(place)
-    able = [directory for directory in directories if can_run(directory)]
-    if links and able:
-        what = f"OpenHA starts at boot ({links[0]}), and would start services a second time: switch it off:"
-        found.append(
-            Alarm("openha-starts-at-boot", what, f"cd {able[0]} && chmod a-x hb service nmond heart*")
+    links = [path for pattern in START_LINKS for path in sorted(root.top.glob(pattern))]
+    directories = program_directories(root)
+    executable = [directory for directory in directories if is_executable(directory)]
+    if links and executable:
+        text = f"OpenHA starts at boot ({links[0]}), and would start services a second time: switch it off:"
+        warnings.append(
+            Alarm("openha-starts-at-boot", text, f"cd {executable[0]} && chmod a-x hb service nmond heart*")
         )
     elif links and not directories:
-        what = (
+        text = (
             f"OpenHA starts at boot ({links[0]}), and would start services a second time: remove that link; "
             "'systemctl disable' does it for a unit, but never with --now, which stops services"
         )
-        found.append(Alarm("openha-starts-at-boot", what))
-    return found
+        warnings.append(Alarm("openha-starts-at-boot", text))
+    return warnings
 
 
 @dataclass(eq=False)
-class Lookout:
+class OpenHaDetector:
     """Caches the last check for OpenHA, because the status is requested often, and logs new findings."""
 
-    place: Root  # the tree of this node
+    root: Root  # the tree of this node
     programs: Callable[[], Programs] = running_programs  # lists the running OpenHA daemons
     clock: Callable[[], float] = time.monotonic  # seconds, monotonic
 
     def __post_init__(self) -> None:
         self._lock = threading.Lock()
-        self._looked_at = -LOOK_S
-        self._found: Sequence[Alarm] = ()
+        self._checked_at = -CACHE_S
+        self._warnings: Sequence[Alarm] = ()
 
-    def look(self) -> Sequence[Alarm]:
-        """Return the result of `openha_beside`, cached for a moment."""
+    def check(self) -> Sequence[Alarm]:
+        """Return the result of `openha_warnings`, cached for a moment."""
         with self._lock:
             now = self.clock()
-            if now - self._looked_at >= LOOK_S:
-                self._looked_at = now
-                before, self._found = self._found, self._look()
-                for alarm in self._found:
-                    if alarm not in before:
+            if now - self._checked_at >= CACHE_S:
+                self._checked_at = now
+                previous, self._warnings = self._warnings, self._detect()
+                for alarm in self._warnings:
+                    if alarm not in previous:
                         log.error("%s", alarm.line)
-            return self._found
+            return self._warnings
 
-    def _look(self) -> Sequence[Alarm]:
+    def _detect(self) -> Sequence[Alarm]:
         try:
-            return openha_beside(self.place, self.programs())
+            return openha_warnings(self.root, self.programs())
         except OSError as error:
             return [Alarm("openha-unknown", f"whether OpenHA runs here is unknown: {error}")]

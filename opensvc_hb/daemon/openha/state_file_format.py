@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Sequence, Tuple
+from typing import Sequence
 
 from opensvc_hb.core.states import State
 
@@ -45,17 +45,17 @@ def write_state(path: Path, state: State) -> None:
         os.close(descriptor)
 
 
-def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> Tuple[bool, Tuple[Path, ...]]:
+def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> tuple[bool, tuple[Path, ...]]:
     """Create a new service's state files, with FROZEN_STOP for each node; existing files are kept."""
     # Returns whether the service's directory was created, and the created files. Raises OSError if a file
     # cannot be created.
     directory = state_file(tree, service, "").parent
     is_new = not directory.is_dir()
     directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-    made = tuple(path for path in (state_file(tree, service, node) for node in nodes) if not path.exists())
-    for path in made:
+    created = tuple(path for path in (state_file(tree, service, node) for node in nodes) if not path.exists())
+    for path in created:
         write_state(path, State.FROZEN_STOP)
-    return is_new, made
+    return is_new, created
 
 
 def remove_state_files(tree: Path, service: str) -> None:

@@ -12,7 +12,7 @@ import contextlib
 import logging
 import threading
 from pathlib import Path
-from typing import Callable, Dict, Mapping, Optional, Set, Tuple
+from typing import Callable, Mapping, Optional
 
 from opensvc_hb.core.node_state import NodeState
 from opensvc_hb.core.states import State
@@ -27,17 +27,17 @@ REPEAT_S = 60.0  # all files are rewritten this often: somebody may have removed
 RETRY_S = 5.0  # the interval of the rewrite after a failure
 CLOSE_S = 2.0
 
-Key = Tuple[str, str]  # service and node
+Key = tuple[str, str]  # service and node
 
 
 def states_to_write(state: NodeState) -> Mapping[Key, State]:
     """Return the state of every service of this node, on each node, as commands show it."""
-    found: Dict[Key, State] = {}
+    states: dict[Key, State] = {}
     for name, instance in state.instances.items():
         service = state.config.services.get(name)
         for node in service.nodes if service is not None else ():
-            found[name, node] = shown_state(state, instance, node)
-    return found
+            states[name, node] = shown_state(state, instance, node)
+    return states
 
 
 class StateFiles:
@@ -51,12 +51,12 @@ class StateFiles:
         self._is_changed = False
         self._closing = False
         self.problem = ""  # why a state file cannot be written; "" if all can be written
-        self._written: Dict[Key, State] = {}
-        self._services: Set[str] = set()
-        self._repeat_at = 0.0
-        self._something = threading.Condition()
+        self._written: dict[Key, State] = {}
+        self._services: set[str] = set()
+        self._rewrite_at = 0.0
+        self._condition = threading.Condition()
         # Held while files are written: once `use` has returned, nothing is written to the old tree.
-        self._writing = threading.Lock()
+        self._write_lock = threading.Lock()
         self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
 
     def start(self) -> None:
@@ -66,32 +66,32 @@ class StateFiles:
         """Queue the newest state for writing, if it differs from the previous state."""
         if self._tree is None:
             return
-        with self._something:
+        with self._condition:
             before, self._state = self._state, state
-            if before is None or not _is_same(before, state):
+            if before is None or not _gives_same_files(before, state):
                 self._is_changed = True
-                self._something.notify()
+                self._condition.notify()
 
     def use(self, tree: Optional[Path]) -> None:
         if tree == self._tree:
             return
-        is_idle = self._writing.acquire(timeout=CLOSE_S)
+        is_idle = self._write_lock.acquire(timeout=CLOSE_S)
         try:
-            with self._something:
+            with self._condition:
                 self._tree = tree
-                self._repeat_at = 0.0
+                self._rewrite_at = 0.0
                 self.problem = ""
                 self._is_changed = True
-                self._something.notify()
+                self._condition.notify()
         finally:
             if is_idle:
-                self._writing.release()
+                self._write_lock.release()
 
     def close(self) -> None:
         """Write the last queued state and stop the thread; do not wait for a hung file system."""
-        with self._something:
+        with self._condition:
             self._closing = True
-            self._something.notify()
+            self._condition.notify()
         if self._thread.is_alive():
             self._thread.join(CLOSE_S)
 
@@ -105,8 +105,8 @@ class StateFiles:
 
     def _turn(self) -> bool:
         """Wait until a write is due, and write; return True if the thread is to stop."""
-        with self._something:
-            self._something.wait_for(lambda: self._is_changed or self._closing, self._wait_s())
+        with self._condition:
+            self._condition.wait_for(lambda: self._is_changed or self._closing, self._wait_s())
             self._is_changed = False
             tree, state, closing = self._tree, self._state, self._closing
         if tree is not None and state is not None:
@@ -117,15 +117,15 @@ class StateFiles:
         """Return the seconds until the files are rewritten even without a change; None for never."""
         if self._tree is None or self._state is None:
             return None
-        return max(0.0, self._repeat_at - self._clock())
+        return max(0.0, self._rewrite_at - self._clock())
 
     def _write(self, tree: Path, states: Mapping[Key, State]) -> None:
         """Write the changed states; at regular intervals, rewrite all of them."""
-        with self._writing:
+        with self._write_lock:
             if self._tree != tree:
                 return
             now = self._clock()
-            is_due = now >= self._repeat_at
+            is_due = now >= self._rewrite_at
             if is_due:
                 self._written.clear()
             problem = ""
@@ -138,14 +138,14 @@ class StateFiles:
                     self._written[key] = state
                 except OSError as error:
                     problem = problem or f"{path}: {error.strerror or error}"
-            self._forget_gone(tree, {service for service, _ in states})
+            self._remove_obsolete(tree, {service for service, _ in states})
             if problem and problem != self.problem:
                 log.error("state files cannot be written: %s", problem)
             self.problem = problem
             if is_due or problem:
-                self._repeat_at = now + (RETRY_S if problem else REPEAT_S)
+                self._rewrite_at = now + (RETRY_S if problem else REPEAT_S)
 
-    def _forget_gone(self, tree: Path, current: Set[str]) -> None:
+    def _remove_obsolete(self, tree: Path, current: set[str]) -> None:
         """Remove the files of services that were taken out of the configuration."""
         for service in self._services - current:
             with contextlib.suppress(OSError):  # a directory with foreign files stays
@@ -155,7 +155,7 @@ class StateFiles:
         self._services = current
 
 
-def _is_same(before: NodeState, after: NodeState) -> bool:
+def _gives_same_files(before: NodeState, after: NodeState) -> bool:
     """Tell whether two node states give the same files; unchanged parts are identical objects."""
     return (
         before.instances is after.instances

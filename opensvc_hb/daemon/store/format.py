@@ -14,7 +14,7 @@ import struct
 from dataclasses import dataclass
 from itertools import compress
 from operator import is_not
-from typing import Any, Dict, Iterable, List, Mapping, Optional, Union
+from typing import Any, Iterable, Mapping, Optional, Union
 
 from opensvc_hb.core.states import State
 from opensvc_hb.core.stored_state import Stored, StoredInstance, StoredPeer
@@ -32,8 +32,8 @@ BYTES_FOR_PEERS = 4096
 SERVICES_MIN = 64
 # Who froze an instance or set a target, and why, matters only to people. These texts are shortened, then
 # omitted, before a state is refused for lack of room.
-PEOPLE_TEXT_LENGTHS = (None, 80, 0)
-_WORDS = {word.value: word for word in TargetState}
+NOTE_LENGTHS = (None, 80, 0)
+_TARGET_STATES = {word.value: word for word in TargetState}
 
 
 @dataclass(frozen=True)
@@ -55,12 +55,12 @@ class Unreadable:
 
 def copy_bytes_for(services: int) -> int:
     """Return the bytes of one copy: whole blocks, with room for twice this many services."""
-    wanted = BYTES_FOR_PEERS + BYTES_PER_SERVICE * max(SERVICES_MIN, 2 * services)
-    return -(-wanted // BLOCK_BYTES) * BLOCK_BYTES
+    needed = BYTES_FOR_PEERS + BYTES_PER_SERVICE * max(SERVICES_MIN, 2 * services)
+    return -(-needed // BLOCK_BYTES) * BLOCK_BYTES
 
 
-def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> Dict[str, Any]:
-    fields: Dict[str, Any] = {
+def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> dict[str, Any]:
+    fields: dict[str, Any] = {
         "state": instance.state.name,
         "sequence": instance.state_sequence,
         "epoch": instance.epoch,
@@ -69,52 +69,52 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> D
     fields.update(_texts_of(instance, ("frozen_by", "frozen_reason", "frozen_wall"), text_length))
     if instance.frozen_taken:  # its presence drives decisions, so it is never shortened to ""
         fields["frozen_taken"] = instance.frozen_taken[:text_length] or "taken"
-    if instance.excused:
+    if instance.lease_exempt:
         fields["excused"] = True
     if instance.until_on:
         fields["until_on"] = True
     if instance.ends_as is not None:
         fields["ends_as"] = instance.ends_as.name
-    if instance.unaware:
-        fields["unaware"] = list(instance.unaware)
+    if instance.uninformed_peers:
+        fields["unaware"] = list(instance.uninformed_peers)
     if instance.moves:
         fields["moves"] = list(instance.moves)
     if instance.start_error is not None:
         fields["start_error"] = instance.start_error[:text_length]
-    if instance.wish is not None:
-        fields["wish"] = _wish_as_json(instance.wish, text_length)
+    if instance.target is not None:
+        fields["wish"] = _target_as_json(instance.target, text_length)
     return fields
 
 
-def _wish_as_json(wish: TargetOrder, text_length: Optional[int]) -> Dict[str, Any]:
-    texts = _texts_of(wish, ("who", "reason", "wall"), text_length)
-    return {"word": wish.word.value, "count": wish.count, "node": wish.node, **texts}
+def _target_as_json(target: TargetOrder, text_length: Optional[int]) -> dict[str, Any]:
+    texts = _texts_of(target, ("who", "reason", "wall"), text_length)
+    return {"word": target.state.value, "count": target.count, "node": target.node, **texts}
 
 
-def _texts_of(record: object, names: Iterable[str], text_length: Optional[int]) -> Dict[str, str]:
+def _texts_of(record: object, names: Iterable[str], text_length: Optional[int]) -> dict[str, str]:
     return {name: text for name in names if (text := getattr(record, name)[:text_length])}
 
 
-def _wish_from(fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:
+def _target_from_json(fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:
     """Return a stored target; None if there is none, or only a later release knows its value."""
-    if fields is None or fields["word"] not in _WORDS:
+    if fields is None or fields["word"] not in _TARGET_STATES:
         return None
     texts = [fields.get(name, "") for name in ("who", "reason", "wall")]
-    return TargetOrder(_WORDS[fields["word"]], fields["count"], fields["node"], *texts)
+    return TargetOrder(_TARGET_STATES[fields["word"]], fields["count"], fields["node"], *texts)
 
 
-class RecordTexts:
+class RecordCache:
     """Caches the services' records as JSON, because few of them change between two writes.
 
     Not thread-safe.
     """
 
     def __init__(self) -> None:
-        self._names: List[str] = []
-        self._instances: List[StoredInstance] = []
-        self._texts: List[str] = []
+        self._names: list[str] = []
+        self._instances: list[StoredInstance] = []
+        self._texts: list[str] = []
 
-    def of(self, instances: Mapping[str, StoredInstance]) -> str:
+    def encode(self, instances: Mapping[str, StoredInstance]) -> str:
         """Return the records as one JSON object, without shortening their texts."""
         names, new = list(instances), list(instances.values())
         changed: Iterable[int] = range(len(names))
@@ -124,12 +124,12 @@ class RecordTexts:
         else:
             self._texts = [""] * len(names)
         self._names, self._instances = names, new
-        for at in changed:
-            self._texts[at] = _member(names[at], new[at], None)
+        for index in changed:
+            self._texts[index] = _json_member(names[index], new[index], None)
         return "{" + ",".join(self._texts) + "}"
 
 
-def _member(name: str, instance: StoredInstance, text_length: Optional[int]) -> str:
+def _json_member(name: str, instance: StoredInstance, text_length: Optional[int]) -> str:
     return f"{_json(name)}:{_json(_instance_as_json(instance, text_length))}"
 
 
@@ -137,11 +137,11 @@ def _json(content: object) -> str:
     return json.dumps(content, ensure_ascii=False, separators=(",", ":"))
 
 
-def _payload(stored: Stored, text_length: Optional[int], texts: RecordTexts) -> bytes:
+def _payload(stored: Stored, text_length: Optional[int], cache: RecordCache) -> bytes:
     if text_length is None:
-        instances = texts.of(stored.instances)
+        instances = cache.encode(stored.instances)
     else:
-        members = [_member(name, instance, text_length) for name, instance in stored.instances.items()]
+        members = [_json_member(name, instance, text_length) for name, instance in stored.instances.items()]
         instances = "{" + ",".join(members) + "}"
     peers = _json(
         {
@@ -152,9 +152,9 @@ def _payload(stored: Stored, text_length: Optional[int], texts: RecordTexts) -> 
                 "confirmed_dead": peer.confirmed_dead,
                 "longest_timeout_s": peer.longest_timeout_s,
                 "sequence": peer.sequence,
-                **({} if peer.taken_life is None else {"taken_life": peer.taken_life}),
+                **({} if peer.acquired_incarnation is None else {"taken_life": peer.acquired_incarnation}),
                 **({"has_reset_us": True} if peer.has_reset_us else {}),
-                **({"unended": list(peer.unended)} if peer.unended else {}),
+                **({"unended": list(peer.failed_to_stop)} if peer.failed_to_stop else {}),
             }
             for name, peer in stored.peers.items()
         }
@@ -164,7 +164,7 @@ def _payload(stored: Stored, text_length: Optional[int], texts: RecordTexts) -> 
     return content.encode("utf-8", "surrogatepass")
 
 
-def _stored_from(payload: bytes) -> Stored:
+def _decode_payload(payload: bytes) -> Stored:
     """Decode a payload; raises KeyError, TypeError, ValueError or AttributeError."""
     content = json.loads(payload.decode("utf-8", "surrogatepass"))
     return Stored(
@@ -179,11 +179,11 @@ def _stored_from(payload: bytes) -> Stored:
                 frozen_reason=fields.get("frozen_reason", ""),
                 frozen_wall=fields.get("frozen_wall", ""),
                 frozen_taken=fields.get("frozen_taken", ""),
-                excused=bool(fields.get("excused", False)),
+                lease_exempt=bool(fields.get("excused", False)),
                 until_on=bool(fields.get("until_on", False)),
-                wish=_wish_from(fields.get("wish")),
+                target=_target_from_json(fields.get("wish")),
                 ends_as=State[fields["ends_as"]] if "ends_as" in fields else None,
-                unaware=tuple(fields.get("unaware", ())),
+                uninformed_peers=tuple(fields.get("unaware", ())),
                 moves=tuple(map(float, fields.get("moves", ()))),
                 start_error=fields.get("start_error"),
             )
@@ -197,9 +197,9 @@ def _stored_from(payload: bytes) -> Stored:
                 confirmed_dead=bool(fields.get("confirmed_dead", False)),
                 longest_timeout_s=float(fields.get("longest_timeout_s", 0.0)),
                 sequence=int(fields.get("sequence", 0)),
-                taken_life=fields.get("taken_life"),
+                acquired_incarnation=fields.get("taken_life"),
                 has_reset_us=bool(fields.get("has_reset_us", False)),
-                unended=tuple(fields.get("unended", ())),
+                failed_to_stop=tuple(fields.get("unended", ())),
             )
             for name, fields in content["peers"].items()
         },
@@ -207,13 +207,13 @@ def _stored_from(payload: bytes) -> Stored:
 
 
 def encode_copy(
-    stored: Stored, generation: int, copy_bytes: int, texts: Optional[RecordTexts] = None
+    stored: Stored, generation: int, copy_bytes: int, cache: Optional[RecordCache] = None
 ) -> Optional[bytes]:
     """Encode one copy in at most `copy_bytes`; None if it does not fit even with shortened texts."""
     # `cache` is kept between the writes to one store.
-    texts = RecordTexts() if texts is None else texts
-    for text_length in PEOPLE_TEXT_LENGTHS:
-        payload = _payload(stored, text_length, texts)
+    cache = RecordCache() if cache is None else cache
+    for text_length in NOTE_LENGTHS:
+        payload = _payload(stored, text_length, cache)
         header = HEADER.pack(MAGIC, FORMAT, copy_bytes, generation, len(payload))
         checksum = hashlib.blake2b(header + payload, digest_size=CHECKSUM_BYTES).digest()
         encoded = header + checksum + payload
@@ -235,54 +235,54 @@ def decode_copy(data: bytes) -> Union[Copy, Unreadable]:
     if version != FORMAT:
         return Unreadable(f"format {version}, of another version of opensvc_hb")
     payload = data[len(head) : len(head) + payload_bytes]
-    wanted = hashlib.blake2b(head[: HEADER.size] + payload, digest_size=CHECKSUM_BYTES).digest()
-    if len(payload) != payload_bytes or wanted != head[HEADER.size :]:
+    checksum = hashlib.blake2b(head[: HEADER.size] + payload, digest_size=CHECKSUM_BYTES).digest()
+    if len(payload) != payload_bytes or checksum != head[HEADER.size :]:
         return Unreadable("checksum does not match")
     try:
-        return Copy(generation, copy_bytes, _stored_from(payload))
+        return Copy(generation, copy_bytes, _decode_payload(payload))
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         return Unreadable(f"checksum matches, content does not: {error!r}")
 
 
 @dataclass(frozen=True)
-class Content:
+class StoreContent:
     """A store file's content: the newest copy and which of the two it is, or the damage.
 
     `has_right_size` tells whether the file has the size that its copies state.
     """
 
     copy_bytes: int
-    newest: int
+    newest_index: int
     copy: Optional[Copy]
-    whole: bool
-    fresh: bool = False
+    has_right_size: bool
+    is_fresh: bool = False
     damaged: Optional[str] = None
 
 
-def copies_of(data: bytes) -> List[Copy]:
+def valid_copies(data: bytes) -> list[Copy]:
     """Return the valid copies in the bytes of a whole store."""
     first = decode_copy(data)
     copy_bytes = first.copy_bytes if isinstance(first, Copy) else len(data) // 2
     return [copy for copy in (first, decode_copy(data[copy_bytes:])) if isinstance(copy, Copy)]
 
 
-def content_of(data: bytes) -> Content:
+def parse_store(data: bytes) -> StoreContent:
     """Find the newest valid copy in the bytes of a whole store."""
     first = decode_copy(data)
     copy_bytes = first.copy_bytes if isinstance(first, Copy) else len(data) // 2
     second = decode_copy(data[copy_bytes:])
-    newest, found = 0, first
+    newest, latest = 0, first
     if isinstance(second, Copy) and not (isinstance(first, Copy) and first.generation > second.generation):
-        newest, found = 1, second
-    if isinstance(found, Copy):
-        if len(data) == 2 * found.copy_bytes:
-            return Content(found.copy_bytes, newest, found, whole=True)
-        damaged = f"{len(data)} bytes instead of {2 * found.copy_bytes}: its record may not be the last"
-        return Content(found.copy_bytes, newest, found, whole=False, damaged=damaged)
+        newest, latest = 1, second
+    if isinstance(latest, Copy):
+        if len(data) == 2 * latest.copy_bytes:
+            return StoreContent(latest.copy_bytes, newest, latest, has_right_size=True)
+        damaged = f"{len(data)} bytes instead of {2 * latest.copy_bytes}: its record may not be the last"
+        return StoreContent(latest.copy_bytes, newest, latest, has_right_size=False, damaged=damaged)
     assert isinstance(first, Unreadable), "a first copy that counts is found above"
     assert isinstance(second, Unreadable), "a second copy that counts is found above"
-    whole = copy_bytes >= copy_bytes_for(0) and len(data) % (2 * BLOCK_BYTES) == 0
-    if whole and first.never_written and second.never_written:
-        return Content(copy_bytes, 1, None, whole, fresh=True)
+    has_right_size = copy_bytes >= copy_bytes_for(0) and len(data) % (2 * BLOCK_BYTES) == 0
+    if has_right_size and first.never_written and second.never_written:
+        return StoreContent(copy_bytes, 1, None, has_right_size, is_fresh=True)
     damaged = f"no copy can be read (first: {first.reason}; second: {second.reason})"
-    return Content(copy_bytes, 1, None, whole, damaged=damaged)
+    return StoreContent(copy_bytes, 1, None, has_right_size, damaged=damaged)

@@ -17,11 +17,11 @@ import os
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, List, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.core.stored_state import Stored
-from opensvc_hb.core.write_barrier import is_covered
-from opensvc_hb.daemon.store.format import Copy, copies_of, copy_bytes_for, decode_copy, encode_copy
+from opensvc_hb.core.write_barrier import can_lose
+from opensvc_hb.daemon.store.format import Copy, copy_bytes_for, decode_copy, encode_copy, valid_copies
 from opensvc_hb.daemon.store.store_file import Store, StoreError
 from opensvc_hb.files import WriteError, replace_file
 from opensvc_hb.linux.kernel_files import bytes_of
@@ -32,9 +32,9 @@ STORE_NAME = "hb.store"  # below `var/lib/opensvc`, and the spare below `run/ope
 RETRY_S = 10.0  # the delay before a failed disk is tried again: each attempt may take long
 
 
-def look(path: Path, spare: Path) -> Stored:
+def read_newest(path: Path, spare: Path) -> Stored:
     """Return the newest record in a store or its spare, or an empty record; changes no file."""
-    copies = [copy for file in (path, spare) for copy in copies_of(bytes_of(file))]
+    copies = [copy for file in (path, spare) for copy in valid_copies(bytes_of(file))]
     return max(copies, key=lambda copy: copy.generation).stored if copies else Stored()
 
 
@@ -54,23 +54,23 @@ class SpareStore:
         self._retry_at = 0.0
         self._disk: Optional[Store] = None
         self._stored = Stored()
-        self._on_disk: List[Stored] = []  # the records of which a power cut would bring back one
+        self._on_disk: list[Stored] = []  # the records of which a power cut would bring back one
         self._generation = 0
         self._has_spare = self.spare.exists()
-        is_forgotten = not self.path.exists()
-        self.spared = self._open()  # why the disk cannot be written, "" if it can
+        was_removed = not self.path.exists()
+        self.disk_problem = self._open()  # why the disk cannot be written, "" if it can
         if self._disk is not None:
             self.damaged, self._stored = self._disk.damaged, self._disk.read()
             self._generation = self._disk.generation
             self._on_disk = [self._stored]
-            if is_forgotten:  # an operator who removes the store wants the states forgotten
+            if was_removed:  # an operator who removes the store wants the states forgotten
                 self.spare.unlink(missing_ok=True)
         else:
-            log.error("%s: %s; states are kept in %s meanwhile", self.path, self.spared, self.spare)
-            self._read_only()
-        found = decode_copy(bytes_of(self.spare))
-        if isinstance(found, Copy) and found.generation >= self._generation:
-            self._stored, self._generation = found.stored, found.generation
+            log.error("%s: %s; states are kept in %s meanwhile", self.path, self.disk_problem, self.spare)
+            self._load_read_only()
+        spare_copy = decode_copy(bytes_of(self.spare))
+        if isinstance(spare_copy, Copy) and spare_copy.generation >= self._generation:
+            self._stored, self._generation = spare_copy.stored, spare_copy.generation
 
     def read(self) -> Stored:
         """Return the newest record, whether it was read at startup or written since."""
@@ -79,20 +79,20 @@ class SpareStore:
     def write(self, stored: Stored) -> None:
         """Store a record on the disk, or in the spare file if the disk cannot be written."""
         # Raises StoreError if the record may not be announced.
-        covered = all(is_covered(kept, stored) for kept in self._on_disk)
-        problem = self.spared
-        if not covered or not problem or self.clock() >= self._retry_at:
+        is_safe = all(can_lose(old, stored) for old in self._on_disk)
+        problem = self.disk_problem
+        if not is_safe or not problem or self.clock() >= self._retry_at:
             problem = self._write_to_disk(stored)
         if problem:
             self._write_spare(stored)
         elif self._has_spare:
             self.spare.unlink(missing_ok=True)
             self._has_spare = False
-        if bool(problem) != bool(self.spared):
-            what = f"{problem}; states are kept in {self.spare} meanwhile" if problem else "written again"
-            log.error("%s: %s", self.path, what)
-        self.spared = problem
-        if problem and not covered:
+        if bool(problem) != bool(self.disk_problem):
+            message = f"{problem}; states are kept in {self.spare} meanwhile" if problem else "written again"
+            log.error("%s: %s", self.path, message)
+        self.disk_problem = problem
+        if problem and not is_safe:
             raise StoreError(self.path, f"{problem}, and another node relies on what is new")
         self._stored = stored
 
@@ -112,7 +112,7 @@ class SpareStore:
         try:
             self._disk = Store.open(self.path, self.services, self.sync)
         except StoreError as error:
-            return error.what
+            return error.reason
         return ""
 
     def _write_to_disk(self, stored: Stored) -> str:
@@ -122,21 +122,21 @@ class SpareStore:
             problem = self._open()
             if self._disk is None:
                 return problem
-        self._disk.follow(self._generation)
+        self._disk.raise_generation(self._generation)
         try:
             self._disk.write(stored)
         except StoreError as error:
-            if not any(is_covered(kept, stored) and is_covered(stored, kept) for kept in self._on_disk):
+            if not any(can_lose(old, stored) and can_lose(stored, old) for old in self._on_disk):
                 self._on_disk.append(stored)
-            return error.what
+            return error.reason
         finally:
             self._generation = max(self._generation, self._disk.generation)
         self._on_disk = [stored]
         return ""
 
-    def _read_only(self) -> None:
+    def _load_read_only(self) -> None:
         """Read a store that cannot be opened for writing; its newest copy may be only in the page cache."""
-        copies = sorted(copies_of(bytes_of(self.path)), key=lambda copy: copy.generation)
+        copies = sorted(valid_copies(bytes_of(self.path)), key=lambda copy: copy.generation)
         if copies:
             self._stored, self._generation = copies[-1].stored, copies[-1].generation
         elif self.path.exists():

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Callable, Optional
 
 from opensvc_hb.core.stored_state import Stored
-from opensvc_hb.daemon.store.format import Content, RecordTexts, content_of, copy_bytes_for, encode_copy
+from opensvc_hb.daemon.store.format import RecordCache, StoreContent, copy_bytes_for, encode_copy, parse_store
 from opensvc_hb.errors import HbError
 from opensvc_hb.files import WriteError, replace_file, sync_directory
 
@@ -28,9 +28,9 @@ log = logging.getLogger(__name__)
 class StoreError(HbError):
     """The store could not be made, opened or written; what it held before still counts."""
 
-    def __init__(self, path: Path, what: str) -> None:
-        self.what = what
-        super().__init__(f"{path}: {what}")
+    def __init__(self, path: Path, reason: str) -> None:
+        self.reason = reason
+        super().__init__(f"{path}: {reason}")
 
 
 def _write_all(descriptor: int, data: bytes, offset: int) -> None:
@@ -51,11 +51,11 @@ class Store:
         self._sync = sync
         self._descriptor = -1
         self._copy_bytes = 0
-        self._newest = 1
+        self._newest_index = 1
         self._generation = 0
         self._stored = Stored()
-        self._texts = RecordTexts()
-        self._name_is_settled = True
+        self._cache = RecordCache()
+        self._is_name_synced = True
 
     @classmethod
     def open(cls, path: Path, capacity_services: int, sync: Callable[[int], None] = os.fdatasync) -> Store:
@@ -81,7 +81,7 @@ class Store:
         """The generation number of the latest write, even if that write failed."""
         return self._generation
 
-    def follow(self, generation: int) -> None:
+    def raise_generation(self, generation: int) -> None:
         """Make the next write's generation higher than that of a write to the spare file."""
         self._generation = max(self._generation, generation)
 
@@ -89,7 +89,7 @@ class Store:
         """Write `stored` in place and sync it, so that it survives a power cut; blocks on a slow disk."""
         # Raises StoreError if the record may not be announced. The previous record then still counts, also
         # after a power cut.
-        encoded = encode_copy(stored, self._generation + 1, self._copy_bytes, self._texts)
+        encoded = encode_copy(stored, self._generation + 1, self._copy_bytes, self._cache)
         if encoded is None:
             raise StoreError(
                 self.path,
@@ -98,28 +98,28 @@ class Store:
             )
         # A failed write may have left a valid copy with its generation, so never use one twice.
         self._generation += 1
-        target = 1 - self._newest
+        target = 1 - self._newest_index
         try:
             if os.fstat(self._descriptor).st_nlink == 0:
                 # Somebody removed or replaced the file. Our record is newer.
                 self._replace(self._copy_bytes, stored)
                 return
-            if not self._name_is_settled:
+            if not self._is_name_synced:
                 sync_directory(self.path.parent)
-                self._name_is_settled = True
+                self._is_name_synced = True
             _write_all(self._descriptor, encoded, target * self._copy_bytes)
             self._sync(self._descriptor)
         except OSError as error:
             raise StoreError(self.path, f"cannot be written: {error.strerror or error}") from error
-        self._newest = target
+        self._newest_index = target
         self._stored = stored
 
     def reserve(self, capacity_services: int) -> None:
         """Enlarge the file for twice this number of services; it never shrinks."""
         # Raises StoreError: the file could not be enlarged and is used as it is.
-        wanted = copy_bytes_for(capacity_services)
-        if wanted > self._copy_bytes:
-            self._replace(wanted, None if self._generation == 0 else self._stored)
+        needed = copy_bytes_for(capacity_services)
+        if needed > self._copy_bytes:
+            self._replace(needed, None if self._generation == 0 else self._stored)
 
     def close(self) -> None:
         """Close the file; the store cannot be used any more."""
@@ -134,11 +134,11 @@ class Store:
             self.fresh = True
             self._replace(copy_bytes_for(capacity_services), None)
             return
-        self.fresh, self.damaged = content.fresh, content.damaged
-        self._copy_bytes, self._newest = content.copy_bytes, content.newest
+        self.fresh, self.damaged = content.is_fresh, content.damaged
+        self._copy_bytes, self._newest_index = content.copy_bytes, content.newest_index
         if content.copy is not None:
             self._generation, self._stored = content.copy.generation, content.copy.stored
-        if not content.whole:
+        if not content.has_right_size:
             self._replace(
                 max(copy_bytes_for(capacity_services), content.copy_bytes if content.copy else 0),
                 content.copy.stored if content.copy else None,
@@ -146,20 +146,20 @@ class Store:
             return
         if content.damaged is not None:
             # Another version's copy, unreadable for us, must not look newer than ours one day.
-            self._blank()
+            self._zero_fill()
         try:
             self.reserve(capacity_services)
         except StoreError as error:
             log.warning("%s; it keeps its size of %d bytes", error, 2 * self._copy_bytes)
 
-    def _blank(self) -> None:
+    def _zero_fill(self) -> None:
         try:
             _write_all(self._descriptor, bytes(2 * self._copy_bytes), 0)
             self._sync(self._descriptor)
         except OSError as error:
             raise StoreError(self.path, f"cannot be written: {error.strerror or error}") from error
 
-    def _read_file(self) -> Optional[Content]:
+    def _read_file(self) -> Optional[StoreContent]:
         """Open the file and return its content; None if there is none, or it is empty."""
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
@@ -178,7 +178,7 @@ class Store:
         except OSError as error:
             self.close()
             raise StoreError(self.path, f"cannot be read: {error.strerror or error}") from error
-        return content_of(data) if data else None
+        return parse_store(data) if data else None
 
     def _replace(self, copy_bytes: int, stored: Optional[Stored]) -> None:
         """Replace the file by a new, fully allocated file with `stored` as its first copy."""
@@ -188,19 +188,19 @@ class Store:
         problem: Optional[WriteError] = None
         try:
             replace_file(self.path, encoded.ljust(2 * copy_bytes, b"\0"))
-            self._name_is_settled = True
+            self._is_name_synced = True
         except WriteError as error:
             problem = error
         # The file that the path names now shows whether a failure came before or after the rename.
         if not self._adopt_file(copy_bytes):
-            what = problem.error.strerror if problem else "it was replaced meanwhile"
-            raise StoreError(self.path, f"cannot be made with {2 * copy_bytes} bytes: {what}") from problem
+            reason = problem.error.strerror if problem else "it was replaced meanwhile"
+            raise StoreError(self.path, f"cannot be made with {2 * copy_bytes} bytes: {reason}") from problem
         self._copy_bytes, self._generation = copy_bytes, generation
-        self._newest = 1 if stored is None else 0
+        self._newest_index = 1 if stored is None else 0
         if stored is not None:
             self._stored = stored
         if problem is not None:
-            self._name_is_settled = False
+            self._is_name_synced = False
             raise StoreError(self.path, f"may not survive a power cut: {problem}") from problem
 
     def _adopt_file(self, copy_bytes: int) -> bool:
@@ -209,13 +209,13 @@ class Store:
             descriptor = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
         except OSError:
             return False
-        if os.fstat(descriptor).st_size != 2 * copy_bytes or self._holds(descriptor):
+        if os.fstat(descriptor).st_size != 2 * copy_bytes or self._is_open_file(descriptor):
             os.close(descriptor)
             return False
         self.close()
         self._descriptor = descriptor
         return True
 
-    def _holds(self, descriptor: int) -> bool:
+    def _is_open_file(self, descriptor: int) -> bool:
         """Tell whether `descriptor` refers to the file that this store has open."""
         return self._descriptor >= 0 and os.path.samestat(os.fstat(descriptor), os.fstat(self._descriptor))

@@ -12,11 +12,11 @@ import logging
 import threading
 import time
 from dataclasses import dataclass
-from typing import Callable, Optional, Tuple
+from typing import Callable, Optional
 
 from opensvc_hb.core.events import Event, StatesStored
 from opensvc_hb.core.stored_state import Stored
-from opensvc_hb.core.write_barrier import QUICK_S
+from opensvc_hb.core.write_barrier import STORE_WAIT_S
 from opensvc_hb.daemon.store.spare import SpareStore
 from opensvc_hb.daemon.store.store_file import StoreError
 
@@ -32,15 +32,15 @@ class StoreThread:
 
     store: SpareStore  # from now on used only by this thread
     # gets an event when a record is stored that the event loop did not wait for
-    tell: Callable[[Event], None]
-    quick_s: float = QUICK_S  # how long `write` waits at most
+    put_event: Callable[[Event], None]
+    quick_s: float = STORE_WAIT_S  # how long `write` waits at most
     clock: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
         # why the previous daemon's store was unreadable, as one line; "" if it was readable
         self.damaged = self.store.damaged or ""
         self._changed = threading.Condition()
-        self._next: Optional[Tuple[int, Stored]] = None
+        self._queued: Optional[tuple[int, Stored]] = None
         self._services: Optional[int] = None
         self._writing_since: Optional[float] = None
         self._is_awaited = False
@@ -63,11 +63,11 @@ class StoreThread:
             return self._problem
 
     @property
-    def spared(self) -> str:
+    def memory_only(self) -> str:
         """Why states are kept in memory only, as one line; "" when they are on the disk."""
-        return f"{self.store.path}: {self.store.spared}" if self.store.spared else ""
+        return f"{self.store.path}: {self.store.disk_problem}" if self.store.disk_problem else ""
 
-    def answer(self) -> Tuple[int, int]:
+    def answer(self) -> tuple[int, int]:
         """Return the number of the last stored record, and that of the latest write if it failed, else 0."""
         with self._changed:
             return self._written
@@ -75,7 +75,7 @@ class StoreThread:
     def write(self, number: int, stored: Stored) -> None:
         """Queue a record for writing, and wait briefly for the write."""
         with self._changed:
-            self._next = (number, stored)
+            self._queued = (number, stored)
             self._changed.notify_all()
             if self._writing_since is not None:
                 return
@@ -86,13 +86,13 @@ class StoreThread:
     def flush(self, limit_s: float = 1.0) -> None:
         """Wait until the newest record is written; do not wait for a hung disk."""
         with self._changed:
-            self._changed.wait_for(lambda: self._next is None and self._writing_since is None, limit_s)
+            self._changed.wait_for(lambda: self._queued is None and self._writing_since is None, limit_s)
 
     def write_again(self, stored: Stored) -> None:
         """Queue the stored record for writing again, to detect a disk that no longer accepts writes."""
         with self._changed:
-            if self._next is None and self._writing_since is None:
-                self._next = (self._written[0], stored)
+            if self._queued is None and self._writing_since is None:
+                self._queued = (self._written[0], stored)
                 self._changed.notify_all()
 
     def make_room(self, services: int) -> None:
@@ -111,29 +111,29 @@ class StoreThread:
     def _run(self) -> None:
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._next or self._services or self._is_closing)
-                record, self._next = self._next, None
+                self._changed.wait_for(lambda: self._queued or self._services or self._is_closing)
+                record, self._queued = self._queued, None
                 services, self._services = self._services, None
                 if record is None and services is None:
                     self.store.close()
                     return
-                self._writing_since = began = self.clock()
+                self._writing_since = began_at = self.clock()
             if services is not None:
                 self._reserve(services)
             problem = self._write(record[1]) if record is not None else self._problem
-            self._note_slowness(self.clock() - began)
+            self._log_slowness(self.clock() - began_at)
             with self._changed:
                 self._writing_since = None
                 if record is None:
                     continue
-                self._note_problem(problem)
+                self._log_problem(problem)
                 if record[0] == self._written[0]:
                     continue  # a rewrite of the same record
                 self._written = (self._written[0], record[0]) if problem else (record[0], 0)
                 self._changed.notify_all()
-                is_news = not self._is_awaited and not problem  # the next beat retries a failed write
-            if is_news:
-                self.tell(StatesStored())
+                should_notify = not self._is_awaited and not problem  # the next beat retries a failed write
+            if should_notify:
+                self.put_event(StatesStored())
 
     def _write(self, stored: Stored) -> str:
         """Write a record; return the error text, "" on success."""
@@ -152,14 +152,14 @@ class StoreThread:
         except StoreError as error:
             log.error("no room for the states of all services: %s", error)
 
-    def _note_problem(self, problem: str) -> None:
+    def _log_problem(self, problem: str) -> None:
         if problem and problem != self._problem:
             log.error("states are not stored, so none is announced and nothing starts: %s", problem)
         elif self._problem and not problem:
             log.warning("states are stored again")
         self._problem = problem
 
-    def _note_slowness(self, took_s: float) -> None:
+    def _log_slowness(self, took_s: float) -> None:
         if took_s > SLOW_S:
             log.warning(
                 "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk",

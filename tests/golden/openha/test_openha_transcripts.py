@@ -23,7 +23,7 @@ from openha_transcript import (
 from opensvc_hb.cli.openha.console import CALLED_AS
 from opensvc_hb.cli.openha.hb import HbCommand
 from opensvc_hb.cli.openha.init import EZHA, OPENHA, InitCommand
-from opensvc_hb.cli.openha.monitor_file import KnownMachine
+from opensvc_hb.cli.openha.monitor_file import Machine
 from opensvc_hb.cli.openha.ps import HEADER, DaemonFacts, full_lines, user_lines
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.services_file import add_service
@@ -225,7 +225,7 @@ class Player:
         add_service(place, name, *moved, resolves=lambda node: "nosuch" not in node)
 
     def _hb(self, words, console, entry, path=""):
-        machine = KnownMachine(
+        machine = Machine(
             lambda name: "" if name in ("eth1", "eth2") else "No such file or directory",
             lambda device: device == "/dev/vdb",
         )
@@ -244,7 +244,7 @@ class Player:
             "/usr/bin/openha",
             lambda rest: self._hb(rest, console, entry),
             lambda rest: self._service(rest, console),
-            end=self._end,
+            stop_daemon=self._end,
         )
         return command.run(words)
 
@@ -267,14 +267,14 @@ class Player:
         (self.top / "console").touch()
         command = InitCommand(
             path=path,
-            place=self.place,
+            root=self.place,
             console=console,
-            ask=self.daemon.ask,
+            query=self.daemon.ask,
             starter=FakeStarter(self.daemon),
             texts=OPENHA if path.endswith("openha") else EZHA,
             tunables={},
             console_device=self.top / "console",
-            end=self._end,
+            stop_daemon=self._end,
         )
         return command.run(words)
 
@@ -312,7 +312,7 @@ def mismatch(entry, parts):
 
 
 @pytest.mark.parametrize("path", sorted(TRANSCRIPTS.glob("*.txt")), ids=lambda path: path.stem)
-def test_every_command_of_a_transcript_prints_what_openha_printed(path, tmp_path):
+def test_every_transcript_command_prints_same_output_as_openha(path, tmp_path):
     """Same words, columns and exit codes; the exceptions are listed above, and are exceptions."""
     players = {}
     wrong, unused = [], []

@@ -19,7 +19,7 @@ import sys
 import tempfile
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Callable, Dict, Iterator, List, Sequence
+from typing import Any, Callable, Iterator, Sequence
 
 CLIENT = "opensvc_hb.client"
 DRIVER_INTERFACE = "opensvc_hb.agent.resource"
@@ -49,7 +49,7 @@ def main() -> None:
 # -- commands ----------------------------------------------------------------------------
 
 
-def console_scripts(setup: Path) -> Dict[str, Callable[[], object]]:
+def console_scripts(setup: Path) -> dict[str, Callable[[], object]]:
     """Return what an installation makes commands of, by name."""
     reader = configparser.ConfigParser()
     reader.read(setup, encoding="utf-8")
@@ -81,7 +81,7 @@ def output_of(command: Callable[[], object], name: str, *words: str) -> str:
     return text
 
 
-def commands(scripts: Dict[str, Callable[[], object]]) -> Iterator[str]:
+def commands(scripts: dict[str, Callable[[], object]]) -> Iterator[str]:
     """Yield commands, their verbs, their options, and the words that an option or a verb takes."""
     os.environ["COLUMNS"] = "1000"  # nothing is wrapped
     for name, command in scripts.items():
@@ -121,7 +121,7 @@ def keywords(svcmgr: Callable[[], object]) -> Iterator[str]:
                     yield from keyword_lines(f"svc.env [{section}] {name}", keyword)
 
 
-def keyword_lines(head: str, keyword: Dict[str, Any]) -> Iterator[str]:
+def keyword_lines(head: str, keyword: dict[str, Any]) -> Iterator[str]:
     """Yield what may be written for one keyword, and what holds without it."""
     yield head
     if keyword["scopable"]:
@@ -156,7 +156,7 @@ def values(hbmgr: Callable[[], object]) -> Iterator[str]:
 # -- Python ------------------------------------------------------------------------------
 
 
-def public_names(module: ModuleType) -> List[str]:
+def public_names(module: ModuleType) -> list[str]:
     """Return what a module defines for others, what it imports left out."""
     return [
         name
@@ -198,7 +198,7 @@ def class_lines(place: str, value: type) -> Iterator[str]:
 
 def signature_lines(place: str, function: Callable[..., object]) -> Iterator[str]:
     """Yield how a function may be called: a new parameter with a default takes no line away."""
-    needed: List[str] = []
+    needed: list[str] = []
     parameters = inspect.signature(function).parameters.values()
     for number, parameter in enumerate((each for each in parameters if each.name != "self"), 1):
         yield f"{place}: argument {number} {parameter.name}"

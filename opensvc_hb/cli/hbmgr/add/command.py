@@ -15,19 +15,19 @@ import sys
 import time
 from dataclasses import asdict, dataclass, field
 from functools import partial
-from typing import Any, Container, Dict, List, Mapping, Sequence
+from typing import Any, Container, Mapping, Sequence
 
 from opensvc_hb.agent.daemon_link import compare_nodes
 from opensvc_hb.agent.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
-from opensvc_hb.cli.hbmgr.add.data import DISK, Data, amount, total_of
+from opensvc_hb.cli.hbmgr.add.data import DISK, Holders, content_text, total_content
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, Survey
-from opensvc_hb.cli.hbmgr.add.directories import Content, must, note_of
+from opensvc_hb.cli.hbmgr.add.directories import Contents, run_ok, state_file
 from opensvc_hb.cli.hbmgr.add.node import is_at_rest, nodes_running
-from opensvc_hb.cli.hbmgr.add.wanted import Request
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, question, tell
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, Unfinished
-from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused, all_nodes
+from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
+from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure, Step
+from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.setup.questions import size_text
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.files import replace_file
@@ -36,161 +36,165 @@ from opensvc_hb.paths import Root
 
 
 @dataclass
-class Plan:
+class AddPlan:
     """The decisions of `hbmgr add`, saved as JSON so that an interrupted command can continue."""
 
     text: str = ""  # the text of the service's file
     called: str = "the application"
     definition: str = ""  # a virtual machine's XML definition
     device: str = ""
-    directories: List[str] = field(default_factory=list)  # those that go to the disk, the mount point first
+    directories: list[str] = field(default_factory=list)  # those that go to the disk, the mount point first
     source: str = ""  # the node (or disk) whose data count, if the operator had to choose
-    restarts: Dict[str, List[List[str]]] = field(default_factory=dict)  # by node: commands that undo the stop
-    renamed: Dict[str, List[str]] = field(default_factory=dict)  # by node: the directories with old data
+    restarts: dict[str, list[list[str]]] = field(default_factory=dict)  # by node: commands that undo the stop
+    renamed: dict[str, list[str]] = field(default_factory=dict)  # by node: the directories with old data
     suffix: str = ""  # the suffix of the renamed directories
 
 
-def add(options: argparse.Namespace, place: Root) -> ExitCode:
+def add(options: argparse.Namespace, root: Root) -> ExitCode:
     """Write a service's file on all nodes, move its data to its disk, and start it if that is wanted."""
-    run = Procedure(options)
+    procedure = Procedure(options)
 
     def work() -> ExitCode:
-        asks = all_nodes(place)
-        named = [each.partition("=")[2].split() for each in options.kw if each.startswith("DEFAULT.nodes=")]
-        if named and next(iter(asks)) in named[-1] and asks.keys() >= set(named[-1]):
-            asks = {node: ask for node, ask in asks.items() if node in named[-1]}  # only these run it
-        with service_lock(place, "hbmgr add", 0.0):
-            return Adding(options, place, run, asks).do()
+        clients = node_clients(root)
+        lists = [each.partition("=")[2].split() for each in options.kw if each.startswith("DEFAULT.nodes=")]
+        if lists and next(iter(clients)) in lists[-1] and clients.keys() >= set(lists[-1]):
+            clients = {node: c for node, c in clients.items() if node in lists[-1]}  # only these run it
+        with service_lock(root, "hbmgr add", 0.0):
+            return AddCommand(options, root, procedure, clients).execute()
 
-    return run.run(work)
+    return procedure.run(work)
 
 
-class Adding:
-    """One run of `hbmgr add`; `asks` sends requests to each node, and has this node first."""
+class AddCommand:
+    """One run of `hbmgr add`; `clients` sends requests to each node, and has this node first."""
 
     def __init__(
-        self, options: argparse.Namespace, place: Root, run: Procedure, asks: Mapping[str, Ask]
+        self, options: argparse.Namespace, root: Root, procedure: Procedure, clients: Mapping[str, Client]
     ) -> None:
         self._options = options
-        self._place = place
-        self._run = run
-        self._asks = asks
-        self._own = next(iter(asks))
+        self._root = root
+        self._run = procedure
+        self._clients = clients
+        self._node = next(iter(clients))
         self._name: str = options.service
-        self._request = Request(options, asks, run)
-        self._plan = Plan()
-        self._old: Dict[str, List[str]] = {}  # by node: the directories that were renamed
-        self._mounted: List[str] = []  # the directories on which the operator has mounted the disk
-        self._note = note_of(place, self._name, "plan")
-        run.result.update(said=run.said, file="")
+        self._request = AddRequest(options, clients, procedure)
+        self._plan = AddPlan()
+        self._renamed: dict[str, list[str]] = {}  # by node: the directories that were renamed
+        self._mounted: list[str] = []  # the directories on which the operator has mounted the disk
+        self._plan_file = state_file(root, self._name, "plan")
+        procedure.result.update(said=procedure.output, file="")
 
-    def do(self) -> ExitCode:
+    def execute(self) -> ExitCode:
         """Check all nodes, show the file and the steps that are missing, and carry them out."""
-        data_disk.release(self._place)
-        self._request.look()
-        if self._options.data_from not in (None, DISK, *self._asks):
-            raise WrongInvocation(f"add --data-from: write {', '.join(self._asks)} or {DISK}")
-        files = {node: seen["file"] for node, seen in self._request.looked.items() if seen["file"]}
-        kept = Plan(**json.loads(text_of(self._note) or "{}"))
-        is_edited = files.get(self._own, kept.text) != kept.text
-        is_resumed = bool(kept.text) and not is_edited and self._request.is_met_by(kept.text)
+        data_disk.unmount_leftover(self._root)
+        self._request.discover()
+        if self._options.data_from not in (None, DISK, *self._clients):
+            raise WrongInvocation(f"add --data-from: write {', '.join(self._clients)} or {DISK}")
+        files = {node: facts["file"] for node, facts in self._request.node_facts.items() if facts["file"]}
+        saved = AddPlan(**json.loads(text_of(self._plan_file) or "{}"))
+        is_edited = files.get(self._node, saved.text) != saved.text
+        is_resumed = bool(saved.text) and not is_edited and self._request.matches_file(saved.text)
         if is_resumed:
-            self._run.say(f"an earlier hbmgr add {self._name} was interrupted: this one continues it")
-            self._plan = kept
-        if files and is_resumed and kept.directories and is_at_rest(self._place, self._name):
+            self._run.report(f"an earlier hbmgr add {self._name} was interrupted: this one continues it")
+            self._plan = saved
+        if files and is_resumed and saved.directories and is_at_rest(self._root, self._name):
             # Somebody may have started the application by hand since, on the directories that were copied.
             steps = [step._replace(is_final=True) for step in self._all_steps(is_resumed, list(files))]
         else:
             steps = self._missing_steps(files) if files else self._all_steps(is_resumed)
         self._run.result["file"] = self._plan.text
-        asks_person = self._run.may_ask and not self._options.start and (not files or is_resumed)
-        starts = self._options.start or asks_person or (is_resumed and bool(kept.restarts))
+        needs_consent = self._run.is_interactive and not self._options.start and (not files or is_resumed)
+        will_start = self._options.start or needs_consent or (is_resumed and bool(saved.restarts))
         # A node that gets the file late has the service frozen, even if it runs elsewhere.
-        if starts and (not nodes_running(self._place, self._name) or steps):
+        if will_start and (not nodes_running(self._root, self._name) or steps):
             steps.append(Step(f"start {self._name}", self._start, is_final=True))
         if not steps:
-            self._forget()
-            self._run.say(f"{self._name} exists on all nodes: nothing to do")
+            self._delete_plan()
+            self._run.report(f"{self._name} exists on all nodes: nothing to do")
             return ExitCode.DONE
-        self._run.show(steps)
-        if self._options.dry_run or (asks_person and not dialogue.agrees("Do this?")):
-            self._run.say("nothing was written")
+        self._run.show_plan(steps)
+        if self._options.dry_run or (needs_consent and not dialogue.confirm("Do this?")):
+            self._run.report("nothing was written")
             return ExitCode.DONE
-        if self._plan.restarts and not starts:
+        if self._plan.restarts and not will_start:
             raise SetupRefused("an application is stopped only with --start: nothing was written")
         self._carry_out(steps)
-        self._report(starts)
+        self._report(will_start)
         return ExitCode.DONE
 
     def _carry_out(self, steps: Sequence[Step]) -> None:
-        self._note.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(self._note, json.dumps(asdict(self._plan)).encode(), 0o600)
+        self._plan_file.parent.mkdir(parents=True, exist_ok=True)
+        replace_file(self._plan_file, json.dumps(asdict(self._plan)).encode(), 0o600)
         os.chdir("/")  # a directory that is renamed or mounted must not be in use
         try:
-            self._run.carry_out(steps)
-        except Unfinished:
+            self._run.run_steps(steps)
+        except Incomplete:
             if not self._run.changed:
-                self._forget()
+                self._delete_plan()
             raise
-        self._forget()
+        self._delete_plan()
 
-    def _forget(self) -> None:
+    def _delete_plan(self) -> None:
         if not self._options.dry_run:
-            self._ask(self._own, "forget")
+            self._call(self._node, "forget")
 
     def _report(self, has_started: bool) -> None:
         plan, name = self._plan, self._name
-        for node, folders in ((node, folders) for node, folders in self._old.items() if folders):
+        for node, folders in ((node, folders) for node, folders in self._renamed.items() if folders):
             old = " ".join(f"{folder}{plan.suffix}" for folder in folders)
-            self._run.say(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
-        if plan.directories and plan.directories[0] in self._old.get(self._own, ()):
-            self._run.say(f"a shell that stood in {plan.directories[0]} is now among the old files: cd again")
+            self._run.report(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
+        if plan.directories and plan.directories[0] in self._renamed.get(self._node, ()):
+            self._run.report(
+                f"a shell that stood in {plan.directories[0]} is now among the old files: cd again"
+            )
         if not has_started:
-            self._run.say(f"written; the service starts with: hbmgr on {name}")
-        elif len(self._asks) > 1:
-            self._run.say(f"Try a move before you need one: hbmgr drill {name}")
+            self._run.report(f"written; the service starts with: hbmgr on {name}")
+        elif len(self._clients) > 1:
+            self._run.report(f"Try a move before you need one: hbmgr drill {name}")
 
     # -- the steps ----------------------------------------------------------------------------
 
-    def _missing_steps(self, files: Mapping[str, str]) -> List[Step]:
+    def _missing_steps(self, files: Mapping[str, str]) -> list[Step]:
         """Return what is left to do for a service that a node has already."""
         node, text = next(iter(files.items()))
-        if not self._request.is_met_by(text):
-            what = f"change it with svcmgr -s {self._name} edit config, or first: hbmgr remove {self._name}"
-            raise SetupRefused(f"{self._name} exists on {node}, with other settings: {what}")
+        if not self._request.matches_file(text):
+            remedy = f"change it with svcmgr -s {self._name} edit config, or first: hbmgr remove {self._name}"
+            raise SetupRefused(f"{self._name} exists on {node}, with other settings: {remedy}")
         self._plan.text = text
-        steps = [*(self._write(node) for node in self._asks if node not in files), *self._renames()]
+        steps = [*(self._write_step(node) for node in self._clients if node not in files), *self._renames()]
         return [step._replace(is_final=True) for step in steps]
 
-    def _all_steps(self, is_resumed: bool, written: Sequence[str] = ()) -> List[Step]:
+    def _all_steps(self, is_resumed: bool, written: Sequence[str] = ()) -> list[Step]:
         """Return the steps for a new service; an interrupted run has left its file on `written`."""
         request, plan = self._request, self._plan
         if is_resumed:
             request.disk = plan.device
-            request.look()
+            request.discover()
             request.check_disk(may_format=True)
         else:
             request.complete()
-            plan.text, (known, plan.definition) = request.text(), request.known
+            plan.text, (known, plan.definition) = request.render(), request.existing_settings
             plan.called = known.get("project") or request.program or plan.called
             plan.device = request.disk
             plan.directories = [request.mount] if request.disk else []
             plan.suffix = time.strftime(f".before-{self._name}-%Y%m%d-%H%M%S")
-            self._judge(shows=False)
+            self._validate(is_final_check=False)
         disk, survey = self._survey()
         if not is_resumed:
-            request.further = [each for each in survey.contents if each != request.mount]
-            request.settle_places()
-            plan.text, plan.directories = request.text(), [*plan.directories, *request.further]
-        self._run.say(f"--- {self._name}, on {' and '.join(self._asks)}\n{plan.text}")
-        running, former = self._judge(shows=True), request.looked[self._own]["former"]
+            request.extra_dirs = [path for path in survey.contents if path != request.mount]
+            request.resolve_local_data()
+            plan.text, plan.directories = request.render(), [*plan.directories, *request.extra_dirs]
+        self._run.report(f"--- {self._name}, on {' and '.join(self._clients)}\n{plan.text}")
+        running, former = self._validate(is_final_check=True), request.node_facts[self._node]["former"]
         if former and not plan.device:
-            self._run.say(f"warning: {plan.called} had its data on {former['disk']}, and gets no disk now")
-        copy = (
-            self._copy(disk, self._survey()[1] if request.further else survey, running) if plan.device else []
+            self._run.report(f"warning: {plan.called} had its data on {former['disk']}, and gets no disk now")
+        copy_steps = (
+            self._copy_steps(disk, self._survey()[1] if request.extra_dirs else survey, running)
+            if plan.device
+            else []
         )
-        needs_stop = bool(copy or plan.renamed.get(self._own) or (plan.device and not disk.is_mounted))
-        for node in (node for node in running if node != self._own or needs_stop):
+        needs_stop = bool(copy_steps or plan.renamed.get(self._node) or (plan.device and not disk.is_mounted))
+        for node in (node for node in running if node != self._node or needs_stop):
             plan.restarts.setdefault(node, running[node])
         return [
             *(
@@ -198,35 +202,35 @@ class Adding:
                 if request.is_blank
                 else []
             ),
-            *map(self._stop, reversed([node for node in self._asks if node in plan.restarts])),
+            *map(self._stop_step, reversed([node for node in self._clients if node in plan.restarts])),
             *(
-                Step(f"take the file back on {node}", partial(self._ask, node, "remove"))
+                Step(f"take the file back on {node}", partial(self._call, node, "remove"))
                 for node in reversed(written)
             ),
-            *copy,
-            *map(self._write, self._asks),
+            *copy_steps,
+            *map(self._write_step, self._clients),
             *self._renames(),
         ]
 
-    def _ask(self, node: str, what: str, **more: Any) -> Dict[str, Any]:
-        request = {"do": f"service {what}", "service": self._name, "text": self._plan.text}
-        return self._asks[node]({**request, "limit_s": COMMAND_LIMIT_S, **more})
+    def _call(self, node: str, step: str, **arguments: Any) -> dict[str, Any]:
+        request = {"do": f"service {step}", "service": self._name, "text": self._plan.text}
+        return self._clients[node]({**request, "limit_s": COMMAND_LIMIT_S, **arguments})
 
-    def _judge(self, shows: bool) -> Dict[str, List[List[str]]]:
+    def _validate(self, is_final_check: bool) -> dict[str, list[list[str]]]:
         """Have each node judge the file; return the nodes that run the application, with what restarts it."""
-        judged = {
-            node: self._ask(node, "judge", definition=self._plan.definition, starts=node == self._own)
-            for node in self._asks
+        results = {
+            node: self._call(node, "judge", definition=self._plan.definition, starts=node == self._node)
+            for node in self._clients
         }
-        running = {node: said["restarts"] for node, said in judged.items() if said["runs"]}
-        if running and self._own not in (*running, *self._plan.restarts):
-            where = " and ".join(running)
-            raise SetupRefused(f"{self._plan.called} runs on {where}, with its data: type this command there")
-        for node, said in judged.items() if shows else ():
-            for line in said["warnings"]:
-                self._run.say(f"{node}: {line}")
-        errors = [f"{node}: {line}" for node, said in judged.items() for line in said["errors"]]
-        errors += [] if errors or not shows else self._ask(self._own, "probe")["errors"]
+        running = {node: result["restarts"] for node, result in results.items() if result["runs"]}
+        if running and self._node not in (*running, *self._plan.restarts):
+            nodes = " and ".join(running)
+            raise SetupRefused(f"{self._plan.called} runs on {nodes}, with its data: type this command there")
+        for node, result in results.items() if is_final_check else ():
+            for line in result["warnings"]:
+                self._run.report(f"{node}: {line}")
+        errors = [f"{node}: {line}" for node, result in results.items() for line in result["errors"]]
+        errors += [] if errors or not is_final_check else self._call(self._node, "probe")["errors"]
         if errors:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
         return running
@@ -235,120 +239,120 @@ class Adding:
         """Look into the disk, unless a node uses it: a second mount would damage its file system."""
         plan = self._plan
         mount = next(iter(plan.directories), "")
-        used: List[str] = []
-        for node in self._asks if plan.device else ():
-            seen = self._ask(node, "data", disk=self._request.disk, mount=mount)
-            if node == self._own and os.path.realpath(mount) in seen["mounted"]:
-                self._mounted = [mount, os.path.realpath(mount), *seen["further"]]
-            points = [it for it in seen["mounted"] if node != self._own or it not in self._mounted]
-            used += [f"{node} has {plan.device} mounted on {point}: umount {point}" for point in points]
-            if seen["in_use_by"] and not seen["mounted"]:
-                used.append(f"{node}: {plan.device} is in use: {seen['in_use_by']}")
-        if used:
-            raise SetupRefused("\n".join([*used, "nothing was written"]))
+        conflicts: list[str] = []
+        for node in self._clients if plan.device else ():
+            facts = self._call(node, "data", disk=self._request.disk, mount=mount)
+            if node == self._node and os.path.realpath(mount) in facts["mounted"]:
+                self._mounted = [mount, os.path.realpath(mount), *facts["further"]]
+            points = [item for item in facts["mounted"] if node != self._node or item not in self._mounted]
+            conflicts += [f"{node} has {plan.device} mounted on {point}: umount {point}" for point in points]
+            if facts["in_use_by"] and not facts["mounted"]:
+                conflicts.append(f"{node}: {plan.device} is in use: {facts['in_use_by']}")
+        if conflicts:
+            raise SetupRefused("\n".join([*conflicts, "nothing was written"]))
         disk = DataDisk(
-            self._place, self._own, self._name, plan.device, mount, bool(self._mounted), plan.suffix
+            self._root, self._node, self._name, plan.device, mount, bool(self._mounted), plan.suffix
         )
         if not plan.device or self._request.is_blank:
-            size_bytes = self._request.looked[self._own]["disk"].get("size_bytes", 0)
-            return disk, Survey(dict.fromkeys(plan.directories, Content()), dialogue.usable_bytes(size_bytes))
+            size_bytes = self._request.node_facts[self._node]["disk"].get("size_bytes", 0)
+            return disk, Survey(
+                dict.fromkeys(plan.directories, Contents()), dialogue.usable_bytes(size_bytes)
+            )
         return disk, disk.survey(plan.directories)
 
-    def _copy(self, disk: DataDisk, survey: Survey, running: Container[str]) -> List[Step]:
+    def _copy_steps(self, disk: DataDisk, survey: Survey, running: Container[str]) -> list[Step]:
         """Settle whose data the service gets; return the step that copies them, if any."""
         plan, held = self._plan, {}
-        for node in self._asks:
-            found = self._ask(node, "contents", directories=plan.directories, disk=self._request.disk)
-            held[node] = {each: Content(*found["contents"][each]) for each in plan.directories}
-        data = Data(self._own, {**held, DISK: {each: survey.contents[each] for each in plan.directories}})
+        for node in self._clients:
+            reply = self._call(node, "contents", directories=plan.directories, disk=self._request.disk)
+            held[node] = {d: Contents(*reply["contents"][d]) for d in plan.directories}
+        data = Holders(self._node, {**held, DISK: {d: survey.contents[d] for d in plan.directories}})
         plan.source = self._options.data_from or plan.source
-        if data.is_in_doubt and not plan.source:
-            self._run.say(
-                "\n".join(["The service can have the data of one place only:", *data.lines(time.time())])
+        if data.is_ambiguous and not plan.source:
+            self._run.report(
+                "\n".join(["The service can have the data of one place only:", *data.summary(time.time())])
             )
-            holders = list(dict.fromkeys((self._own, *data.holders())))
-            if not self._run.may_ask:
+            holders = list(dict.fromkeys((self._node, *data.holders())))
+            if not self._run.is_interactive:
                 choices = " or ".join(f"--data-from {holder}" for holder in holders)
                 raise SetupRefused(f"say whose data are the right ones: {choices}; the others are kept")
-            plan.source = dialogue.source(holders, data.proposal)
+            plan.source = dialogue.choose_source(holders, data.default_source)
         copied = data.to_copy(plan.source, plan.device)
         copied = {
             directory: content for directory, content in copied.items() if directory not in self._mounted
         }
-        former = self._request.looked[self._own]["former"]
+        former = self._request.node_facts[self._node]["former"]
         if former and not data.holders():
-            what = f"{plan.called} had its data on {former['disk']}, and {plan.device} is empty"
-            raise SetupRefused(f"{what}: name that disk; or, to begin without data, delete {former['path']}")
+            why = f"{plan.called} had its data on {former['disk']}, and {plan.device} is empty"
+            raise SetupRefused(f"{why}: name that disk; or, to begin without data, delete {former['path']}")
         # An application that runs may write its first files until it is stopped.
         for node, contents in held.items():
-            folders = [
-                it for it in plan.directories if contents[it].files or (node in running and it in copied)
-            ]
+            folders = [p for p in plan.directories if contents[p].files or (node in running and p in copied)]
             plan.renamed.update({node: folders} if folders else {})
         program, mount = self._request.program, plan.directories[0]
         if mount in copied and program.startswith(f"{mount}/") and not os.path.exists(program):  # noqa: PTH110
             raise SetupRefused(
                 f"{program} is nowhere: {plan.device} is empty, and {mount} does not have it either"
             )
-        total = total_of(copied.values())
+        total = total_content(copied.values())
         if total.needs_bytes > survey.free_bytes:
-            needs, takes = size_text(total.needs_bytes), size_text(max(0, survey.free_bytes))
+            needs, available = size_text(total.needs_bytes), size_text(max(0, survey.free_bytes))
             raise SetupRefused(
-                f"the data need {needs}, and {plan.device} takes {takes}: choose a larger disk"
+                f"the data need {needs}, and {plan.device} takes {available}: choose a larger disk"
             )
-        text = f"copy {', '.join(copied)} to {plan.device} ({amount(total)})"
-        do = partial(disk.copy, list(copied), total.needs_bytes, self._run.say)
-        return [Step(text, do, partial(disk.discard, list(copied)))] if copied else []
+        text = f"copy {', '.join(copied)} to {plan.device} ({content_text(total)})"
+        run_copy = partial(disk.copy, list(copied), total.needs_bytes, self._run.report)
+        return [Step(text, run_copy, partial(disk.discard, list(copied)))] if copied else []
 
     def _format(self) -> None:
         """Make the file system. Equal names may be different disks: all nodes must see the new one."""
-        must("mkfs.ext4", "-q", "-L", self._name[:16], self._plan.device)
-        self._request.look()
+        run_ok("mkfs.ext4", "-q", "-L", self._name[:16], self._plan.device)
+        self._request.discover()
         self._request.check_disk(may_format=True)
 
     def _unformat(self) -> None:
-        must("blkdiscard", "--force", "--zeroout", "--length", "1M", self._plan.device)
+        run_ok("blkdiscard", "--force", "--zeroout", "--length", "1M", self._plan.device)
 
-    def _stop(self, node: str) -> Step:
-        undo = partial(self._ask, node, "restart", commands=self._plan.restarts[node])
-        return Step(f"stop {self._plan.called} on {node}", partial(self._ask, node, "stop"), undo)
+    def _stop_step(self, node: str) -> Step:
+        undo = partial(self._call, node, "restart", commands=self._plan.restarts[node])
+        return Step(f"stop {self._plan.called} on {node}", partial(self._call, node, "stop"), undo)
 
-    def _write(self, node: str) -> Step:
-        definition = "" if node == self._own else self._plan.definition
-        do = partial(self._ask, node, "write", definition=definition)
-        return Step(f"write the service's file on {node}", do, partial(self._ask, node, "remove"))
+    def _write_step(self, node: str) -> Step:
+        definition = "" if node == self._node else self._plan.definition
+        write = partial(self._call, node, "write", definition=definition)
+        return Step(f"write the service's file on {node}", write, partial(self._call, node, "remove"))
 
-    def _renames(self) -> List[Step]:
+    def _renames(self) -> list[Step]:
         suffix = self._plan.suffix
 
-        def set_aside(node: str, folders: List[str]) -> None:
-            self._old[node] = self._ask(node, "set aside", directories=folders, suffix=suffix)["renamed"]
-            if not self._old[node] and node in nodes_running(self._place, self._name):
-                self._run.say(f"  {self._name} runs there: its old files stay below the mount points")
+        def set_aside(node: str, folders: list[str]) -> None:
+            self._renamed[node] = self._call(node, "set aside", directories=folders, suffix=suffix)["renamed"]
+            if not self._renamed[node] and node in nodes_running(self._root, self._name):
+                self._run.report(f"  {self._name} runs there: its old files stay below the mount points")
 
         return [
             Step(
                 f"on {node}, rename {', '.join(folders)} to *{suffix}",
                 partial(set_aside, node, folders),
-                partial(self._ask, node, "put back", directories=folders, suffix=suffix),
+                partial(self._call, node, "put back", directories=folders, suffix=suffix),
             )
             for node, folders in self._plan.renamed.items()
         ]
 
     def _start(self) -> None:
         message = {"request": "command", "verb": "on", "services": [self._name], "reason": "hbmgr add"}
-        self._run.say(str(question(self._place, message, COMMAND_LIMIT_S).get("text", "")))
-        if not self._request.looked[self._own]["dialect"]:  # an installed agent has its schedule
+        self._run.report(str(query(self._root, message, COMMAND_LIMIT_S).get("text", "")))
+        if not self._request.node_facts[self._node]["dialect"]:  # an installed agent has its schedule
             _send_copies(self._name)
-        found = compare_nodes(self._place)
+        found = compare_nodes(self._root)
         for name, _node, text in (*found.get("errors", ()), *found["warnings"]):
             if name == self._name:
-                self._run.say(f"warning: {name}: {text}")
+                self._run.report(f"warning: {name}: {text}")
 
 
 def _send_copies(service: str) -> None:
     """Run `syncnodes` for the service now, without waiting for the timer."""
     argv = (sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", service, "syncnodes", "--force")
     if subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode:
-        again = f"svcmgr -s {service} syncnodes --force"
-        tell(f"{service}: its files were not copied to the other nodes; to see why: {again}", sys.stderr)
+        cmd = f"svcmgr -s {service} syncnodes --force"
+        print_text(f"{service}: its files were not copied to the other nodes; to see why: {cmd}", sys.stderr)

@@ -6,9 +6,9 @@ knows which are right.
 
 from __future__ import annotations
 
-from typing import Collection, Dict, List, Mapping, NamedTuple
+from typing import Collection, Mapping, NamedTuple
 
-from opensvc_hb.cli.hbmgr.add.directories import Content
+from opensvc_hb.cli.hbmgr.add.directories import Contents
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.setup.questions import size_text
 from opensvc_hb.cli.hbmgr.text import duration_text
@@ -16,75 +16,75 @@ from opensvc_hb.cli.hbmgr.text import duration_text
 DISK = "disk"  # stands for the shared disk among the holders, next to the nodes' names
 
 
-class Data(NamedTuple):
+class Holders(NamedTuple):
     """The files of a service's directories, before the service exists."""
 
-    own: str
-    held: Mapping[str, Mapping[str, Content]]  # by holder and directory; each has all directories
+    node: str
+    contents: Mapping[str, Mapping[str, Contents]]  # by holder and directory; each has all directories
 
-    def holders(self, directory: str = "") -> List[str]:
+    def holders(self, directory: str = "") -> list[str]:
         """Return who has files in a directory, or in any."""
         return [
             holder
-            for holder, contents in self.held.items()
-            if any(content.files for each, content in contents.items() if directory in ("", each))
+            for holder, contents in self.contents.items()
+            if any(content.files for item, content in contents.items() if directory in ("", item))
         ]
 
     @property
-    def is_in_doubt(self) -> bool:
+    def is_ambiguous(self) -> bool:
         """Whether a directory has different files in two places, or files on another node only."""
-        for directory in self.held[self.own]:
+        for directory in self.contents[self.node]:
             holders = self.holders(directory)
-            digests = {self.held[holder][directory].digest or holder for holder in holders}
-            if len(digests) > 1 or (holders and not {self.own, DISK}.intersection(holders)):
+            digests = {self.contents[holder][directory].digest or holder for holder in holders}
+            if len(digests) > 1 or (holders and not {self.node, DISK}.intersection(holders)):
                 return True
         return False
 
     @property
-    def proposal(self) -> str:
+    def default_source(self) -> str:
         """This node, if it has more data than any other holder; else ""."""
-        others = [self._size(holder) for holder in self.held if holder != self.own]
-        return self.own if self._size(self.own) > max(others) else ""
+        others = [self._size(holder) for holder in self.contents if holder != self.node]
+        return self.node if self._size(self.node) > max(others) else ""
 
     def _size(self, holder: str) -> int:
-        return sum(content.size_bytes for content in self.held[holder].values())
+        return sum(content.size_bytes for content in self.contents[holder].values())
 
-    def lines(self, now: float) -> List[str]:
+    def summary(self, now: float) -> list[str]:
         """Return the size and the age of each directory, for each holder."""
-        width = max(map(len, self.held))
+        width = max(map(len, self.contents))
         return [
-            f"  {holder:<{width}}  {directory}: {amount(content)}, "
+            f"  {holder:<{width}}  {directory}: {content_text(content)}, "
             f"last written {duration_text(max(0.0, now - content.changed_at))} ago"
-            for holder, contents in self.held.items()
+            for holder, contents in self.contents.items()
             for directory, content in contents.items()
             if content.files
         ]
 
-    def to_copy(self, source: str, device: str) -> Dict[str, Content]:
+    def to_copy(self, source: str, device: str) -> dict[str, Contents]:
         """Return this node's directories that go to the disk, if the data of `source` count; "" for any."""
-        if source not in ("", self.own, DISK):
+        if source not in ("", self.node, DISK):
             raise SetupRefused(
                 f"the data of {source} can only be copied there: type this command on {source}"
             )
         if source == DISK and DISK not in self.holders():
             raise SetupRefused(f"{device} has no data: name a node with --data-from")
         copied = {}
-        for directory, content in self.held[self.own].items():
-            on_disk = self.held[DISK][directory]
+        for directory, content in self.contents[self.node].items():
+            on_disk = self.contents[DISK][directory]
             if not on_disk.files:
                 copied[directory] = content
-            elif source == self.own and content.files and (content.digest or self.own) != on_disk.digest:
+            elif source == self.node and content.files and (content.digest or self.node) != on_disk.digest:
                 raise SetupRefused(
                     f"{device} has other files of {directory}: name an empty disk, or --data-from disk"
                 )
         return copied
 
 
-def total_of(contents: Collection[Content]) -> Content:
-    files, size, needs = (sum(getattr(each, name) for each in contents) for name in Content._fields[:3])
-    return Content(files, size, needs)
+def total_content(contents: Collection[Contents]) -> Contents:
+    files, size, needs = (sum(getattr(c, name) for c in contents) for name in Contents._fields[:3])
+    return Contents(files, size, needs)
 
 
-def amount(content: Content) -> str:
+def content_text(content: Contents) -> str:
     size = size_text(content.size_bytes) if content.size_bytes >= 1024 else f"{content.size_bytes} bytes"
     return f"{content.files:,} file{'s' * (content.files != 1)}, {size}"

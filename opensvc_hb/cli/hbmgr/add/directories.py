@@ -21,8 +21,8 @@ from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.mounts import mounts_at, read_mounts
 from opensvc_hb.paths import Root
 
-OURS = ".hbmgr"  # on a data disk: holds the service's extra directories, and our notes
-NO_DATA = ("lost+found", OURS)
+OWN_DIR = ".hbmgr"  # on a data disk: holds the service's extra directories, and our notes
+IGNORED = ("lost+found", OWN_DIR)
 COMPARED_BYTES = 16 << 20  # directories up to this size are compared by their content
 PROGRESS_S = 5.0
 
@@ -31,7 +31,7 @@ class StepFailed(HbError):
     """A program that was needed failed."""
 
 
-class Content(NamedTuple):
+class Contents(NamedTuple):
     """The size, age and digest of a directory's files."""
 
     files: int = 0
@@ -41,24 +41,24 @@ class Content(NamedTuple):
     digest: str = ""  # equal for equal files; "" if they were not compared
 
 
-def note_of(place: Root, service: str, kind: str) -> Path:
+def state_file(root: Root, service: str, kind: str) -> Path:
     """Return the file in which `add` keeps its `plan` or its `copy` until the service exists."""
-    return place.var / "hb/adding" / f"{service}.{kind}"
+    return root.var / "hb/adding" / f"{service}.{kind}"
 
 
-def content_of(folder: str) -> Content:
+def measure(folder: str) -> Contents:
     """Measure a directory; one that is missing is empty. Raises OSError."""
     files, size, needs, newest, small = 0, 0, 0, 0.0, []
-    for entry in _entries(folder, NO_DATA) if Path(folder).is_dir() else ():
+    for entry in _entries(folder, IGNORED) if Path(folder).is_dir() else ():
         try:
-            found = entry.stat(follow_symlinks=False)
+            info = entry.stat(follow_symlinks=False)
         except FileNotFoundError:  # the running application has deleted it
             continue
-        needs += found.st_blocks * 512 // (1 if stat.S_ISDIR(found.st_mode) else found.st_nlink or 1)
-        if stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):
-            files, size, newest = files + 1, size + found.st_size, max(newest, found.st_mtime)
+        needs += info.st_blocks * 512 // (1 if stat.S_ISDIR(info.st_mode) else info.st_nlink or 1)
+        if stat.S_ISREG(info.st_mode) or stat.S_ISLNK(info.st_mode):
+            files, size, newest = files + 1, size + info.st_size, max(newest, info.st_mtime)
             small += [entry.path] * (size <= COMPARED_BYTES)
-    return Content(files, size, needs, newest, _digest(folder, small) if size <= COMPARED_BYTES else "")
+    return Contents(files, size, needs, newest, _digest(folder, small) if size <= COMPARED_BYTES else "")
 
 
 def _entries(folder: str, skipped: Sequence[str] = ()) -> Iterator[os.DirEntry[str]]:
@@ -96,7 +96,7 @@ def set_aside(folder: str, suffix: str) -> bool:
         os.chown(path, old.stat().st_uid, old.stat().st_gid)
         shutil.copystat(old, path)
     if old.exists():
-        must("sync", "--file-system", str(old))
+        run_ok("sync", "--file-system", str(old))
     return old.exists()
 
 
@@ -107,20 +107,20 @@ def put_back(folder: str, suffix: str) -> bool:
     return old.exists() and bool(old.rename(path))
 
 
-def must(*argv: str, meanwhile: Callable[[], object] = bool) -> None:
+def run_ok(*argv: str, on_progress: Callable[[], object] = bool) -> None:
     """Run a program that ends with this command, but not by the terminal's Ctrl-C; raises StepFailed."""
     # A start script may leave a daemon that keeps its output open, so the output is no pipe.
     with tempfile.TemporaryFile("w+", errors="replace") as output:
-        words = ("setpriv", "--pdeathsig", "KILL", "--", *argv)
+        command = ("setpriv", "--pdeathsig", "KILL", "--", *argv)
         child = subprocess.Popen(
-            words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd="/", start_new_session=True
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd="/", start_new_session=True
         )
         try:
             while child.returncode is None:
                 try:
                     child.wait(PROGRESS_S)
                 except subprocess.TimeoutExpired:
-                    meanwhile()
+                    on_progress()
         finally:
             child.kill()
             child.wait()

@@ -4,68 +4,70 @@ from __future__ import annotations
 
 import argparse
 from functools import partial
-from typing import Any, Iterator, List, Mapping
+from typing import Any, Iterator, Mapping
 
 from opensvc_hb.agent.service_file.change import BadNameError
 from opensvc_hb.agent.service_file.names import is_service_name
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused, all_nodes
+from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused, node_clients
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root, root
 
 
-def remove(options: argparse.Namespace, place: Root) -> ExitCode:
+def remove(options: argparse.Namespace, root: Root) -> ExitCode:
     """Stop a service on all nodes, and remove its file there."""
-    run = Procedure(options)
-    return run.run(lambda: carry_out(options.service, run, all_nodes(place)))
+    procedure = Procedure(options)
+    return procedure.run(lambda: remove_service(options.service, procedure, node_clients(root)))
 
 
-def carry_out(name: str, run: Procedure, asks: Mapping[str, Ask]) -> ExitCode:
-    """Check all nodes, then stop and remove; `asks` has this node first."""
+def remove_service(name: str, proc: Procedure, clients: Mapping[str, Client]) -> ExitCode:
+    """Check all nodes, then stop and remove; `clients` has this node first."""
     if not is_service_name(name):
         raise BadNameError(name)
     try:
-        found = {node: ask({"do": "service parts", "service": name}) for node, ask in asks.items()}
+        by_node = {node: client({"do": "service parts", "service": name}) for node, client in clients.items()}
     except HbError as error:
         raise SetupRefused(f"{error}\nnothing was stopped or removed: all nodes must be reachable") from error
-    found = {node: parts for node, parts in found.items() if parts["exists"]}
-    if not found:
-        next(iter(asks.values()))({"do": "service forget", "service": name})  # an interrupted add
-        run.say(f"no node has the service {name}: nothing to do")
+    by_node = {node: parts for node, parts in by_node.items() if parts["exists"]}
+    if not by_node:
+        next(iter(clients.values()))({"do": "service forget", "service": name})  # an interrupted add
+        proc.report(f"no node has the service {name}: nothing to do")
         return ExitCode.DONE
     check_stop(root(), [name])
-    steps: List[Step] = []
+    steps: list[Step] = []
     request: Mapping[str, Any]
-    first = next((node for node, parts in found.items() if parts["is_loaded"]), None)
-    if first is not None:
+    host = next((node for node, parts in by_node.items() if parts["is_loaded"]), None)
+    if host is not None:
         request = {"do": "service off", "service": name, "limit_s": COMMAND_LIMIT_S}
-        steps.append(Step(f"stop {name} wherever it runs", partial(asks[first], request), is_final=True))
-    for node, parts in found.items():
+        steps.append(Step(f"stop {name} wherever it runs", partial(clients[host], request), is_final=True))
+    for node, parts in by_node.items():
         if parts["units"] and parts["mounts"]:
             points = [mount for _, mount in parts["mounts"]]
             text = f"on {node}, let {', '.join(parts['units'])} start only while its data are mounted"
             request = {"do": "service require mounts", "units": parts["units"], "mounts": points}
-            steps.append(Step(text, partial(asks[node], request), is_final=True))
-    for node in reversed(list(found)):
-        steps.append(Step(f"remove its file on {node}", partial(_remove, asks[node], name), is_final=True))
-    run.show(steps)
-    run.carry_out(steps)
-    if first is None:
-        run.say(f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs")
+            steps.append(Step(text, partial(clients[node], request), is_final=True))
+    for node in reversed(list(by_node)):
+        steps.append(Step(f"remove its file on {node}", partial(_remove, clients[node], name), is_final=True))
+    proc.show_plan(steps)
+    proc.run_steps(steps)
+    if host is None:
+        proc.report(
+            f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs"
+        )
         return ExitCode.DONE
-    for line in _what_stays(name, next(iter(found.values()))):
-        run.say(line)
+    for line in _remains_text(name, next(iter(by_node.values()))):
+        proc.report(line)
     return ExitCode.DONE
 
 
-def _remove(ask: Ask, name: str) -> None:
-    for what in ("forget", "remove"):
-        ask({"do": f"service {what}", "service": name, "keep": True})
+def _remove(client: Client, name: str) -> None:
+    for step in ("forget", "remove"):
+        client({"do": f"service {step}", "service": name, "keep": True})
 
 
-def _what_stays(name: str, parts: Mapping[str, Any]) -> Iterator[str]:
+def _remains_text(name: str, parts: Mapping[str, Any]) -> Iterator[str]:
     """Yield where the data are, and how to go on with them."""
     yield f"{name} is removed, and its application is stopped"
     if parts["mounts"]:

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 import shlex
-from typing import Any, Dict, Iterator, List, Mapping, Sequence
+from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
 
 # Docker setting=option. The option is repeated for each item of a list or a table.
-_PAIRS = """
+_OPTION_TABLE = """
     Env=env Labels=label User=user WorkingDir=workdir Hostname=hostname Domainname=domainname
     StopSignal=stop-signal StopTimeout=stop-timeout Binds=volume NetworkMode=network CapAdd=cap-add
     CapDrop=cap-drop Dns=dns DnsOptions=dns-option DnsSearch=dns-search ExtraHosts=add-host GroupAdd=group-add
@@ -22,8 +22,13 @@ _PAIRS = """
     MemorySwap=memory-swap MemoryReservation=memory-reservation CpuShares=cpu-shares CpusetCpus=cpuset-cpus
     PidsLimit=pids-limit OomScoreAdj=oom-score-adj Runtime=runtime VolumesFrom=volumes-from
 """
-_OPTIONS = dict(pair.split("=") for pair in _PAIRS.split())
-_USUAL = {("NetworkMode", "default"), ("NetworkMode", "bridge"), ("IpcMode", "private"), ("Runtime", "runc")}
+_OPTIONS = dict(pair.split("=") for pair in _OPTION_TABLE.split())
+_DEFAULTS = {
+    ("NetworkMode", "default"),
+    ("NetworkMode", "bridge"),
+    ("IpcMode", "private"),
+    ("Runtime", "runc"),
+}
 # Settings that the engine fills in, that the cluster decides, or that `docker_keywords` writes itself.
 _SKIPPED = re.compile(
     r"Attach.*|StdinOnce|Image|Cmd|Entrypoint|Tty|OpenStdin|ExposedPorts|ArgsEscaped|RestartPolicy|ConsoleSize"
@@ -34,17 +39,17 @@ _SKIPPED = re.compile(
 class OptionsUnknown(HbError):
     """A container has settings that cannot be written as options."""
 
-    def __init__(self, why: str, image: str) -> None:
-        super().__init__(f"{why}. Write them yourself: --image {image} --kw container#1.run_args=...")
+    def __init__(self, reason: str, image: str) -> None:
+        super().__init__(f"{reason}. Write them yourself: --image {image} --kw container#1.run_args=...")
 
 
-def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> Dict[str, str]:
+def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> dict[str, str]:
     config, inherited, name = container["Config"], image.get("Config") or {}, container["Name"].lstrip("/")
     tags = [*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())]
     # If the tag has moved to another image, a start would replace the container.
     is_tagged = any(f"/{_tagged(config['Image'])}".endswith(f"/{tag}") for tag in tags)
-    named = config["Image"] if is_tagged else image["Id"].rpartition(":")[2][:12]
-    words = [
+    image_name = config["Image"] if is_tagged else image["Id"].rpartition(":")[2][:12]
+    args = [
         f"--{option}=false"
         for key, option in (("Tty", "tty"), ("OpenStdin", "interactive"))
         if not config[key]
@@ -52,93 +57,93 @@ def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> D
     command = [] if config["Cmd"] == inherited.get("Cmd") else config["Cmd"] or []
     if config["Entrypoint"] != inherited.get("Entrypoint"):
         program, *command = (config["Entrypoint"] or [""]) + (config["Cmd"] or [])
-        words.append(f"--entrypoint={program}")
+        args.append(f"--entrypoint={program}")
     networks = list(container["NetworkSettings"]["Networks"].values())
     own = {name, container["Id"][:12]}
     for network in networks:
-        words += [f"--network-alias={alias}" for alias in network.get("Aliases") or () if alias not in own]
-        words += [
-            f"--ip{'6' * ('6' in key)}={it}" for key, it in (network.get("IPAMConfig") or {}).items() if it
+        args += [f"--network-alias={alias}" for alias in network.get("Aliases") or () if alias not in own]
+        args += [
+            f"--ip{'6' * ('6' in key)}={ip}" for key, ip in (network.get("IPAMConfig") or {}).items() if ip
         ]
     settings = {**config, **container["HostConfig"], "SecondNetwork": networks[1:]}
     if re.fullmatch("host|container:.*", settings["NetworkMode"]):  # the name is not the container's own
         settings["Hostname"] = ""
     for key, value in settings.items():
         is_usual = value in (inherited.get(key), container["Id"][:12], 64 << 20 if key == "ShmSize" else None)
-        if value and not (is_usual or (key, str(value)) in _USUAL or _SKIPPED.fullmatch(key)):
+        if value and not (is_usual or (key, str(value)) in _DEFAULTS or _SKIPPED.fullmatch(key)):
             try:
-                words += _words(key, value, inherited.get(key) or ())
+                args += _options_for(key, value, inherited.get(key) or ())
             except KeyError:
-                raise OptionsUnknown(f"not all options of {name} are known ({key})", named) from None
-    if "\n" in "".join((*words, *command)):
-        raise OptionsUnknown(f"the options of {name} have a line break", named)
-    found = {"image": named, "run_args": shlex.join(words), "command": shlex.join(command)}
-    return {"type": "docker", "container_name": name, **{key: text for key, text in found.items() if text}}
+                raise OptionsUnknown(f"not all options of {name} are known ({key})", image_name) from None
+    if "\n" in "".join((*args, *command)):
+        raise OptionsUnknown(f"the options of {name} have a line break", image_name)
+    values = {"image": image_name, "run_args": shlex.join(args), "command": shlex.join(command)}
+    return {"type": "docker", "container_name": name, **{key: text for key, text in values.items() if text}}
 
 
-def _words(key: str, value: Any, inherited: Any) -> Iterator[str]:
+def _options_for(key: str, value: Any, inherited: Any) -> Iterator[str]:
     """Yield the options for one setting of docker's; raises KeyError if there are none."""
     if key == "PortBindings":
-        for port, each in ((port, each) for port, bindings in value.items() for each in bindings or ()):
-            address = f"[{each['HostIp']}]" if ":" in each["HostIp"] else each["HostIp"]
-            yield f"--publish={address}:{each['HostPort']}:{port}".replace("=:", "=").replace("=:", "=")
+        for port, entry in ((port, entry) for port, bindings in value.items() for entry in bindings or ()):
+            address = f"[{entry['HostIp']}]" if ":" in entry["HostIp"] else entry["HostIp"]
+            yield f"--publish={address}:{entry['HostPort']}:{port}".replace("=:", "=").replace("=:", "=")
     elif key == "Mounts":
         names = {"Type": "type", "Source": "source", "Target": "target", "ReadOnly": "readonly"}
         for mount in value:
-            yield "--mount=" + ",".join(f"{names[field]}={it}" for field, it in mount.items() if it)
+            yield "--mount=" + ",".join(f"{names[field]}={item}" for field, item in mount.items() if item)
     elif key == "Volumes":
-        yield from (f"--volume={place}" for place in value if place not in inherited)
+        yield from (f"--volume={path}" for path in value if path not in inherited)
     elif key == "Tmpfs":
-        yield from (f"--tmpfs={place}:{options}".rstrip(":") for place, options in value.items())
+        yield from (f"--tmpfs={path}:{options}".rstrip(":") for path, options in value.items())
     elif key == "LogConfig":
         yield from [f"--log-driver={value['Type']}"] * (value["Type"] != "json-file")
-        yield from (f"--log-opt={name}={it}" for name, it in (value["Config"] or {}).items())
+        yield from (f"--log-opt={name}={item}" for name, item in (value["Config"] or {}).items())
     elif key == "Ulimits":
-        yield from ("--ulimit={Name}={Soft}:{Hard}".format(**each) for each in value)
+        yield from ("--ulimit={Name}={Soft}:{Hard}".format(**entry) for entry in value)
     elif key == "Devices":
         yield from (
-            "--device={PathOnHost}:{PathInContainer}:{CgroupPermissions}".format(**it) for it in value
+            "--device={PathOnHost}:{PathInContainer}:{CgroupPermissions}".format(**item) for item in value
         )
     elif key == "NanoCpus":
         yield f"--cpus={value / 1e9:g}"
     else:
-        yield from (f"--{_OPTIONS[key]}={each}" for each in _items(value) if each not in _items(inherited))
+        yield from (f"--{_OPTIONS[key]}={entry}" for entry in _items(value) if entry not in _items(inherited))
 
 
-def _items(value: Any) -> List[Any]:
+def _items(value: Any) -> list[Any]:
     if isinstance(value, dict):
         return [f"{name}={each}" for name, each in value.items()]
     return value if isinstance(value, list) else [value]
 
 
-def podman_keywords(container: Mapping[str, Any]) -> Dict[str, str]:
+def podman_keywords(container: Mapping[str, Any]) -> dict[str, str]:
     """Return the keywords of a podman container; its mounts tell what the relative paths meant."""
-    image, words = container["ImageName"], list(container["Config"].get("CreateCommand") or ())
+    image, args = container["ImageName"], list(container["Config"].get("CreateCommand") or ())
     sources = {mount["Destination"].rstrip("/"): mount["Source"] for mount in container.get("Mounts") or ()}
-    for at, word in enumerate(words):
-        relative = re.search(r"(?:^|^-v|^--volume=|\b(?:src|source)=)(\.[^:,]*)[:,]?", word)
-        place = re.search(r"(?::|\b(?:target|dst|destination)=)(/[^:,]*)", word)
-        if relative and place and place[1].rstrip("/") in sources:
-            words[at] = word[: relative.start(1)] + sources[place[1].rstrip("/")] + word[relative.end(1) :]
-    found = keywords_of(words, image)
-    if re.search(r"--(env|label)-file[= ]'?[^/']", found.get("run_args", "")):
+    for i, arg in enumerate(args):
+        relative = re.search(r"(?:^|^-v|^--volume=|\b(?:src|source)=)(\.[^:,]*)[:,]?", arg)
+        target = re.search(r"(?::|\b(?:target|dst|destination)=)(/[^:,]*)", arg)
+        if relative and target and target[1].rstrip("/") in sources:
+            args[i] = arg[: relative.start(1)] + sources[target[1].rstrip("/")] + arg[relative.end(1) :]
+    values = parse_create_command(args, image)
+    if re.search(r"--(env|label)-file[= ]'?[^/']", values.get("run_args", "")):
         raise OptionsUnknown("its options name a file by a relative path", image)
-    return found
+    return values
 
 
-def keywords_of(command: Sequence[str], image: str) -> Dict[str, str]:
+def parse_create_command(command: Sequence[str], image: str) -> dict[str, str]:
     """Return the image, the options and the command in the command line that made a podman container."""
-    words = list(command)
+    args = list(command)
     for option in ("--name", "--restart"):
-        if option in words:
-            del words[words.index(option) : words.index(option) + 2]
-    words = [word for word in words if not word.startswith(("--name=", "--restart=", "--replace"))]
-    places = [at for at, word in enumerate(words) if f"/{_tagged(image)}".endswith(f"/{_tagged(word)}")]
-    first = next((at for at, word in enumerate(words) if word in ("run", "create")), len(words)) + 1
-    if len(places) != 1 or places[0] < first:
+        if option in args:
+            del args[args.index(option) : args.index(option) + 2]
+    args = [arg for arg in args if not arg.startswith(("--name=", "--restart=", "--replace"))]
+    positions = [i for i, arg in enumerate(args) if f"/{_tagged(image)}".endswith(f"/{_tagged(arg)}")]
+    first = next((i for i, arg in enumerate(args) if arg in ("run", "create")), len(args)) + 1
+    if len(positions) != 1 or positions[0] < first:
         raise OptionsUnknown("podman does not tell the container's options", image)
-    found = {"run_args": words[first : places[0]], "command": words[places[0] + 1 :]}
-    return {"image": image, **{key: shlex.join(each) for key, each in found.items() if each}}
+    values = {"run_args": args[first : positions[0]], "command": args[positions[0] + 1 :]}
+    return {"image": image, **{key: shlex.join(parts) for key, parts in values.items() if parts}}
 
 
 def _tagged(image: str) -> str:

@@ -5,92 +5,96 @@ from __future__ import annotations
 import argparse
 import os
 import re
-from typing import Any, Dict, List, Mapping, Sequence, Tuple
+from typing import Any, Mapping, Sequence
 
 from opensvc_hb.agent.service_file.change import split_parameter
-from opensvc_hb.agent.service_file.sections import WORDS
+from opensvc_hb.agent.service_file.sections import KEYS
 from opensvc_hb.agent.service_file.text import set_value
 from opensvc_hb.cli.hbmgr.add import dialogue
-from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, Wanted, file_text, interfaces_of, mount_point, written
+from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, ServiceSpec, file_text, interfaces_of, parse_mount, quoted
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
-from opensvc_hb.cli.hbmgr.setup.node_steps import Ask, SetupRefused
+from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused
 from opensvc_hb.ini import parse
-from opensvc_hb.linux.written_places import Place, is_below
+from opensvc_hb.linux.written_places import DataPlace, is_below
 
 
-class Request:
-    """The operator's request, and what the nodes see; `asks` has this node first."""
+class AddRequest:
+    """The operator's request, and what the nodes see; `clients` has this node first."""
 
-    def __init__(self, options: argparse.Namespace, asks: Mapping[str, Ask], run: Procedure) -> None:
+    def __init__(self, options: argparse.Namespace, clients: Mapping[str, Client], proc: Procedure) -> None:
         self._options = options
-        self._asks = asks
-        self._run = run
-        self._own = next(iter(asks))
-        for text in (it for it in (*vars(options).values(), *options.ip) if isinstance(it, str)):
+        self._clients = clients
+        self._procedure = proc
+        self._own_node = next(iter(clients))
+        for text in (item for item in (*vars(options).values(), *options.ip) if isinstance(item, str)):
             if not text.isprintable():
                 raise WrongInvocation(f"add: {text!r} is no name: it has more than one line")
-        found = [(kind, value) for kind in PROGRAMS for value in [getattr(options, kind)] if value]
-        if len(found) > 1:
-            raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind, _ in found)} is enough")
-        self._choose(*(found[0] if found else ("", "")))
+        given = [(kind, value) for kind in PROGRAMS for value in [getattr(options, kind)] if value]
+        if len(given) > 1:
+            raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind, _ in given)} is enough")
+        self._choose(*(given[0] if given else ("", "")))
         self.disk: str = options.disk or ""
         try:
-            self.mount = self._as_before(mount_point(options.mount)) if options.mount else ""
+            self.mount = self._original_path(parse_mount(options.mount)) if options.mount else ""
         except ValueError as error:
             raise WrongInvocation(f"add --mount: {error}") from None
-        self.addresses: List[str] = options.ip
-        self.further: List[str] = []  # those that go to the disk besides the mount point
-        self._asks_all = run.may_ask and not self.kind and not options.kw
-        self.looked: Dict[str, Dict[str, Any]] = {}
+        self.addresses: list[str] = options.ip
+        self.extra_dirs: list[str] = []  # those that go to the disk besides the mount point
+        self._is_interactive = proc.is_interactive and not self.kind and not options.kw
+        self.node_facts: dict[str, dict[str, Any]] = {}
 
     def _choose(self, kind: str, program: str) -> None:
         self.kind = kind
-        self.program = self._as_before(os.path.abspath(program)) if kind in ("script", "compose") else program  # noqa: PTH100
+        self.program = (
+            self._original_path(os.path.abspath(program)) if kind in ("script", "compose") else program
+        )  # noqa: PTH100
 
-    def _as_before(self, path: str) -> str:
+    def _original_path(self, path: str) -> str:
         """Return the path that a shell means if it still stands in a directory that `add` has renamed."""
         return re.sub(rf"\.before-{re.escape(self._options.service)}-\d{{8}}-\d{{6}}(?=/|$)", "", path)
 
-    def look(self, with_lists: bool = False) -> None:
+    def discover(self, with_lists: bool = False) -> None:
         """Ask each node what it has."""
         request = {"do": "service look", "service": self._options.service, "may_exist": True}
         request.update(kind=self.kind, program=self.program, disk=self.disk, programs=with_lists)
-        self.looked = {node: ask(request) for node, ask in self._asks.items()}
-        for node in (node for node, seen in self.looked.items() if "file" not in seen):
+        self.node_facts = {node: client(request) for node, client in self._clients.items()}
+        for node in (node for node, facts in self.node_facts.items() if "file" not in facts):
             raise SetupRefused(f"{node} has an older release of opensvc-hb: upgrade it first")
-        agents = {node: seen["dialect"] or "embedded" for node, seen in self.looked.items()}
+        agents = {node: facts["dialect"] or "embedded" for node, facts in self.node_facts.items()}
         if len(set(agents.values())) > 1:
-            have = ", ".join(f"{agent} on {node}" for node, agent in agents.items())
-            raise SetupRefused(f"the nodes' agents read different files ({have}): install the same on all")
+            found = ", ".join(f"{agent} on {node}" for node, agent in agents.items())
+            raise SetupRefused(f"the nodes' agents read different files ({found}): install the same on all")
 
-    def is_met_by(self, text: str) -> bool:
+    def matches_file(self, text: str) -> bool:
         """Tell whether a service's file says all that the options say."""
-        file = parse(text, "", WORDS)
+        file = parse(text, "", KEYS)
         values = {entry.value for section in file.sections for entry in file.entries(section)}
         values |= {value.removesuffix(".service") for value in values}
         named = (self.program.removesuffix(".service"), self.disk, self.mount)
-        wanted = [*map(written, filter(None, named)), *(it.partition("/")[0] for it in self.addresses)]
-        return values.issuperset(wanted) and self._with_keywords(text) == text
+        expected = [*map(quoted, filter(None, named)), *(addr.partition("/")[0] for addr in self.addresses)]
+        return values.issuperset(expected) and self._apply_keywords(text) == text
 
     def complete(self) -> None:
         """Ask for what the options omit, and settle what happens to data that would not move."""
         options = self._options
-        if self._asks_all:
-            self.look(with_lists=True)
-            listed = self.looked
-            self._choose(*dialogue.program(options.service, listed[self._own]["programs"]))
-            self.look()
-            found = self._places(self.text(with_disk=False))
-            places = [Place(*each) for each in found["places"]]
+        if self._is_interactive:
+            self.discover(with_lists=True)
+            listed = self.node_facts
+            self._choose(*dialogue.choose_program(options.service, listed[self._own_node]["programs"]))
+            self.discover()
+            info = self._query_places(self.render(with_disk=False))
+            places = [DataPlace(*place) for place in info["places"]]
             self._show("\nIts data are in:", places)
-            has_data = bool(places or found["homes"])
-            self.disk = self.disk or dialogue.disk(options.service, listed, found["needs_bytes"], has_data)
+            has_data = bool(places or info["homes"])
+            self.disk = self.disk or dialogue.choose_disk(
+                options.service, listed, info["needs_bytes"], has_data
+            )
             if self.disk and not self.mount:
                 compose_file = self.program if self.kind == "compose" else ""
-                self.mount = dialogue.mount(options.service, compose_file, places, found["homes"])
-            self.addresses = self.addresses or dialogue.address(self.looked)
-            self.look()
+                self.mount = dialogue.choose_mount(options.service, compose_file, places, info["homes"])
+            self.addresses = self.addresses or dialogue.choose_address(self.node_facts)
+            self.discover()
         if bool(self.disk) != bool(self.mount):
             raise WrongInvocation("add: --disk and --mount go together")
         if not (self.kind or options.kw or self.disk or self.addresses):
@@ -100,91 +104,91 @@ class Request:
 
     def check_disk(self, may_format: bool) -> None:
         """Refuse a disk that the nodes do not see alike, or that has no file system and may get none."""
-        disks = {node: seen["disk"] for node, seen in self.looked.items() if self.disk}
-        wrong = [f"{node}: {self.disk} {seen['problem']}" for node, seen in disks.items() if seen["problem"]]
-        if wrong:
-            raise SetupRefused("\n".join(wrong))
-        others = [node for node, seen in disks.items() if seen != disks[self._own]]
+        disks = {node: info["disk"] for node, info in self.node_facts.items() if self.disk}
+        errors = [f"{node}: {self.disk} {info['problem']}" for node, info in disks.items() if info["problem"]]
+        if errors:
+            raise SetupRefused("\n".join(errors))
+        others = [node for node, info in disks.items() if info != disks[self._own_node]]
         if others:
             raise SetupRefused(
                 f"{self.disk}: is another disk on {' and '.join(others)}: its file system differs"
             )
         if self.is_blank and not may_format:
-            what = f"{self.disk} has no file system"
-            if not (self._run.may_ask and dialogue.agrees(f"{what}. Make an ext4 on it?")):
-                raise SetupRefused(f"{what}: add --mkfs for an ext4, or make another one yourself")
+            problem = f"{self.disk} has no file system"
+            if not (self._procedure.is_interactive and dialogue.confirm(f"{problem}. Make an ext4 on it?")):
+                raise SetupRefused(f"{problem}: add --mkfs for an ext4, or make another one yourself")
 
     @property
     def is_blank(self) -> bool:
-        return bool(self.disk) and not self.looked[self._own]["disk"]["type"]
+        return bool(self.disk) and not self.node_facts[self._own_node]["disk"]["type"]
 
-    def settle_places(self) -> None:
+    def resolve_local_data(self) -> None:
         """Move, or leave behind, the data outside the disk; only the operator may decide that."""
-        found, is_embedded = self._places(self.text()), not self.looked[self._own]["dialect"]
-        places = [Place(*each) for each in found["places"] if not is_below(each[0], self.further)]
-        if is_embedded and found.get("config_paths") and "\nconfig_paths " not in self.text():
+        found, is_embedded = self._query_places(self.render()), not self.node_facts[self._own_node]["dialect"]
+        places = [DataPlace(*place) for place in found["places"] if not is_below(place[0], self.extra_dirs)]
+        if is_embedded and found.get("config_paths") and "\nconfig_paths " not in self.render():
             self._options.kw = [*self._options.kw, f"DEFAULT.config_paths={' '.join(found['config_paths'])}"]
-        movable = [each for each in places if self.disk and is_embedded and not each.obstacle]
+        movable = [place for place in places if self.disk and is_embedded and not place.obstacle]
         self._show(
             "These data are not on a shared disk, so the other nodes would start without them:", places
         )
-        asks = self._run.may_ask and not self._options.move_data
+        should_prompt = self._procedure.is_interactive and not self._options.move_data
         if movable and (
-            dialogue.agrees(f"Move them to {self.disk}, too?") if asks else self._options.move_data
+            dialogue.confirm(f"Move them to {self.disk}, too?") if should_prompt else self._options.move_data
         ):
-            self.further += [each.path for each in movable]
-            places, movable = [each for each in places if each not in movable], []
-        paths = " ".join(each.path for each in places)
-        is_empty = all(each.is_empty for each in places)
+            self.extra_dirs += [place.path for place in movable]
+            places, movable = [place for place in places if place not in movable], []
+        paths = " ".join(place.path for place in places)
+        is_empty = all(place.is_empty for place in places)
         if places and not (
-            self._run.may_ask and dialogue.agrees(f"Go on, and leave {paths} behind?", is_empty)
+            self._procedure.is_interactive and dialogue.confirm(f"Go on, and leave {paths} behind?", is_empty)
         ):
-            ways = ["--move-data moves them to the disk"] if movable else []
-            ways += ["--disk and --mount give them a shared disk"] if not self.disk else []
-            ways += [f"--kw '{'DEFAULT' if is_embedded else 'env'}.node_paths={paths}' leaves them behind"]
-            raise SetupRefused(f"{paths} would not move with the service: {'; '.join(ways)}")
+            hints = ["--move-data moves them to the disk"] if movable else []
+            hints += ["--disk and --mount give them a shared disk"] if not self.disk else []
+            hints += [f"--kw '{'DEFAULT' if is_embedded else 'env'}.node_paths={paths}' leaves them behind"]
+            raise SetupRefused(f"{paths} would not move with the service: {'; '.join(hints)}")
 
-    def _places(self, text: str) -> Dict[str, Any]:
+    def _query_places(self, text: str) -> dict[str, Any]:
         request = {"do": "service places", "service": self._options.service, "text": text}
-        return self._asks[self._own](request)
+        return self._clients[self._own_node](request)
 
-    def _show(self, head: str, places: Sequence[Place]) -> None:
-        lines = [f"  {each}{each.obstacle and f': cannot move: {each.obstacle}'}" for each in places]
+    def _show(self, heading: str, places: Sequence[DataPlace]) -> None:
+        lines = [f"  {place}{place.obstacle and f': cannot move: {place.obstacle}'}" for place in places]
         if lines:
-            self._run.say("\n".join([head, *lines]))
+            self._procedure.report("\n".join([heading, *lines]))
 
     @property
-    def known(self) -> Tuple[Dict[str, str], str]:
+    def existing_settings(self) -> tuple[dict[str, str], str]:
         """The keywords of an existing application, and a machine's definition, by the first node with it."""
-        found = dict(next((seen["known"] for seen in self.looked.values() if seen["known"]), {}))
-        if self.kind == "container" and not found:
+        settings = dict(next((facts["known"] for facts in self.node_facts.values() if facts["known"]), {}))
+        if self.kind == "container" and not settings:
             raise SetupRefused(f"neither podman nor docker has a container {self.program} (ps --all)")
-        definition = found.pop("definition", "")
-        return found, definition
+        definition = settings.pop("definition", "")
+        return settings, definition
 
-    def text(self, with_disk: bool = True) -> str:
+    def render(self, with_disk: bool = True) -> str:
         """Return the service's file."""
-        own = self.looked[self._own]
+        own = self.node_facts[self._own_node]
         try:
-            interfaces = dict(interfaces_of(address, self.looked) for address in self.addresses)
+            interfaces = dict(interfaces_of(address, self.node_facts) for address in self.addresses)
         except ValueError as error:
             raise WrongInvocation(f"add --ip: {error}") from None
-        wanted = Wanted(
-            *(tuple(self._asks), own["environment"], self.kind, self.program, self.known[0]),
+        spec = ServiceSpec(
+            *(tuple(self._clients), own["environment"], self.kind, self.program, self.existing_settings[0]),
             interfaces=interfaces,
             dialect=own["dialect"],
-            stops_within_s=own["stops_within_s"],
+            stop_limit_s=own["stops_within_s"],
         )
         if self.disk and with_disk:
             kind = own["disk"]["type"] or "ext4"
-            wanted = wanted._replace(disk=self.disk, fs_type=kind, mount=self.mount, further=self.further)
-        return self._with_keywords(file_text(wanted))
+            spec = spec._replace(disk=self.disk, fs_type=kind, mount=self.mount, extra_dirs=self.extra_dirs)
+        return self._apply_keywords(file_text(spec))
 
-    def _with_keywords(self, text: str) -> str:
+    def _apply_keywords(self, text: str) -> str:
         for keyword in self._options.kw:
-            place, sign, value = keyword.partition("=")
-            section, key = split_parameter(place)
-            if not (sign and section and key):
+            parameter, equals, value = keyword.partition("=")
+            section, key = split_parameter(parameter)
+            if not (equals and section and key):
                 raise WrongInvocation(f"add --kw {keyword}: write SECTION.KEYWORD=TEXT")
             text = set_value(text, section, key, value, may_add_section=True)
         return text

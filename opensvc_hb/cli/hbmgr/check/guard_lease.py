@@ -12,7 +12,7 @@ import fcntl
 import os
 import struct
 import time
-from typing import List, NamedTuple, Optional, Sequence, Tuple
+from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.claim import CLAIM_ANSWER_MIN_S, CLAIM_ANSWER_SHARE
@@ -23,22 +23,22 @@ from opensvc_hb.links.carrier import LinkRole, SlotCarrier
 from opensvc_hb.links.etcd_access import Access
 from opensvc_hb.links.keyring import Keyring
 from opensvc_hb.links.lease_block import LeaseSeal
-from opensvc_hb.links.link_ends import shape_of
-from opensvc_hb.links.link_thread import reason_of
+from opensvc_hb.links.link_ends import carrier_format
+from opensvc_hb.links.link_thread import error_text
 from opensvc_hb.links.machine import objection
 from opensvc_hb.links.slot import SlotProblem
 from opensvc_hb.links.slot_watch import SlotWatch
 from opensvc_hb.status_types import LinkStatus, NodeStatus
 
-_READ_ONLY = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
+_BLKROGET = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
 
 
-class LookShown(NamedTuple):
+class LeaseCheck(NamedTuple):
     """The result of a check: whether it passed, one line of text, and the next steps."""
 
-    is_well: bool
-    said: str
-    todo: Tuple[str, ...] = ()
+    passed: bool
+    text: str
+    next_steps: tuple[str, ...] = ()
 
 
 def time_limit_s(config: Config) -> float:
@@ -46,70 +46,70 @@ def time_limit_s(config: Config) -> float:
     return max(CLAIM_ANSWER_SHARE * config.longest_timeout_s, CLAIM_ANSWER_MIN_S)
 
 
-def look_at_lease(
+def check_lease(
     config: Config, keyring: Keyring, access: Access, late: Sequence[str], status: NodeStatus
-) -> LookShown:
+) -> LeaseCheck:
     """Read the slots of all nodes, and find out whether ours can be written."""
     # `late`: the needed files that cannot be read now, each with its line in hb.conf. `status`: the daemon's
     # status; {} if no daemon runs.
-    known = {link["id"]: link for link in status.get("links", ())}
-    written: List[str] = []
+    links = {link["id"]: link for link in status.get("links", ())}
+    write_ages: list[str] = []
     for node, link in config.lease_links.items():
         try:
-            problem = _problem(config, keyring, access, link, is_ours=node == config.node)
+            problem = _slot_problem(config, keyring, access, link, is_ours=node == config.node)
         except OSError as error:
-            why = reason_of(error)
-            return LookShown(False, why.replace(f"{link.device}: ", "", 1), _remedy(link, late))
+            reason = error_text(error)
+            return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _remedy(link, late))
         if problem and node != config.node:
-            return LookShown(False, f"the slot of {node}: {problem}", (_of_slot(node, problem),))
-        peer, seen = status.get("peers", {}).get(node), known.get(link.id)
-        if peer and peer["liveness"] == "alive" and seen and seen["status"] == "DOWN":
-            what = f"{node} is heard, and does not write here: it cannot, or it writes to another place"
-            return LookShown(False, what, (f"hbmgr guard test, on {node}",))
-        written.append(_age(node, known.get(link.id)))
-    ours = known.get(config.lease_links[config.node].id)
-    if ours is not None and ours["status"] == "DOWN":
-        why = ours["last_error"] or "it has not been written for its timeout"
-        return LookShown(False, f"the daemon does not write there: {why}", ("see hbmgr links",))
-    if status and ours is None:
-        return LookShown(False, "the daemon does not use it yet", ("hbmgr reload",))
-    said = "the slots of all nodes were read"
-    ages = [age for age in written if age]
-    return LookShown(
+            return LeaseCheck(False, f"the slot of {node}: {problem}", (_slot_remedy(node, problem),))
+        peer, link_status = status.get("peers", {}).get(node), links.get(link.id)
+        if peer and peer["liveness"] == "alive" and link_status and link_status["status"] == "DOWN":
+            message = f"{node} is heard, and does not write here: it cannot, or it writes to another place"
+            return LeaseCheck(False, message, (f"hbmgr guard test, on {node}",))
+        write_ages.append(_write_age_text(node, links.get(link.id)))
+    own_link = links.get(config.lease_links[config.node].id)
+    if own_link is not None and own_link["status"] == "DOWN":
+        reason = own_link["last_error"] or "it has not been written for its timeout"
+        return LeaseCheck(False, f"the daemon does not write there: {reason}", ("see hbmgr links",))
+    if status and own_link is None:
+        return LeaseCheck(False, "the daemon does not use it yet", ("hbmgr reload",))
+    text = "the slots of all nodes were read"
+    ages = [age for age in write_ages if age]
+    return LeaseCheck(
         True,
-        f"{said}; {', '.join(ages)}"
+        f"{text}; {', '.join(ages)}"
         if ages
-        else f"{said}; no daemon answers here, so this node's slot is not written",
+        else f"{text}; no daemon answers here, so this node's slot is not written",
     )
 
 
-def _problem(config: Config, keyring: Keyring, access: Access, link: Link, is_ours: bool) -> str:
+def _slot_problem(config: Config, keyring: Keyring, access: Access, link: Link, is_ours: bool) -> str:
     """Return why a slot cannot serve as a lease, "" if it can; raises OSError if it is unreachable."""
-    make = {**CARRIERS, **etcd_carriers(access)}[link.type]
-    carrier = make(link, keyring.cluster_tag, shape_of(link, config.protocol, config.links))
+    make_carrier = {**CARRIERS, **etcd_carriers(access)}[link.type]
+    carrier = make_carrier(link, keyring.cluster_tag, carrier_format(link, config.protocol, config.links))
     assert isinstance(carrier, SlotCarrier), "a lease is in a slot"
     try:
         carrier.open(LinkRole.LISTENER)
         content = carrier.read()
         if is_ours:
-            carrier.try_writing()
+            carrier.check_writable()
     finally:
         carrier.close()
     if is_ours and link.type.is_disk:
-        why = objection(link, config.links, config.node, config.protocol) or _is_read_only(link.device)
-        if why:
-            raise OSError(why)
+        reason = objection(link, config.links, config.node, config.protocol) or _read_only_text(link.device)
+        if reason:
+            raise OSError(reason)
     watch = SlotWatch(LeaseSeal(keyring, link.node, link_tag(link.id)), keyring.cluster_tag, floor=0)
     now = time.monotonic()
-    watch.saw(content, now, now)
+    watch.on_read(content, now, now)
     return watch.note
 
 
-def _is_read_only(device: str) -> str:
+def _read_only_text(device: str) -> str:
     """Return a message if a device is read-only, else ""; the device is not opened for writing."""
     descriptor = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        (is_read_only,) = struct.unpack("i", fcntl.ioctl(descriptor, _READ_ONLY, bytes(4)))
+        (is_read_only,) = struct.unpack("i", fcntl.ioctl(descriptor, _BLKROGET, bytes(4)))
     except OSError:  # an image file
         is_read_only = not os.access(device, os.W_OK)
     finally:
@@ -117,20 +117,20 @@ def _is_read_only(device: str) -> str:
     return f"{device} is read-only here" if is_read_only else ""
 
 
-def _age(node: str, link: Optional[LinkStatus]) -> str:
+def _write_age_text(node: str, link: Optional[LinkStatus]) -> str:
     if link is None or link["age_s"] is None:
         return ""
     return f"{node} wrote {duration_text(link['age_s'])} ago"
 
 
-def _remedy(link: Link, late: Sequence[str]) -> Tuple[str, ...]:
+def _remedy(link: Link, late: Sequence[str]) -> tuple[str, ...]:
     """Return the advice for a slot that cannot be reached."""
     if link.type.is_disk:
         return (f"lsblk {link.device}", "hbmgr links")
     return tuple(late) or ("see docs/vote.md, When it complains",)
 
 
-def _of_slot(node: str, problem: str) -> str:
+def _slot_remedy(node: str, problem: str) -> str:
     """Return the advice for a slot that is readable but cannot serve as its node's lease."""
     if problem == SlotProblem.NEVER_WRITTEN.value:
         return f"start the daemon on {node}; if it runs, hbmgr check there tells what it reaches"

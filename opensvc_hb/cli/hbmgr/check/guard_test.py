@@ -13,53 +13,53 @@ import re
 import sys
 import textwrap
 import time
-from typing import Any, Dict, Iterator, List, Tuple
+from typing import Any, Iterator
 
-from opensvc_hb.agent.progress import ERASE, columns_of, terminal_of, write_at_once
-from opensvc_hb.cli.hbmgr.asking import WIDTH, named, print_json, tell, width_of
-from opensvc_hb.cli.hbmgr.check.guards import GuardLook, GuardStep, GuardVerdict, guards_of, read_surroundings
+from opensvc_hb.agent.progress import ERASE, is_terminal, raw_writer, width_getter
+from opensvc_hb.cli.hbmgr.asking import WIDTH, line_width, print_json, print_text, service_names
+from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict, guard_steps, read_context
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.paths import Root, node_name
-from opensvc_hb.printable import visible
+from opensvc_hb.printable import sanitize
 
 INDENT = 16
-_KEPT = "\N{NO-BREAK SPACE}"
-_TYPED = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # a command, which stays on one line
+_NO_BREAK = "\N{NO-BREAK SPACE}"
+_COMMAND = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # a command, which stays on one line
 
 # A guard, the result of its test, and how many seconds that took.
-Tried = Tuple[GuardStep, GuardLook, float]
+GuardTrial = tuple[GuardStep, GuardResult, float]
 
 
-def run(options: argparse.Namespace, place: Root) -> ExitCode:
-    wanted = None if options.services is None else named(options)
-    around = read_surroundings(place, node_name(), wanted)
+def run(options: argparse.Namespace, root: Root) -> ExitCode:
+    requested = None if options.services is None else service_names(options)
+    context = read_context(root, node_name(), requested)
     is_json = options.format == "json"
-    if not is_json and around.heading:
-        tell(around.heading, sys.stdout)
-    tried: List[Tried] = []
-    for guard in guards_of(around):
-        with _waiting_shown(guard, not is_json):
+    if not is_json and context.heading:
+        print_text(context.heading, sys.stdout)
+    trials: list[GuardTrial] = []
+    for guard in guard_steps(context):
+        with _show_progress(guard, not is_json):
             began_at = time.monotonic()
-            look = guard.look()
-            took_s = time.monotonic() - began_at if look.took_s is None else look.took_s
-            tried.append((guard, look, took_s))
+            result = guard.check()
+            took_s = time.monotonic() - began_at if result.took_s is None else result.took_s
+            trials.append((guard, result, took_s))
         if not is_json:  # a device may take a minute, so print each result at once
-            print(visible("\n".join(lines_of(*tried[-1], width_of(sys.stdout)))), flush=True)
-    is_well = around.is_guarded and all(look.verdict is not GuardVerdict.FAILS for _, look, _ in tried)
+            print(sanitize("\n".join(result_lines(*trials[-1], line_width(sys.stdout)))), flush=True)
+    passed = context.is_guarded and all(result.verdict is not GuardVerdict.FAILS for _, result, _ in trials)
     if is_json:
-        document = {"ok": is_well, "node": around.node, "text": around.heading}
-        print_json({**document, "guards": [as_json(*one) for one in tried]})
-    return ExitCode.DONE if is_well else ExitCode.FAILED
+        document = {"ok": passed, "node": context.node, "text": context.heading}
+        print_json({**document, "guards": [as_json(*trial) for trial in trials]})
+    return ExitCode.DONE if passed else ExitCode.FAILED
 
 
 @contextlib.contextmanager
-def _waiting_shown(guard: GuardStep, is_shown: bool) -> Iterator[None]:
+def _show_progress(guard: GuardStep, is_shown: bool) -> Iterator[None]:
     """Show on a terminal which guard is being tested."""
-    if not is_shown or not guard.limit_s or not terminal_of(sys.stdout, os.environ):
+    if not is_shown or not guard.limit_s or not is_terminal(sys.stdout, os.environ):
         yield
         return
-    write, columns = write_at_once(sys.stdout.fileno()), columns_of(sys.stdout.fileno())
-    text = visible(f"asking {guard.name}, {guard.limit_s:g} s at most")
+    write, columns = raw_writer(sys.stdout.fileno()), width_getter(sys.stdout.fileno())
+    text = sanitize(f"asking {guard.name}, {guard.limit_s:g} s at most")
     write(text[: max(columns() - 1, 0)])
     try:
         yield
@@ -67,20 +67,20 @@ def _waiting_shown(guard: GuardStep, is_shown: bool) -> Iterator[None]:
         write(ERASE)
 
 
-def lines_of(guard: GuardStep, look: GuardLook, took_s: float, width: int = WIDTH) -> List[str]:
+def result_lines(guard: GuardStep, result: GuardResult, took_s: float, width: int = WIDTH) -> list[str]:
     """Return the output for one guard: its result, then the remedies, with commands left unbroken."""
-    text = f"{guard.name}: {look.said}"
+    text = f"{guard.name}: {result.text}"
     if guard.limit_s:
-        took = f"(took {_seconds(took_s)} s, limit {guard.limit_s:g} s)"
-        text = f"{text} {took.replace(' ', _KEPT)}"
-    lines = _folded(f"{look.verdict.value:<{INDENT}}", text, width)
-    for todo in look.todo:
-        is_typed = _TYPED.match(todo)
-        lines += _folded(f"{'':<{INDENT - 4}}--> ", todo.replace(" ", _KEPT) if is_typed else todo, width)
-    return [line.replace(_KEPT, " ") for line in lines]
+        took = f"(took {_format_seconds(took_s)} s, limit {guard.limit_s:g} s)"
+        text = f"{text} {took.replace(' ', _NO_BREAK)}"
+    lines = _wrap(f"{result.verdict.value:<{INDENT}}", text, width)
+    for step in result.next_steps:
+        is_command = _COMMAND.match(step)
+        lines += _wrap(f"{'':<{INDENT - 4}}--> ", step.replace(" ", _NO_BREAK) if is_command else step, width)
+    return [line.replace(_NO_BREAK, " ") for line in lines]
 
 
-def _folded(head: str, text: str, width: int) -> List[str]:
+def _wrap(head: str, text: str, width: int) -> list[str]:
     """Return a text indented below its head, without breaking the names of disks."""
     return textwrap.wrap(
         text,
@@ -92,17 +92,17 @@ def _folded(head: str, text: str, width: int) -> List[str]:
     )
 
 
-def _seconds(seconds: float) -> str:
+def _format_seconds(seconds: float) -> str:
     return f"{seconds:.2f}" if seconds < 1 else f"{seconds:.1f}"
 
 
-def as_json(guard: GuardStep, look: GuardLook, took_s: float) -> Dict[str, Any]:
+def as_json(guard: GuardStep, result: GuardResult, took_s: float) -> dict[str, Any]:
     return {
         "guard": guard.kind,
         "name": guard.name,
-        "verdict": look.verdict.value,
-        "text": look.said,
-        "next": list(look.todo),
+        "verdict": result.verdict.value,
+        "text": result.text,
+        "next": list(result.next_steps),
         "took_s": round(took_s, 3) if guard.limit_s else None,
         "limit_s": guard.limit_s or None,
     }

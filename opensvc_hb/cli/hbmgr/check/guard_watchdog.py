@@ -4,54 +4,56 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Callable, Optional, Tuple
+from typing import Callable, Optional
 
-from opensvc_hb.cli.hbmgr.check.guard_lease import LookShown
-from opensvc_hb.guardian.supervisor import KNOWN_BY
+from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
+from opensvc_hb.guardian.supervisor import ARGV_TAG
 from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
 from opensvc_hb.linux.kernel_files import bytes_of, open_files
 from opensvc_hb.linux.processes import list_processes
 from opensvc_hb.paths import Root
 
-_FIRST = ("/dev/watchdog", "/dev/watchdog0")  # two names of one device
+_FIRST_DEVICE_NAMES = ("/dev/watchdog", "/dev/watchdog0")  # two names of one device
 
-Holder = Tuple[int, str]  # pid and name of a process
+Holder = tuple[int, str]  # pid and name of a process
 
 
 def holder_of(device: str) -> Optional[Holder]:
     """Return the process that has a device open; None if no such process is visible to this user."""
-    names = _FIRST if device in _FIRST else (device, os.path.realpath(device))
+    names = _FIRST_DEVICE_NAMES if device in _FIRST_DEVICE_NAMES else (device, os.path.realpath(device))
     for process in list_processes().values():
         if any(name in names for _, name in open_files(process.pid)):
-            is_ours = KNOWN_BY.encode() in bytes_of(f"/proc/{process.pid}/cmdline")
-            return process.pid, "the guardian" if is_ours else process.name
+            is_guardian = ARGV_TAG.encode() in bytes_of(f"/proc/{process.pid}/cmdline")
+            return process.pid, "the guardian" if is_guardian else process.name
     return None
 
 
-def look_at_watchdog(
+def check_watchdog(
     device: str,
     timeout_s: float,
-    place: Root,
+    root: Root,
     facts: Callable[[str], Facts] = read_facts,
     holder: Callable[[str], Optional[Holder]] = holder_of,
     runs_here: bool = False,
-) -> LookShown:
+) -> LeaseCheck:
     """Tell whether a watchdog device resets this node in time, and which program has it open."""
     # `runs_here`: a service runs on this node, so the guardian should have the device open.
-    if place.top != Path("/"):
-        return LookShown(False, "not used by a node with a root directory of its own (OSVC_ROOT)")
-    known = facts(device)
-    [said] = watchdog_notes(device, timeout_s, known)
-    if not resets_in_time(device, timeout_s, known):
-        return LookShown(False, said, ("see docs/lease.md",))
-    who = holder(device)
-    if who is None and runs_here:
-        what = f"services run here, and the guardian does not have {device} open"
-        return LookShown(False, what, (f"tail {place.log}/guardian.log",))
-    if who is None:
-        return LookShown(True, f"{said}; the guardian opens it when a service starts here")
-    pid, name = who
+    if root.top != Path("/"):
+        return LeaseCheck(False, "not used by a node with a root directory of its own (OSVC_ROOT)")
+    device_facts = facts(device)
+    [note] = watchdog_notes(device, timeout_s, device_facts)
+    if not resets_in_time(device, timeout_s, device_facts):
+        return LeaseCheck(False, note, ("see docs/lease.md",))
+    process_info = holder(device)
+    if process_info is None and runs_here:
+        problem = f"services run here, and the guardian does not have {device} open"
+        return LeaseCheck(False, problem, (f"tail {root.log}/guardian.log",))
+    if process_info is None:
+        return LeaseCheck(True, f"{note}; the guardian opens it when a service starts here")
+    pid, name = process_info
     if name != "the guardian":
-        how = "RuntimeWatchdogSec=off in /etc/systemd/system.conf" if pid == 1 else f"end {name}"
-        return LookShown(False, f"{name} (process {pid}) has {device}, so the guardian cannot use it", (how,))
-    return LookShown(True, f"{said}; the guardian has it")
+        hint = "RuntimeWatchdogSec=off in /etc/systemd/system.conf" if pid == 1 else f"end {name}"
+        return LeaseCheck(
+            False, f"{name} (process {pid}) has {device}, so the guardian cannot use it", (hint,)
+        )
+    return LeaseCheck(True, f"{note}; the guardian has it")

@@ -10,29 +10,29 @@ import enum
 import time
 from dataclasses import dataclass
 from functools import partial
-from typing import Callable, List, Optional, Sequence, Tuple
+from typing import Callable, Optional, Sequence
 
 from opensvc_hb.agent.check_script import check_of_line
 from opensvc_hb.agent.daemon_link import ask_daemon
-from opensvc_hb.agent.disk_watch import SILENT_S
+from opensvc_hb.agent.disk_watch import HUNG_AFTER_S
 from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import problem_with
+from opensvc_hb.agent.preflight import program_problem
 from opensvc_hb.agent.resource import Concern, Status
-from opensvc_hb.agent.status.parallel import answer_all
+from opensvc_hb.agent.status.parallel import run_forked
 from opensvc_hb.cli.hbmgr.check.command import declared_here, fed_watchdog
-from opensvc_hb.cli.hbmgr.check.guard_lease import LookShown, look_at_lease, time_limit_s
-from opensvc_hb.cli.hbmgr.check.guard_watchdog import look_at_watchdog
-from opensvc_hb.cli.hbmgr.fence import heard_last
+from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck, check_lease, time_limit_s
+from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
+from opensvc_hb.cli.hbmgr.fence import last_heard_at
 from opensvc_hb.cli.hbmgr.status.command import NoSuchService
 from opensvc_hb.core.config import Config, LeasePolicy, LinkType, Protocol, Service, TakeoverPolicy
 from opensvc_hb.core.states import State
-from opensvc_hb.daemon.advice import guard_notes, guards
+from opensvc_hb.daemon.advice import guard_notes, has_guard
 from opensvc_hb.daemon.configuration.composing import compose
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.fences import devices_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
-from opensvc_hb.fencing.tried import DeviceTrial, Tried, is_heard_still, used_first
+from opensvc_hb.fencing.tried import DeviceWarning, FenceLog, first_level_devices, is_still_heard
 from opensvc_hb.fencing.worker import perform
 from opensvc_hb.paths import Root
 from opensvc_hb.services_table import find_agent_service, services_path
@@ -50,12 +50,12 @@ class GuardVerdict(enum.Enum):
 
 
 @dataclass(frozen=True)
-class GuardLook:
+class GuardResult:
     """The result of testing one guard."""
 
     verdict: GuardVerdict
-    said: str  # the test and its outcome, as one line for people
-    todo: Tuple[str, ...] = ()  # advice for the operator
+    text: str  # the test and its outcome, as one line for people
+    next_steps: tuple[str, ...] = ()  # advice for the operator
     took_s: Optional[float] = None  # the duration of the answer alone, if the test did more than wait for it
 
 
@@ -65,7 +65,7 @@ class GuardStep:
 
     kind: str  # daemon, lease, device, script, disks or watchdog
     name: str  # the guard's name in the output
-    look: Callable[[], GuardLook]  # tests the guard
+    check: Callable[[], GuardResult]  # tests the guard
     limit_s: float = 0.0  # the guard's time limit; 0 if a takeover does not wait for it
 
 
@@ -73,20 +73,20 @@ class GuardStep:
 class GuardContext:
     """What the guards of a node depend on."""
 
-    place: Root
+    root: Root
     node: str
     files: ClusterFiles
     config: Config
     status: NodeStatus  # the daemon's status; {} if no daemon answers
-    services: Tuple[Service, ...]  # the services whose own guards are tested
+    services: tuple[Service, ...]  # the services whose own guards are tested
 
     @property
     def is_guarded(self) -> bool:
         """Tell whether a guard prevents a service from running twice; a single node needs no guard."""
-        return guards(self.config)
+        return has_guard(self.config)
 
     @property
-    def runs_something(self) -> bool:
+    def runs_shared_service(self) -> bool:
         """Tell whether a service runs here that another node may run, by the daemon's report."""
         return any(
             service["instances"].get(self.node, {}).get("state") == State.STARTED.name
@@ -106,110 +106,110 @@ class GuardContext:
         return ""
 
 
-def read_surroundings(place: Root, node: str, wanted: Optional[Sequence[str]]) -> GuardContext:
+def read_context(root: Root, node: str, requested: Optional[Sequence[str]]) -> GuardContext:
     """Read the files of this node, and ask its daemon."""
     # `requested`: the services whose own guards are tested; None for all. Raises HbError if a file is
     # invalid, or a service is unknown.
-    files = read_cluster_files(place, node, may_be_late=lambda _link: True)
-    config = compose(node, files, declared_here(place, node).services)
+    files = read_cluster_files(root, node, may_be_late=lambda _link: True)
+    config = compose(node, files, declared_here(root, node).services)
     services = [service for service in config.services.values() if len(service.nodes) > 1]
-    if wanted is not None:
+    if requested is not None:
         names = {name for service in config.services.values() for name in (service.name, service.svcname)}
-        strangers = [name for name in wanted if name not in names]
-        if strangers:
-            have = ", ".join(sorted(config.services)) or "none"
-            raise NoSuchService(f"{', '.join(strangers)}: no such service here (have {have})")
-        services = [service for service in services if {service.name, service.svcname} & set(wanted)]
-    status = ask_daemon(place, {"request": "status"}).get("status", {})
-    return GuardContext(place, node, files, config, status, tuple(services))
+        unknown = [name for name in requested if name not in names]
+        if unknown:
+            available = ", ".join(sorted(config.services)) or "none"
+            raise NoSuchService(f"{', '.join(unknown)}: no such service here (have {available})")
+        services = [service for service in services if {service.name, service.svcname} & set(requested)]
+    status = ask_daemon(root, {"request": "status"}).get("status", {})
+    return GuardContext(root, node, files, config, status, tuple(services))
 
 
-def guards_of(around: GuardContext) -> List[GuardStep]:
+def guard_steps(context: GuardContext) -> list[GuardStep]:
     """Return the guards in the order of a takeover, with an entry for each kind that is missing."""
-    if len(around.config.nodes) < 2:
+    if len(context.config.nodes) < 2:
         return []
-    kinds = (_daemon, _lease, _devices, _scripts, _disks, _watchdog)
-    return [step for steps_of in kinds for step in steps_of(around)]
+    kinds = (_daemon_steps, _lease_steps, _device_steps, _script_steps, _disk_steps, _watchdog_steps)
+    return [step for make_steps in kinds for step in make_steps(context)]
 
 
-def _absent(around: GuardContext, kind: str, name: str, how: str) -> List[GuardStep]:
+def _absent_step(ctx: GuardContext, kind: str, name: str, hint: str) -> list[GuardStep]:
     """Return the step of a guard that is missing; if all are missing, the heading says so once."""
-    return [GuardStep(kind, name, partial(GuardLook, GuardVerdict.ABSENT, how))] if around.is_guarded else []
+    return [GuardStep(kind, name, partial(GuardResult, GuardVerdict.ABSENT, hint))] if ctx.is_guarded else []
 
 
-def _watchdog(around: GuardContext) -> List[GuardStep]:
-    device, timeout_s = fed_watchdog(around.files.settings), around.config.longest_timeout_s
+def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
+    device, timeout_s = fed_watchdog(context.files.settings), context.config.longest_timeout_s
     if not device:
-        return _absent(around, "watchdog", "watchdog", "see watchdog in docs/lease.md")
+        return _absent_step(context, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
-    def look() -> GuardLook:
-        is_well, said, todo = look_at_watchdog(
-            device, timeout_s, around.place, runs_here=around.runs_something
+    def check() -> GuardResult:
+        passed, text, next_steps = check_watchdog(
+            device, timeout_s, context.root, runs_here=context.runs_shared_service
         )
-        return GuardLook(GuardVerdict.PASSES if is_well else GuardVerdict.FAILS, said, todo)
+        return GuardResult(GuardVerdict.PASSES if passed else GuardVerdict.FAILS, text, next_steps)
 
-    return [GuardStep("watchdog", "watchdog", look)]
+    return [GuardStep("watchdog", "watchdog", check)]
 
 
-def _daemon(around: GuardContext) -> List[GuardStep]:
+def _daemon_steps(context: GuardContext) -> list[GuardStep]:
     """If the daemon does not answer, return a failing step: without the daemon no service starts."""
-    if around.status:
+    if context.status:
         return []
-    what = "it does not answer, and without it nothing is taken over here"
-    look = GuardLook(GuardVerdict.FAILS, what, ("systemctl start opensvc-hb",))
-    return [GuardStep("daemon", "the daemon of this node", lambda: look)]
+    problem = "it does not answer, and without it nothing is taken over here"
+    result = GuardResult(GuardVerdict.FAILS, problem, ("systemctl start opensvc-hb",))
+    return [GuardStep("daemon", "the daemon of this node", lambda: result)]
 
 
-def _lease(around: GuardContext) -> List[GuardStep]:
-    links = around.config.lease_links
+def _lease_steps(context: GuardContext) -> list[GuardStep]:
+    links = context.config.lease_links
     if not links:
-        missing = "see docs/lease.md, without a shared disk docs/vote.md"
-        if around.config.policies.lease is LeasePolicy.NO:
-            missing = "lease = no in hb.conf"
-        elif around.config.protocol is not Protocol.NATIVE:
-            missing = f"protocol = {around.config.protocol.value} in hb.conf knows none"
-        return _absent(around, "lease", "lease", missing)
+        hint = "see docs/lease.md, without a shared disk docs/vote.md"
+        if context.config.policies.lease is LeasePolicy.NO:
+            hint = "lease = no in hb.conf"
+        elif context.config.protocol is not Protocol.NATIVE:
+            hint = f"protocol = {context.config.protocol.value} in hb.conf knows none"
+        return _absent_step(context, "lease", "lease", hint)
     if any(link.type is LinkType.ETCD for link in links.values()):
         import opensvc_hb.links.etcd  # noqa: F401  # its answer is timed, not the loading of this
-    files, limit_s = around.files, time_limit_s(around.config)
-    let_in = (files.keyring, files.settings.etcd, files.settings.late)
-    look = partial(look_at_lease, around.config, *let_in, around.status)
-    name = f"lease, {links[around.node].type.value} {links[around.node].device}"
-    return [GuardStep("lease", name, partial(_within, limit_s, look), limit_s)]
+    files, limit_s = context.files, time_limit_s(context.config)
+    credentials = (files.keyring, files.settings.etcd, files.settings.late)
+    check = partial(check_lease, context.config, *credentials, context.status)
+    name = f"lease, {links[context.node].type.value} {links[context.node].device}"
+    return [GuardStep("lease", name, partial(_run_limited, limit_s, check), limit_s)]
 
 
-def _within(limit_s: float, look: Callable[[], LookShown]) -> GuardLook:
+def _run_limited(limit_s: float, check: Callable[[], LeaseCheck]) -> GuardResult:
     """Run a check in its own process, because one that hangs in the kernel cannot be ended here."""
 
-    def timed() -> Tuple[float, LookShown]:
+    def timed() -> tuple[float, LeaseCheck]:
         began_at = time.monotonic()
-        shown = look()
-        return time.monotonic() - began_at, shown
+        result = check()
+        return time.monotonic() - began_at, result
 
-    [answer] = answer_all([timed], limit_s + SLACK_S)
+    [answer] = run_forked([timed], limit_s + SLACK_S)
     if answer.problem:
-        return GuardLook(GuardVerdict.FAILS, answer.problem, ("see what the kernel says of it: dmesg",))
-    took_s, (is_well, said, todo) = answer.value
-    if is_well and took_s > limit_s:
-        return GuardLook(
-            GuardVerdict.FAILS, f"it answers too late: {said}", ("see what else keeps it busy",), took_s
+        return GuardResult(GuardVerdict.FAILS, answer.problem, ("see what the kernel says of it: dmesg",))
+    took_s, (passed, text, next_steps) = answer.value
+    if passed and took_s > limit_s:
+        return GuardResult(
+            GuardVerdict.FAILS, f"it answers too late: {text}", ("see what else keeps it busy",), took_s
         )
-    return GuardLook(GuardVerdict.PASSES if is_well else GuardVerdict.FAILS, said, tuple(todo), took_s)
+    return GuardResult(GuardVerdict.PASSES if passed else GuardVerdict.FAILS, text, tuple(next_steps), took_s)
 
 
 # -- devices that power the other node off -------------------------------------------------------
 
 
-def _devices(around: GuardContext) -> List[GuardStep]:
+def _device_steps(ctx: GuardContext) -> list[GuardStep]:
     """Return a test step for each fence device of the other nodes, by node and fencing level."""
-    services = around.config.services.values()
-    devices = devices_of(around.node, around.files.settings.fences, services)
+    services = ctx.config.services.values()
+    devices = devices_of(ctx.node, ctx.files.settings.fences, services)
     if not devices:
-        return _absent(around, "device", "device that powers off", "see [fence#N] in docs/fencing.md")
-    first = used_first(devices)
+        return _absent_step(ctx, "device", "device that powers off", "see [fence#N] in docs/fencing.md")
+    first = first_level_devices(devices)
     return [
-        GuardStep("device", one.name, partial(_look_at_device, around, one, one in first), _limit_s(one))
-        for one in sorted(devices, key=lambda one: (one.node, one.level))
+        GuardStep("device", dev.name, partial(_check_device, ctx, dev, dev in first), _limit_s(dev))
+        for dev in sorted(devices, key=lambda dev: (dev.node, dev.level))
     ]
 
 
@@ -218,57 +218,59 @@ def _limit_s(device: Device) -> float:
     return 0.0 if device.command else device.within_s
 
 
-def _look_at_device(around: GuardContext, device: Device, is_first: bool) -> GuardLook:
+def _check_device(ctx: GuardContext, device: Device, is_first: bool) -> GuardResult:
     """Ask a device whether its node is on, as `hbmgr fence test` does."""
     power = perform("check", [device])
     took_s = power.took_s
-    node, said = device.node, power.detail.replace(f"{device.name} says that it is", f"{device.node} is")
-    for known in (
+    node, text = device.node, power.detail.replace(f"{device.name} says that it is", f"{device.node} is")
+    for prefix in (
         f"{device.name}: ",
-        f"{device.place}: {device.section}: ",
-        f"{device.place}: {device.section}.",
+        f"{device.location}: {device.section}: ",
+        f"{device.location}: {device.section}.",
     ):
-        said = said.replace(known, "")
+        text = text.replace(prefix, "")
     if not power.is_known:
-        place = device.place if device.line else f"[stonith#N] in the file of {device.path}"
-        return GuardLook(GuardVerdict.FAILS, said, (f"see {place}", f"hbmgr fence test {node}"), took_s)
-    tried = Tried(around.place.var)
-    tried.heed([device], power, partial(is_heard_still, partial(heard_last, around.place, node)))
-    if tried.lie(device):
-        return GuardLook(GuardVerdict.FAILS, f"it {tried.lie(device)}", (f"see {device.place}",), took_s)
-    said = "the command is there" if device.command else said
-    trial = tried.trial(device, around.config) if is_first else DeviceTrial("", is_bad=False)
+        source = device.location if device.line else f"[stonith#N] in the file of {device.path}"
+        return GuardResult(GuardVerdict.FAILS, text, (f"see {source}", f"hbmgr fence test {node}"), took_s)
+    history = FenceLog(ctx.root.var)
+    history.record([device], power, partial(is_still_heard, partial(last_heard_at, ctx.root, node)))
+    if history.fault(device):
+        return GuardResult(
+            GuardVerdict.FAILS, f"it {history.fault(device)}", (f"see {device.location}",), took_s
+        )
+    text = "the command is there" if device.command else text
+    trial = history.warning(device, ctx.config) if is_first else DeviceWarning("", is_bad=False)
     if trial.is_bad:
-        return GuardLook(GuardVerdict.FAILS, trial.text, took_s=took_s)
+        return GuardResult(GuardVerdict.FAILS, trial.text, took_s=took_s)
     # No command is suggested here: somebody would type it, and power the node off.
-    return GuardLook(GuardVerdict.PASSES, "; ".join(filter(None, (said, trial.text))), took_s=took_s)
+    return GuardResult(GuardVerdict.PASSES, "; ".join(filter(None, (text, trial.text))), took_s=took_s)
 
 
 # -- check scripts of OpenHA, which may refuse a start ---------------------------------------------
 
 
-def _scripts(around: GuardContext) -> List[GuardStep]:
+def _script_steps(context: GuardContext) -> list[GuardStep]:
     """Return the check scripts that the services file names."""
-    path = services_path(around.place)
-    named = {line.name: line for line in around.files.service_lines}
-    found: List[GuardStep] = []
-    for service in around.services:
-        line = named.get(service.name) or find_agent_service(path, service.svcname, lambda: "")
+    path = services_path(context.root)
+    lines = {line.name: line for line in context.files.service_lines}
+    steps: list[GuardStep] = []
+    for service in context.services:
+        line = lines.get(service.name) or find_agent_service(path, service.svcname, lambda: "")
         script = check_of_line(line, bool(service.fences)) if line else ""
         if line and script:
-            look = partial(_look_at_script, script, f"{path}:{line.line}")
-            found.append(GuardStep("script", f"check script of {service.name}", look))
-    return found
+            check = partial(_check_script, script, f"{path}:{line.line}")
+            steps.append(GuardStep("script", f"check script of {service.name}", check))
+    return steps
 
 
-def _look_at_script(script: str, place: str) -> GuardLook:
+def _check_script(script: str, source: str) -> GuardResult:
     """Tell whether a script exists; it is not run, because it may power the other node off."""
-    problem = problem_with(script)
+    problem = program_problem(script)
     if problem:
-        return GuardLook(
-            GuardVerdict.FAILS, f"{script} {problem}, so the service would not start here", (f"see {place}",)
+        return GuardResult(
+            GuardVerdict.FAILS, f"{script} {problem}, so the service would not start here", (f"see {source}",)
         )
-    return GuardLook(
+    return GuardResult(
         GuardVerdict.PASSES, f"{script} is there; it was not tried, since it may switch the other node off"
     )
 
@@ -276,38 +278,38 @@ def _look_at_script(script: str, place: str) -> GuardLook:
 # -- reserved disks ------------------------------------------------------------------------------
 
 
-def _disks(around: GuardContext) -> List[GuardStep]:
+def _disk_steps(context: GuardContext) -> list[GuardStep]:
     """Return a test step for each service with SCSI reservations, which a start acquires first."""
-    reserving = [service for service in around.services if service.reserves]
+    reserving = [service for service in context.services if service.reserves]
     if not reserving:
-        return _absent(around, "disks", "reserved disks", "see scsireserv in docs/disks.md")
-    loader = Loader(around.place, around.node)
+        return _absent_step(context, "disks", "reserved disks", "see scsireserv in docs/disks.md")
+    loader = Loader(context.root, context.node)
     return [
         GuardStep(
             "disks",
             f"disks of {service.name}",
-            partial(_within, SILENT_S, partial(look_at_disks, loader, service.svcname)),
-            SILENT_S,
+            partial(_run_limited, HUNG_AFTER_S, partial(check_disks, loader, service.svcname)),
+            HUNG_AFTER_S,
         )
         for service in reserving
     ]
 
 
-def look_at_disks(loader: Loader, svcname: str) -> LookShown:
+def check_disks(loader: Loader, svcname: str) -> LeaseCheck:
     """Find out who has reserved the disks, and whether this node could reserve them."""
-    said: List[str] = []
-    todo: List[str] = []
+    messages: list[str] = []
+    problems: list[str] = []
     try:
         reserving = [member.resource for member in loader.service(svcname).reservations]
     except HbError as error:
-        return LookShown(False, str(error).splitlines()[0], ())
+        return LeaseCheck(False, str(error).splitlines()[0], ())
     for resource in reserving:
         concerns = resource.concerns()
         prevented = [text for text in concerns if isinstance(text, Concern) and text.prevents]
-        todo += prevented
+        problems += prevented
         if not prevented and resource.status() is not Status.NA:  # n/a: it is on another resource's disks
-            said += resource.messages or [f"{resource.label} is reserved by nobody"]
-    if not todo and not said:
-        return LookShown(False, "none of them is found here", ("hbmgr check",))
-    text = "; ".join(said) or "they cannot be reserved, so the service would not start here"
-    return LookShown(not todo, text, tuple(str(text) for text in todo))
+            messages += resource.messages or [f"{resource.label} is reserved by nobody"]
+    if not problems and not messages:
+        return LeaseCheck(False, "none of them is found here", ("hbmgr check",))
+    text = "; ".join(messages) or "they cannot be reserved, so the service would not start here"
+    return LeaseCheck(not problems, text, tuple(str(text) for text in problems))

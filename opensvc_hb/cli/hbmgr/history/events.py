@@ -7,12 +7,12 @@ import contextlib
 import json
 import sys
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, List, Sequence
+from typing import TYPE_CHECKING, Sequence
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, ask, print_json, question
-from opensvc_hb.cli.hbmgr.history.following import Follower
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query, query_daemon
+from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
-from opensvc_hb.cli.hbmgr.times import moment_of, since_of
+from opensvc_hb.cli.hbmgr.times import parse_since, parse_timestamp
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.paths import Root
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 # A flush of the journal takes milliseconds; a hung daemon or disk is not waited for longer.
 WRITE_WAIT_S = 2.0
-LAST = 50  # the number of entries shown by default
+LAST_COUNT = 50  # the number of entries shown by default
 
 
 class NoEntry(HbError):
@@ -30,36 +30,36 @@ class NoEntry(HbError):
     exit_code = ExitCode.NOT_RUNNING
 
 
-def show_events(options: argparse.Namespace, place: Root) -> ExitCode:
+def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     """Show entries of this node's journal."""
     from opensvc_hb.daemon.journal import read_entries
 
     if options.service is not None and not options.service.strip():
         raise WrongInvocation(f"events: '{options.service}': is empty; without a name all are shown")
     if options.explain:
-        return _explain(options, place)
+        return _explain(options, root)
     if options.journal:
         raise WrongInvocation("events --journal: goes with --explain")
-    path = place.log / "hb.journal"
+    path = root.log / "hb.journal"
     now = datetime.now().astimezone()
-    since = None if options.since is None else since_option("events", options.since, now)
-    names = _hb_names(options.service.strip(), place) if options.service else None
-    have_written(place)
-    follower = Follower(path) if options.follow else None  # before the first read, to miss no entry
+    since = None if options.since is None else parse_since_option("events", options.since, now)
+    names = _hb_names(options.service.strip(), root) if options.service else None
+    flush_journal(root)
+    follower = JournalFollower(path) if options.follow else None  # before the first read, to miss no entry
     entries = read_entries(path)
     if follower is not None:
         follower.skip(entries)
     if names is not None:
-        of_all, entries = entries, [entry for entry in entries if entry.service in names]
+        all_entries, entries = entries, [entry for entry in entries if entry.service in names]
         if not entries and follower is None:
             raise NoEntry(f"{options.service}: no entry for such a service in {path}")
-        if _wants_moves(options) and _print_moves(of_all, names):
+        if _wants_moves(options) and _print_moves(all_entries, names):
             return ExitCode.DONE
     if since is not None:
         entries = [entry for entry in entries if _is_since(entry, since)]
     if options.format != "json":
         entries = [entry for entry in entries if entry.kind != "alive"]
-    last = options.last if options.last is not None else 0 if since is not None else LAST
+    last = options.last if options.last is not None else 0 if since is not None else LAST_COUNT
     entries = entries[-last:] if last > 0 else entries
     if follower is None:
         print_json([e.as_json() for e in entries]) if options.format == "json" else _print(entries, False)
@@ -72,8 +72,8 @@ def show_events(options: argparse.Namespace, place: Root) -> ExitCode:
 
 
 def _wants_moves(options: argparse.Namespace) -> bool:
-    asked = (options.all, options.follow, options.last is not None, options.since, options.format == "json")
-    return not any(asked)
+    details = (options.all, options.follow, options.last is not None, options.since, options.format == "json")
+    return not any(details)
 
 
 def _print_moves(entries: Sequence[JournalRecord], names: Sequence[str]) -> bool:
@@ -81,20 +81,20 @@ def _print_moves(entries: Sequence[JournalRecord], names: Sequence[str]) -> bool
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
     from opensvc_hb.core.history import histories
 
-    known = histories([entries])
-    lines = [line for name in names if name in known for line in history_lines(known[name], LAST)]
+    past = histories([entries])
+    lines = [line for name in names if name in past for line in history_lines(past[name], LAST_COUNT)]
     if lines:
         print(*lines, "", f"the last one, step by step: hbmgr events {names[0]} --explain", sep="\n")
         print(f"all that was decided: hbmgr events {names[0]} --all")
     return bool(lines)
 
 
-def have_written(place: Root) -> None:
+def flush_journal(root: Root) -> None:
     """Ask the daemon to flush its buffered entries to the journal."""
     from opensvc_hb.client import request
 
     with contextlib.suppress(HbError):  # the journal is read even without a daemon, or with a hung disk
-        request(str(place.socket), {"request": "journal"}, WRITE_WAIT_S)
+        request(str(root.socket), {"request": "journal"}, WRITE_WAIT_S)
 
 
 def _print(entries: Sequence[JournalRecord], as_json: bool) -> None:
@@ -106,43 +106,43 @@ def _print(entries: Sequence[JournalRecord], as_json: bool) -> None:
     sys.stdout.flush()
 
 
-def since_option(command: str, text: str, now: datetime) -> datetime:
+def parse_since_option(command: str, text: str, now: datetime) -> datetime:
     """Return the time that the option `--since` of a command names."""
     try:
-        return since_of(text, now)
+        return parse_since(text, now)
     except ValueError as error:
         raise WrongInvocation(f"{command} --since: {error}") from None
 
 
 def _is_since(entry: JournalRecord, since: datetime) -> bool:
-    moment = moment_of(entry.wall)
+    moment = parse_timestamp(entry.wall)
     return moment is not None and moment >= since.astimezone(timezone.utc)
 
 
-def _explain(options: argparse.Namespace, place: Root) -> ExitCode:
+def _explain(options: argparse.Namespace, root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, explain, read_journals, story_text
-    from opensvc_hb.cli.hbmgr.history.state_now import present_lines, states_now
-    from opensvc_hb.cli.hbmgr.status.command import colours
+    from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
+    from opensvc_hb.cli.hbmgr.status.command import use_colours
 
     if not options.service:
         raise WrongInvocation("events --explain: name the service: hbmgr events SVC --explain")
     try:
-        status = question(place, {"request": "status"})["status"]
+        status = query(root, {"request": "status"})["status"]
     except HbError:
         status = None  # the journal is read without a daemon too
-    have_written(place)
-    journals = read_journals(place.log / "hb.journal", options.journal or (), status)
-    names = _hb_names(options.service.strip(), place)
+    flush_journal(root)
+    journals = read_journals(root.log / "hb.journal", options.journal or (), status)
+    names = _hb_names(options.service.strip(), root)
     try:
         story = explain(journals, names)
     except NothingToExplain:
         if options.format != "json":
-            _print_lines(present_lines(status, names, None, colours()))
+            _print_lines(current_state_lines(status, names, None, use_colours()))
         raise
     if options.format == "json":
-        print_json({**story.as_json(), "now": states_now(status, names)})
+        print_json({**story.as_json(), "now": current_states(status, names)})
     else:
-        _print_lines(present_lines(status, names, story, colours()))
+        _print_lines(current_state_lines(status, names, story, use_colours()))
         print(story_text(story), end="")
     return ExitCode.DONE
 
@@ -152,11 +152,11 @@ def _print_lines(lines: Sequence[str]) -> None:
     sys.stdout.flush()
 
 
-def _hb_names(service: str, place: Root) -> List[str]:
+def _hb_names(service: str, root: Root) -> list[str]:
     """Return the given service name, followed by its heartbeat name if the daemon knows another one."""
     try:
-        answer = ask(place, {"request": "instances"})
+        answer = query_daemon(root, {"request": "instances"})
     except HbError:
         return [service]  # the journal is read without a daemon too
     instances = answer.get("instances", {})
-    return [service, *(hb for hb, one in instances.items() if one.get("service") == service != hb)]
+    return [service, *(hb for hb, instance in instances.items() if instance.get("service") == service != hb)]

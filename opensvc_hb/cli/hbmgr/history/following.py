@@ -9,17 +9,17 @@ import contextlib
 import os
 import queue
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, FrozenSet, Iterator, List, Optional, Sequence
+from typing import TYPE_CHECKING, BinaryIO, Iterator, Optional, Sequence
 
 from opensvc_hb.linux.wakeup import TimedQueue
 
 if TYPE_CHECKING:
     from opensvc_hb.core.journal_entry import JournalRecord
 
-LOOK_S = 5.0  # the longest delay of a change that inotify did not report
+POLL_S = 5.0  # the longest delay of a change that inotify did not report
 
 
-class Follower:
+class JournalFollower:
     """Follows a journal as it grows."""
 
     # `path`: the journal's newest file, which need not exist yet.
@@ -28,44 +28,44 @@ class Follower:
 
         self._path = path
         self._changed: TimedQueue[None] = TimedQueue()
-        self._known: FrozenSet[JournalRecord] = frozenset()
-        self._begun = b""
-        self._file = self._opened()
+        self._already_shown: frozenset[JournalRecord] = frozenset()
+        self._partial_line = b""
+        self._file = self._open()
         if self._file is not None:
             self._file.seek(0, 2)
         DirectoryWatch([path.parent], lambda: self._changed.put(None)).start()
 
     def skip(self, entries: Sequence[JournalRecord]) -> None:
         """Mark these entries as already shown."""
-        self._known = frozenset(entries)
+        self._already_shown = frozenset(entries)
 
-    def entries(self) -> Iterator[List[JournalRecord]]:
+    def entries(self) -> Iterator[list[JournalRecord]]:
         """Yield new entries as they are written; this never ends."""
         while True:
-            new = [record for record in self._new() if record not in self._known]
+            new = [record for record in self._read_new() if record not in self._already_shown]
             if new:
                 yield new
             with contextlib.suppress(queue.Empty):
-                self._changed.get(timeout=LOOK_S)
+                self._changed.get(timeout=POLL_S)
 
-    def _new(self) -> List[JournalRecord]:
+    def _read_new(self) -> list[JournalRecord]:
         from opensvc_hb.daemon.journal import decode_record
 
-        found: List[JournalRecord] = []
+        records: list[JournalRecord] = []
         while True:
             if self._file is not None:
-                lines = (self._begun + self._file.read()).split(b"\n")
-                self._begun = lines.pop()
-                found.extend(record for record in map(decode_record, lines) if record is not None)
+                lines = (self._partial_line + self._file.read()).split(b"\n")
+                self._partial_line = lines.pop()
+                records.extend(record for record in map(decode_record, lines) if record is not None)
             if self._is_current():
-                return found
+                return records
             if self._file is not None:
                 self._file.close()
-            self._begun, self._file = b"", self._opened()
+            self._partial_line, self._file = b"", self._open()
             if self._file is None:
-                return found
+                return records
 
-    def _opened(self) -> Optional[BinaryIO]:
+    def _open(self) -> Optional[BinaryIO]:
         try:
             return self._path.open("rb")
         except FileNotFoundError:

@@ -7,21 +7,21 @@ from __future__ import annotations
 
 import textwrap
 from datetime import datetime, timezone, tzinfo
-from typing import List, NamedTuple, Optional
+from typing import NamedTuple, Optional
 
 from opensvc_hb.cli.hbmgr.text import WIDTH, duration_text
-from opensvc_hb.core.history import History, Outage, When
-from opensvc_hb.printable import visible
+from opensvc_hb.core.history import History, Outage, Span
+from opensvc_hb.printable import sanitize
 
-_LEAST_WORDS = 20
+_MIN_TEXT_WIDTH = 20
 
 
-class _Line(NamedTuple):
+class _Row(NamedTuple):
     at_s: float
-    way: str
+    route: str
     away: str
-    words: str
-    is_whole: bool = False  # the text is never shortened, because somebody has to act on it
+    text: str
+    is_unabridged: bool = False  # the text is never shortened, because somebody has to act on it
 
 
 def local_moment(at_s: float, zone: Optional[tzinfo] = None) -> datetime:
@@ -29,60 +29,62 @@ def local_moment(at_s: float, zone: Optional[tzinfo] = None) -> datetime:
     return datetime.fromtimestamp(at_s, timezone.utc).astimezone(zone)
 
 
-def clock_text(when: When, zone: Optional[tzinfo] = None) -> str:
+def clock_text(when: Span, zone: Optional[tzinfo] = None) -> str:
     """Format a time; if it is not known exactly, format it as `between A and B`."""
     after, before = (local_moment(at_s, zone) for at_s in when[1:])
-    if when.is_known:
+    if when.is_exact:
         return f"{after:%Y-%m-%d %H:%M:%S}"
-    form = "%H:%M:%S" if after.date() == before.date() else "%Y-%m-%d %H:%M:%S"
-    return f"between {after:{form}} and {before:{form}}"
+    time_format = "%H:%M:%S" if after.date() == before.date() else "%Y-%m-%d %H:%M:%S"
+    return f"between {after:{time_format}} and {before:{time_format}}"
 
 
 def cause_text(outage: Outage, zone: Optional[tzinfo] = None) -> str:
     """Return why a service stopped, "" if no journal has the reason."""
-    words = f"{outage.cause.why}: taken over" if outage.is_takeover else outage.cause.why
-    words += f" ({outage.cause.rule})" if outage.part else ""
-    return words if outage.begin.is_known or not words else f"{words} {clock_text(outage.begin, zone)}"
+    text = f"{outage.cause.why}: taken over" if outage.is_takeover else outage.cause.why
+    text += f" ({outage.cause.rule})" if outage.resource else ""
+    return text if outage.begin.is_exact or not text else f"{text} {clock_text(outage.begin, zone)}"
 
 
 def away_text(outage: Outage, now_s: float) -> str:
     """Return how long a service was down, "" if that is unknown."""
-    least_s, most_s = outage.away_between(now_s)
+    least_s, most_s = outage.duration_range(now_s)
     if most_s - least_s <= 1:
         return duration_text(outage.away_s(now_s))
     return f"{duration_text(least_s)} to {duration_text(most_s)}" if least_s else ""
 
 
-def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -> List[str]:
+def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -> list[str]:
     """Return the last lines of a service's history, within 80 columns."""
-    found = [_Line(at_s, node, "beside", "it was up on another node, too") for at_s, node in history.doubles]
+    rows = [
+        _Row(at_s, node, "beside", "it was up on another node, too") for at_s, node in history.split_brains
+    ]
     if history.runs:
         first = history.runs[0]
         how = f"started (rule {first.start.rule})" if first.start.rule else "started"
-        is_seen = first.begin.after_s == first.begin.before_s
-        found.append(_Line(first.begin.at_s, first.node, "", how if is_seen else "it was up already"))
+        saw_start = first.begin.earliest_s == first.begin.latest_s
+        rows.append(_Row(first.begin.at_s, first.node, "", how if saw_start else "it was up already"))
     for outage in history.outages:
-        found += [_Line(one.at_s, one.node, one.state, one.why, True) for one in outage.failures]
-        words, ways = cause_text(outage, zone), dict.fromkeys((outage.source, outage.target))
+        rows += [_Row(fail.at_s, fail.node, fail.state, fail.why, True) for fail in outage.failures]
+        text, nodes = cause_text(outage, zone), dict.fromkeys((outage.source, outage.target))
         if outage.end is not None:
             away = away_text(outage, 0.0)
-            is_whole = not outage.begin.is_known
-            found.append(
-                _Line(outage.end.before_s, " -> ".join(ways), f"{away} away" if away else "", words, is_whole)
+            is_full = not outage.begin.is_exact
+            rows.append(
+                _Row(outage.end.latest_s, " -> ".join(nodes), f"{away} away" if away else "", text, is_full)
             )
         elif not outage.failures:
-            state = "down" if outage.part else "away" if outage.cause.is_lost else "stopped"
-            found.append(_Line(outage.begin.at_s, outage.source, state, words, True))
-    found = sorted(found, key=lambda line: line.at_s)[-count:]
-    width, wide = (
-        max(map(len, column), default=0) for column in ([f.way for f in found], [f.away for f in found])
+            state = "down" if outage.resource else "away" if outage.cause.is_node_loss else "stopped"
+            rows.append(_Row(outage.begin.at_s, outage.source, state, text, True))
+    rows = sorted(rows, key=lambda line: line.at_s)[-count:]
+    width, away_width = (
+        max(map(len, column), default=0) for column in ([r.route for r in rows], [r.away for r in rows])
     )
     lines = []
-    for at_s, way, away, words, is_whole in found:
-        head = f"{local_moment(at_s, zone):%Y-%m-%d %H:%M:%S}  {way:<{width}}  {away:>{wide}}  "
+    for at_s, route, away, text, is_full in rows:
+        head = f"{local_moment(at_s, zone):%Y-%m-%d %H:%M:%S}  {route:<{width}}  {away:>{away_width}}  "
         room = WIDTH - len(head)
-        if is_whole or room < _LEAST_WORDS:
-            lines += textwrap.wrap(visible(head + words), WIDTH, subsequent_indent=" " * 23) or [head]
+        if is_full or room < _MIN_TEXT_WIDTH:
+            lines += textwrap.wrap(sanitize(head + text), WIDTH, subsequent_indent=" " * 23) or [head]
         else:
-            lines.append(f"{head}{textwrap.shorten(visible(words), room, placeholder=' ...')}".rstrip())
+            lines.append(f"{head}{textwrap.shorten(sanitize(text), room, placeholder=' ...')}".rstrip())
     return lines

@@ -23,12 +23,12 @@ import sys
 import time
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Callable, Dict, Iterator, List, Mapping, Optional, Tuple
+from typing import Any, Callable, Iterator, Mapping, Optional
 
-from opensvc_hb.cli.hbmgr.importing.plan import Plan, make_plan
+from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
 from opensvc_hb.cli.hbmgr.importing.source import find_source
-from opensvc_hb.cli.hbmgr.importing.switch import switch_off
+from opensvc_hb.cli.hbmgr.importing.switch import disable_openha
 from opensvc_hb.cli.hbmgr.importing.text import plan_document, plan_text
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.events import StoredInstance
@@ -45,9 +45,9 @@ from opensvc_hb.status_types import NodeStatus
 RECORD_NAME = "hb.imported"  # below `var/lib/opensvc`: which states were imported, for `--unfreeze`
 RECORD_VERSION = 1
 CHECKED_WITHIN_S = 60.0  # a daemon that has just started first probes its services
-LOOK_S = 0.1
+POLL_S = 0.1
 
-Ask = Callable[[Mapping[str, object]], Mapping[str, Any]]  # queries the daemon; may raise an HbError
+QueryDaemon = Callable[[Mapping[str, object]], Mapping[str, Any]]  # queries the daemon; may raise an HbError
 
 
 class ImportRefused(HbError):
@@ -64,11 +64,11 @@ class NothingImported(HbError):
 
 
 @dataclass(frozen=True)
-class Unfrozen:
+class UnfreezeResult:
     """The result of `--unfreeze`."""
 
-    done: Tuple[str, ...]  # hb names
-    left: Tuple[str, ...]  # one line for each service that stays as it is, and why
+    unfrozen: tuple[str, ...]  # hb names
+    skipped: tuple[str, ...]  # one line for each service that stays as it is, and why
 
 
 def run_import(
@@ -88,77 +88,77 @@ def run_import(
         if not dry_run:
             refuse_while_running(root, running, plan)
     except OSError as error:
-        place = str(error.filename or directory)
-        raise ConfigurationError(place, 0, "", f"cannot be read: {error.strerror}: try as root") from error
-    writes = not dry_run and not plan.errors
-    backup = write_plan(plan, root) if writes else None
+        location = str(error.filename or directory)
+        raise ConfigurationError(location, 0, "", f"cannot be read: {error.strerror}: try as root") from error
+    will_write = not dry_run and not plan.errors
+    backup = write_plan(plan, root) if will_write else None
     if is_json:
-        print(json.dumps(plan_document(plan, root, backup, writes), indent=4, sort_keys=True))
+        print(json.dumps(plan_document(plan, root, backup, will_write), indent=4, sort_keys=True))
     else:
-        print(plan_text(plan, root, backup, writes), end="", flush=True)
-        for wrong in plan.errors:
-            print(wrong, file=sys.stderr)
+        print(plan_text(plan, root, backup, will_write), end="", flush=True)
+        for plan_error in plan.errors:
+            print(plan_error, file=sys.stderr)
         if plan.errors:
             print("nothing was written: fix these, then import again", file=sys.stderr)
     return ExitCode.CONFIGURATION if plan.errors else ExitCode.DONE
 
 
-def unfreeze(root: Root, ask: Ask, is_json: bool) -> ExitCode:
+def unfreeze(root: Root, query: QueryDaemon, is_json: bool) -> ExitCode:
     """Unfreeze imported services that were not frozen in OpenHA; print them, return the exit code."""
-    unfrozen = unfreeze_imported(root, ask)
+    result = unfreeze_imported(root, query)
     if is_json:
-        document = {"ok": True, "unfrozen": list(unfrozen.done), "left": list(unfrozen.left)}
+        document = {"ok": True, "unfrozen": list(result.unfrozen), "left": list(result.skipped)}
         print(json.dumps(document, indent=4, sort_keys=True))
     else:
-        print(unfrozen_text(unfrozen), end="")
+        print(unfrozen_text(result), end="")
     return ExitCode.DONE
 
 
-def unfrozen_text(unfrozen: Unfrozen) -> str:
+def unfrozen_text(result: UnfreezeResult) -> str:
     """Return what `--unfreeze` did, a line for each service."""
-    lines = [f"{name}: unfrozen" for name in unfrozen.done] + list(unfrozen.left)
+    lines = [f"{name}: unfrozen" for name in result.unfrozen] + list(result.skipped)
     return "\n".join(lines or ["nothing was left to unfreeze"]) + "\n"
 
 
-def refuse_while_running(root: Root, programs: Programs, plan: Plan) -> None:
+def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> None:
     """Raise ImportRefused while OpenHA's daemons, or ours, run on this node."""
     if programs:
         pid, name = programs[0]
         more = f" and {len(programs) - 1} more" if len(programs) > 1 else ""
-        end = f"end its daemons, not its services, with '{plan.source.kill_command}', then import at once"
-        if plan.first:
-            what = "first freeze what the other node would start as soon as it does not hear this one:"
-            end = "\n".join((what, *plan.first))
-        raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more}): {end}")
+        remedy = f"end its daemons, not its services, with '{plan.source.kill_command}', then import at once"
+        if plan.freeze_commands:
+            text = "first freeze what the other node would start as soon as it does not hear this one:"
+            remedy = "\n".join((text, *plan.freeze_commands))
+        raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more}): {remedy}")
     if is_locked(str(root.lock)):
         raise ImportRefused(
             "our daemon runs here: systemctl stop opensvc-hb first; the services go on running"
         )
 
 
-def write_plan(plan: Plan, root: Root) -> Optional[Path]:
+def write_plan(plan: ImportPlan, root: Root) -> Optional[Path]:
     """Carry out a plan that has no errors; return the backup directory, None if no file was replaced."""
     # Raises ConfigurationError or WriteError if a file cannot be written; earlier files stay written.
     assert not plan.errors, "a plan with errors is shown, not written"
-    with _told(root.hb):
+    with _as_configuration_error(root.hb):
         root.hb.mkdir(parents=True, exist_ok=True)
         root.var.mkdir(parents=True, exist_ok=True)
     backup = _back_up(plan, root)
     # The flags come first: a daemon that starts in between must not take a running service for stopped.
     for service in plan.services:
         if service.is_ours:
-            _mark(root, service)
-    _forget_states(root, len(plan.services))
+            _set_started_flag(root, service)
+    _reset_stored_states(root, len(plan.services))
     states = {s.line.name: s.state.name for s in plan.services if s.state is not None}
-    _record(root, states)
+    _save(root, states)
     for file in plan.files:
         if file.change != "unchanged":
             replace_file(Path(os.path.realpath(file.path)), file.content, 0o644)
-    switch_off(root, plan.programs)
+    disable_openha(root, plan.programs)
     return backup
 
 
-def _forget_states(root: Root, services: int) -> None:
+def _reset_stored_states(root: Root, services: int) -> None:
     """Reset the stored states of an earlier daemon to FROZEN_STOP, so that all services are probed."""
     # OpenHA has moved services since. Incarnation and epochs stay, because other nodes rely on them.
     path = root.var / STORE_NAME
@@ -167,44 +167,44 @@ def _forget_states(root: Root, services: int) -> None:
     store = SpareStore(path, root.run / STORE_NAME, services)
     try:
         stored = store.read()
-        anew = {
+        reset = {
             name: StoredInstance(State.FROZEN_STOP, old.state_sequence, old.epoch, old.highest_epoch)
             for name, old in stored.instances.items()
         }
-        store.write(replace(stored, instances=anew))
+        store.write(replace(stored, instances=reset))
     finally:
         store.close()
 
 
-def _mark(root: Root, service: PlannedService) -> None:
+def _set_started_flag(root: Root, service: PlannedService) -> None:
     """Set or remove a service's started mark according to its state in OpenHA."""
     # An agent's service is flagged only if it runs: its resources tell the rest.
-    path = started_mark.mark_file(root, service.svcname)
+    path = started_mark.flag_path(root, service.svcname)
     if service.runs:
-        started_mark.set_mark(root, service.svcname)
-        if not started_mark.is_marked(root, service.svcname):
-            what = f"cannot be written: {service.line.name}, which runs here, would be taken for stopped"
-            raise ConfigurationError(str(path), 0, "", what)
+        started_mark.set_started(root, service.svcname)
+        if not started_mark.is_started(root, service.svcname):
+            text = f"cannot be written: {service.line.name}, which runs here, would be taken for stopped"
+            raise ConfigurationError(str(path), 0, "", text)
     elif service.agent is None:
-        with _told(path):
-            started_mark.remove_mark(root, service.svcname)
+        with _as_configuration_error(path):
+            started_mark.clear_started(root, service.svcname)
 
 
 @contextlib.contextmanager
-def _told(path: Path) -> Iterator[None]:
+def _as_configuration_error(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be made or changed: {error.strerror}") from error
 
 
-def _back_up(plan: Plan, root: Root) -> Optional[Path]:
+def _back_up(plan: ImportPlan, root: Root) -> Optional[Path]:
     """Copy the files that will be replaced into a new backup directory, and return its path."""
     replaced = [file for file in plan.files if file.change == "replaced" and file.before is not None]
     if not replaced:
         return None
     name = f"before-import-{time.strftime('%Y%m%d-%H%M%S')}"
-    with _told(root.hb / name):
+    with _as_configuration_error(root.hb / name):
         folder = root.hb / name
         number = 1
         while folder.exists():
@@ -216,53 +216,55 @@ def _back_up(plan: Plan, root: Root) -> Optional[Path]:
     return folder
 
 
-def unfreeze_imported(root: Root, ask: Ask) -> Unfrozen:
+def unfreeze_imported(root: Root, query: QueryDaemon) -> UnfreezeResult:
     """Unfreeze the services that were not frozen in OpenHA and have not changed state since."""
     # Raises NothingImported if there is no record. Raises ImportRefused if a peer is not heard, because this
     # node would start its STOPPED services at once.
-    states = _recorded(root)
-    give_up_at = time.monotonic() + CHECKED_WITHIN_S
+    states = _read_record(root)
+    deadline = time.monotonic() + CHECKED_WITHIN_S
     status: NodeStatus
-    while (status := ask({"request": "status"})["status"])["phase"] == Phase.VERIFYING.value:
-        if time.monotonic() >= give_up_at:
+    while (status := query({"request": "status"})["status"])["phase"] == Phase.VERIFYING.value:
+        if time.monotonic() >= deadline:
             raise ImportRefused("the daemon has not checked yet what runs here: see hbmgr status, then again")
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
     silent = [n for n, peer in status["peers"].items() if peer["liveness"] not in ("alive", "one-way")]
     if silent:
         raise ImportRefused(
             f"{', '.join(silent)} is not heard: nothing was unfrozen, since this node would start what runs "
             "there; see hbmgr links, then again, or unfreeze by hand: hbmgr unfreeze SVC"
         )
-    instances = ask({"request": "instances"})["instances"]
-    wanted: List[str] = []
-    left: List[str] = []
+    instances = query({"request": "instances"})["instances"]
+    to_thaw: list[str] = []
+    skipped: list[str] = []
     for name, state in states.items():
-        now = instances.get(name, {}).get("state")
+        actual = instances.get(name, {}).get("state")
         frozen = {"STARTED": "FROZEN_START", "STOPPED": "FROZEN_STOP"}.get(state)
         if frozen is None:
-            left.append(f"{name}: was {state} in OpenHA: look, then hbmgr unfreeze {name}")
-        elif now == frozen:
-            wanted.append(name)
-        elif now is None:
-            left.append(f"{name}: the daemon does not care for it: see hbmgr status")
-        elif now != state:
-            left.append(f"{name}: was {state} in OpenHA, and is {now} now: look, then hbmgr unfreeze {name}")
-    if wanted:
+            skipped.append(f"{name}: was {state} in OpenHA: look, then hbmgr unfreeze {name}")
+        elif actual == frozen:
+            to_thaw.append(name)
+        elif actual is None:
+            skipped.append(f"{name}: the daemon does not care for it: see hbmgr status")
+        elif actual != state:
+            skipped.append(
+                f"{name}: was {state} in OpenHA, and is {actual} now: look, then hbmgr unfreeze {name}"
+            )
+    if to_thaw:
         reason = "imported from OpenHA, where it was not frozen"
         order = {
             "request": "command",
             "verb": "unfreeze",
-            "services": wanted,
+            "services": to_thaw,
             "force": False,
             "reason": reason,
         }
-        answer = ask(order)
+        answer = query(order)
         if not answer.get("ok"):
             raise ImportRefused(str(answer.get("error") or answer.get("text") or "the daemon refused"))
-    free = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
-    if wanted or free:  # so that a repeat does not undo a freeze that an operator makes later
-        _record(root, {name: state for name, state in states.items() if name not in (*wanted, *free)})
-    return Unfrozen(tuple(wanted), tuple(left))
+    thawed = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
+    if to_thaw or thawed:  # so that a repeat does not undo a freeze that an operator makes later
+        _save(root, {name: state for name, state in states.items() if name not in (*to_thaw, *thawed)})
+    return UnfreezeResult(tuple(to_thaw), tuple(skipped))
 
 
 def is_imported(root: Root) -> bool:
@@ -270,20 +272,20 @@ def is_imported(root: Root) -> bool:
     return (root.var / RECORD_NAME).exists()
 
 
-def _record(root: Root, states: Mapping[str, str]) -> None:
+def _save(root: Root, states: Mapping[str, str]) -> None:
     """Record the OpenHA state of each imported service that has not been unfrozen yet."""
     record = {"version": RECORD_VERSION, "states": states}
     replace_file(root.var / RECORD_NAME, json.dumps(record, indent=4, sort_keys=True).encode() + b"\n", 0o644)
 
 
-def _recorded(root: Root) -> Mapping[str, str]:
+def _read_record(root: Root) -> Mapping[str, str]:
     path = root.var / RECORD_NAME
     try:
         record = json.loads(path.read_bytes())
-        states: Dict[str, str] = dict(record["states"])
+        states: dict[str, str] = dict(record["states"])
     except FileNotFoundError:
         raise NothingImported(path) from None
     except (OSError, ValueError, KeyError, TypeError) as error:
-        what = f"cannot be read: {error}; unfreeze by hand: hbmgr unfreeze SVC"
-        raise ConfigurationError(str(path), 0, "", what) from error
+        text = f"cannot be read: {error}; unfreeze by hand: hbmgr unfreeze SVC"
+        raise ConfigurationError(str(path), 0, "", text) from error
     return states

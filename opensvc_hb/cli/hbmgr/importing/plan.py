@@ -10,23 +10,23 @@ from __future__ import annotations
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Dict, Mapping, Optional, Sequence, Tuple
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.embedded import EmbeddedAgent
 from opensvc_hb.cli.hbmgr.importing.convert import (
     ImportFindings,
-    converted,
-    monitor_line,
-    node_line,
-    read_or_tell,
-    service_line,
+    convert_file,
+    convert_monitor_line,
+    convert_node_line,
+    convert_service_line,
+    read_or_report,
     with_both_protocols,
 )
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService, planned_service
-from opensvc_hb.cli.hbmgr.importing.source import Source, day, last_written, usual_sources
+from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup, date_text, last_written, usual_sources
 from opensvc_hb.core.config import Protocol
 from opensvc_hb.daemon.configuration.settings import Settings, read_settings
-from opensvc_hb.daemon.openha.beside import MONITOR, program_places
+from opensvc_hb.daemon.openha.beside import MONITOR, program_directories
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.links.openha_limits import check_links
@@ -52,96 +52,100 @@ class PlannedFile:
 
 
 @dataclass(frozen=True)
-class Plan:
+class ImportPlan:
     """The complete plan of an import."""
 
-    source: Source
-    files: Tuple[PlannedFile, ...]
-    services: Tuple[PlannedService, ...]
-    programs: Tuple[Path, ...]  # the directories whose OpenHA programs are disabled
-    notes: Tuple[str, ...]  # about things that are accepted but worth saying, in file order
-    errors: Tuple[ConfigurationError, ...]  # if there is any, nothing is written
+    source: OpenHaSetup
+    files: tuple[PlannedFile, ...]
+    services: tuple[PlannedService, ...]
+    programs: tuple[Path, ...]  # the directories whose OpenHA programs are disabled
+    notes: tuple[str, ...]  # about things that are accepted but worth saying, in file order
+    errors: tuple[ConfigurationError, ...]  # if there is any, nothing is written
 
     @property
-    def first(self) -> Tuple[str, ...]:
+    def freeze_commands(self) -> tuple[str, ...]:
         """Return the freeze-stop commands that keep a peer from starting our services when OpenHA ends."""
         return tuple(
-            f"on {service.threat}: {self.source.service_command} -A {service.line.name} freeze-stop "
+            f"on {service.competing_node}: {self.source.service_command} -A {service.line.name} freeze-stop "
             f"(where opensvc-hb runs: hbmgr freeze-stop {service.line.name})"
             for service in self.services
-            if service.threat
+            if service.competing_node
         )
 
 
-def make_plan(source: Source, root: Root, node: str, openha_runs: bool = False) -> Plan:
+def make_plan(source: OpenHaSetup, root: Root, node: str, openha_runs: bool = False) -> ImportPlan:
     """Return what importing an installation on this node would do."""
     # `root` is only read. `openha_runs`: OpenHA's daemons still run here.
-    found = ImportFindings()
-    found.errors.extend(source.errors)
-    found.notes.extend(source.notes)
-    _other_installations(source, root, found)
+    report = ImportFindings()
+    report.errors.extend(source.errors)
+    report.notes.extend(source.notes)
+    _check_other_installations(source, root, report)
     contents = {
-        "nodes": converted(source.nodes, node_line, found),
-        "monitor": converted(source.monitor, monitor_line, found),
-        "services": converted(source.services, service_line, found, required=False),
-        "hb.conf": with_both_protocols(read_or_tell(root.hb / "hb.conf", found) or b""),
+        "nodes": convert_file(source.nodes, convert_node_line, report),
+        "monitor": convert_file(source.monitor, convert_monitor_line, report),
+        "services": convert_file(source.services, convert_service_line, report, required=False),
+        "hb.conf": with_both_protocols(read_or_report(root.hb / "hb.conf", report) or b""),
     }
-    lines = _check(source, root, node, contents, found)
+    lines = _validate_files(source, root, node, contents, report)
     agents = {declared.name: declared.svcname for declared in EmbeddedAgent(root, node).declare().services}
-    services = tuple(planned_service(source, root, node, line, agents, openha_runs, found) for line in lines)
-    _check_scripts(source, lines, found)
-    _tunables(source, found)
+    services = tuple(planned_service(source, root, node, line, agents, openha_runs, report) for line in lines)
+    _check_scripts(source, lines, report)
+    _note_tunables(source, report)
     files = tuple(
-        PlannedFile(root.hb / name, content, read_or_tell(root.hb / name, found))
+        PlannedFile(root.hb / name, content, read_or_report(root.hb / name, report))
         for name, content in contents.items()
         if content is not None
     )
     programs = directories_of_programs(source, root)
-    return Plan(source, files, services, programs, tuple(found.notes), tuple(found.errors))
+    return ImportPlan(source, files, services, programs, tuple(report.notes), tuple(report.errors))
 
 
-def directories_of_programs(source: Source, root: Root) -> Tuple[Path, ...]:
+def directories_of_programs(source: OpenHaSetup, root: Root) -> tuple[Path, ...]:
     own = (source.programs,) if (source.programs / MONITOR).exists() else ()
-    return tuple(dict.fromkeys((*own, *program_places(root))))
+    return tuple(dict.fromkeys((*own, *program_directories(root))))
 
 
-def _check_scripts(source: Source, lines: Sequence[ServiceLine], found: ImportFindings) -> None:
+def _check_scripts(source: OpenHaSetup, lines: Sequence[ServiceLine], report: ImportFindings) -> None:
     """Report each check script that may power the other node off, as OpenHA's guide suggests."""
-    first: Dict[str, int] = {}
+    first_lines: dict[str, int] = {}
     for line in lines:
-        first.setdefault(line.check_script, line.line)
-    for script, number in first.items():
+        first_lines.setdefault(line.check_script, line.line)
+    for script, number in first_lines.items():
         if Path(script).name == "true":
             continue
-        what = (
+        message = (
             f"{script} is called before each start, as by OpenHA; if it switches the other node off, better "
             "name that device in hb.conf: docs/fencing.md"
         )
-        found.note(source.services, number, what)
+        report.note(source.services, number, message)
 
 
-def _other_installations(source: Source, root: Root, found: ImportFindings) -> None:
+def _check_other_installations(source: OpenHaSetup, root: Root, findings: ImportFindings) -> None:
     """Report other OpenHA installations; it is an error if one ran more recently than this one."""
     for other in usual_sources(root):
         if other.monitor == source.monitor or not other.monitor.exists():
             continue
-        here, there = last_written(source.states), last_written(other.states)
-        if there > here:
-            what = (
-                f"the last state there is of {day(here) if here else 'no day at all'}, and that of another "
-                f"OpenHA, in {other.states}, of {day(there)}: that one ran: hbmgr import {other.directory}"
+        own_at, other_at = last_written(source.states), last_written(other.states)
+        if other_at > own_at:
+            message = (
+                f"the last state there is of {date_text(own_at) if own_at else 'no day at all'}, and that of another "
+                f"OpenHA, in {other.states}, of {date_text(other_at)}: that one ran: hbmgr import {other.directory}"
             )
-            found.error(source.states, 0, "", what)
+            findings.error(source.states, 0, "", message)
         else:
-            what = f"another OpenHA lies here, not read: {source.monitor.parent} is; name what ran"
-            found.note(other.monitor.parent, 0, what)
+            message = f"another OpenHA lies here, not read: {source.monitor.parent} is; name what ran"
+            findings.note(other.monitor.parent, 0, message)
 
 
-def _check(
-    source: Source, root: Root, node: str, contents: Mapping[str, Optional[bytes]], found: ImportFindings
-) -> Tuple[ServiceLine, ...]:
+def _validate_files(
+    source: OpenHaSetup,
+    root: Root,
+    node: str,
+    contents: Mapping[str, Optional[bytes]],
+    report: ImportFindings,
+) -> tuple[ServiceLine, ...]:
     """Parse the planned files as the daemon will; return the valid lines of the services file."""
-    lines: Tuple[ServiceLine, ...] = ()
+    lines: tuple[ServiceLine, ...] = ()
     with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
         stage = Path(folder)
         (stage / "conf.d").mkdir()
@@ -149,8 +153,8 @@ def _check(
             if content is not None:
                 (stage / name).write_bytes(content)
         for extra in sorted((root.hb / "conf.d").glob("*.conf")):
-            (stage / "conf.d" / extra.name).write_bytes(read_or_tell(extra, found) or b"")
-        shown: Dict[str, str] = {
+            (stage / "conf.d" / extra.name).write_bytes(read_or_report(extra, report) or b"")
+        original_paths: dict[str, str] = {
             str(stage / "nodes"): str(source.nodes),
             str(stage / "monitor"): str(source.monitor),
             str(stage / "services"): str(source.services),
@@ -159,10 +163,10 @@ def _check(
         def attempt(read: Callable[[], object]) -> object:
             try:
                 return read()
-            except ConfigurationErrors as several:
-                for one in several.errors:
-                    path = shown.get(one.path, one.path.replace(str(stage), str(root.hb)))
-                    found.errors.append(ConfigurationError(path, one.line, one.where, one.what))
+            except ConfigurationErrors as error_list:
+                for error in error_list.errors:
+                    path = original_paths.get(error.path, error.path.replace(str(stage), str(root.hb)))
+                    report.errors.append(ConfigurationError(path, error.line, error.where, error.what))
                 return None
 
         nodes = attempt(lambda: read_nodes(stage / "nodes")) if contents["nodes"] is not None else None
@@ -173,37 +177,37 @@ def _check(
                 else None
             )
             if isinstance(links, tuple):
-                impossible, notes = check_links(links, Protocol.BOTH, str(source.monitor))
-                found.errors.extend(impossible)
-                found.notes.extend(notes)
+                link_errors, notes = check_links(links, Protocol.BOTH, str(source.monitor))
+                report.errors.extend(link_errors)
+                report.notes.extend(notes)
             if node not in nodes:
-                have = ", ".join(nodes)
-                found.error(source.nodes, 0, "", f"this node, {node}, is not listed (have {have})")
+                listed = ", ".join(nodes)
+                report.error(source.nodes, 0, "", f"this node, {node}, is not listed (have {listed})")
         read = attempt(lambda: read_services(stage / "services"))
         lines = read if isinstance(read, tuple) else ()
         settings = attempt(lambda: read_settings(stage, under_root=root.top != Path("/")))
         if isinstance(settings, Settings) and settings.protocol is not Protocol.BOTH:
-            what = "is not both after all: remove it there, and import again"
-            found.error(root.hb / "conf.d", 0, "protocol", what)
+            message = "is not both after all: remove it there, and import again"
+            report.error(root.hb / "conf.d", 0, "protocol", message)
     if len(lines) > SERVICES_MAX:
-        what = f"{len(lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
-        found.error(source.services, 0, "", what)
+        message = f"{len(lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
+        report.error(source.services, 0, "", message)
     for line in lines:
-        strange = [name for name in line.nodes if isinstance(nodes, tuple) and name not in nodes]
-        if strange and node in line.nodes:
-            what = f"{', '.join(strange)} is not in {source.nodes}: add it there"
-            found.error(source.services, line.line, "primary, secondary", what)
+        unknown = [name for name in line.nodes if isinstance(nodes, tuple) and name not in nodes]
+        if unknown and node in line.nodes:
+            message = f"{', '.join(unknown)} is not in {source.nodes}: add it there"
+            report.error(source.services, line.line, "primary, secondary", message)
     return lines
 
 
-def _tunables(source: Source, found: ImportFindings) -> None:
+def _note_tunables(source: OpenHaSetup, findings: ImportFindings) -> None:
     """Report the effect of each tunable."""
-    words = {
+    effects = {
         "HEARTBEAT_TALK_DELAY_ON_START": "has no counterpart: wait_for_peer of hb.conf (90 s) is how long a "
         "node waits for a peer that it has not heard yet, and START_READY is offered, not slept",
         "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START": "has no counterpart: an instance that is frozen stays "
         "frozen across boots (hbmgr freeze-stop), one that is not is free",
     }
     for name, tunable in source.tunables.items():
-        if name in words and source.tunables_path is not None:
-            found.note(source.tunables_path, tunable.line, f"{name} {words[name]}")
+        if name in effects and source.tunables_path is not None:
+            findings.note(source.tunables_path, tunable.line, f"{name} {effects[name]}")

@@ -12,20 +12,20 @@ from pathlib import Path
 from typing import Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.importing.convert import ImportFindings
-from opensvc_hb.cli.hbmgr.importing.source import NoState, Source, booted_at, day, read_state
+from opensvc_hb.cli.hbmgr.importing.source import BadState, OpenHaSetup, booted_at, date_text, read_state
 from opensvc_hb.core.states import State
 from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine, agent_service
+from opensvc_hb.services_table import ServiceLine, linked_service
 
 # States in which an instance runs here, or may run.
 COUNTED_AS_RUNNING = frozenset({State.STARTED, State.START_READY, State.START_FAILED, State.STOP_FAILED})
 # States of the other node in which an instance that runs here would soon not be the only one.
-_RUNS_THERE = frozenset({State.STARTED, State.STARTING, State.START_READY})
+_PEER_RUNNING_STATES = frozenset({State.STARTED, State.STARTING, State.START_READY})
 # States that do not say whether an instance runs here.
-IN_BETWEEN = frozenset({State.STARTING, State.STOPPING, State.UNKNOWN})
+AMBIGUOUS_STATES = frozenset({State.STARTING, State.STOPPING, State.UNKNOWN})
 
 CLOCK_SLACK_S = 60.0  # the clock may be stepped by this much soon after a boot
-_OLD_START = "START_READY: about to start, or frozen while started, which OpenHA does not tell apart"
+_START_READY = "START_READY: about to start, or frozen while started, which OpenHA does not tell apart"
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class PlannedService:
     is_ours: bool  # this node is its primary or secondary
     state: Optional[State]  # its state in OpenHA on this node; None if not ours, or unknown
     runs: bool  # the service counts as running here
-    threat: str = ""  # the node that would also start it once OpenHA ends here; "" for none
+    competing_node: str = ""  # the node that would also start it once OpenHA ends here; "" for none
 
     @property
     def svcname(self) -> str:
@@ -46,53 +46,53 @@ class PlannedService:
 
 
 def planned_service(
-    source: Source,
+    source: OpenHaSetup,
     root: Root,
     node: str,
     line: ServiceLine,
     agents: Mapping[str, str],
     openha_runs: bool,
-    found: ImportFindings,
+    findings: ImportFindings,
 ) -> PlannedService:
     """Return the import plan for one line of OpenHA's services file."""
-    agent = _agents_name(source, root, line, agents, found)
+    agent = _agent_svcname(source, root, line, agents, findings)
     is_ours = node in line.nodes
     if not is_ours:
-        found.note(source.services, line.line, f"{line.name} is not this node's: kept, and not cared for")
+        findings.note(source.services, line.line, f"{line.name} is not this node's: kept, and not cared for")
         return PlannedService(line, agent, False, None, False)
     if agent is None:
-        _look_at_scripts(source, line, found)
-    state = _own_state(source, node, line, found)
+        _check_scripts(source, line, findings)
+    state = _own_state(source, node, line, findings)
     runs = state in COUNTED_AS_RUNNING
-    if runs and _is_of_an_earlier_boot(source, node, line, agent, found):
+    if runs and _is_of_an_earlier_boot(source, node, line, agent, findings):
         runs = False
-    threat = _other_side(source, node, line, state, openha_runs, found) if runs else ""
-    return PlannedService(line, agent, True, state, runs, threat)
+    rival = _competing_node(source, node, line, state, openha_runs, findings) if runs else ""
+    return PlannedService(line, agent, True, state, runs, rival)
 
 
 def _is_of_an_earlier_boot(
-    source: Source, node: str, line: ServiceLine, agent: Optional[str], found: ImportFindings
+    source: OpenHaSetup, node: str, line: ServiceLine, agent: Optional[str], findings: ImportFindings
 ) -> bool:
     """Tell whether a service's state file was written before this boot, and report it if so."""
     path = source.states / line.name / f"STATE.{node}"
     written_at = path.stat().st_mtime
     if written_at > booted_at() - CLOCK_SLACK_S:
         return False
-    since = f"{line.name} is said to run here since {day(written_at)}, before this node booted"
+    since = f"{line.name} is said to run here since {date_text(written_at)}, before this node booted"
     if agent is None:
-        found.error(path, 0, "", f"{since}: {_say_which(source, line)}")
+        findings.error(path, 0, "", f"{since}: {_force_state_advice(source, line)}")
     else:
-        found.note(path, 0, f"{since}: what counts is what the agent finds")
+        findings.note(path, 0, f"{since}: what counts is what the agent finds")
     return True
 
 
-def _other_side(
-    source: Source,
+def _competing_node(
+    source: OpenHaSetup,
     node: str,
     line: ServiceLine,
-    own: Optional[State],
+    own_state: Optional[State],
     openha_runs: bool,
-    found: ImportFindings,
+    findings: ImportFindings,
 ) -> str:
     """Return the node that runs the service, or would start it next; "" if there is none."""
     # While OpenHA runs here, there is still time to freeze the service there, so that is only a note.
@@ -100,82 +100,82 @@ def _other_side(
         state = read_state(source, line.name, other) if other != node else None
         if not isinstance(state, State):
             continue
-        if state is not State.STOPPED and not (own is State.STARTED and state in _RUNS_THERE):
+        if state is not State.STOPPED and not (own_state is State.STARTED and state in _PEER_RUNNING_STATES):
             continue
         path = source.states / line.name / f"STATE.{other}"
         freeze = f"on {other}: {source.service_command} -A {line.name} freeze-stop"
-        starts = f"would start it as soon as it does not hear this node: before OpenHA ends here, {freeze}"
-        if state in _RUNS_THERE:
-            starts = f"has it {state.name}: stop it on one of the two"
+        danger = f"would start it as soon as it does not hear this node: before OpenHA ends here, {freeze}"
+        if state in _PEER_RUNNING_STATES:
+            danger = f"has it {state.name}: stop it on one of the two"
         if openha_runs:
-            found.note(path, 0, f"{line.name} runs here, and {other} {starts}")
+            findings.note(path, 0, f"{line.name} runs here, and {other} {danger}")
         else:
-            what = (
+            message = (
                 f"{line.name} runs here, and was {state.name} on {other} as OpenHA ended, not frozen: it "
                 f"starts there, too. At once, here: {source.init} restart (which stops no service); "
                 f"{freeze}; then end OpenHA's daemons here, and import again"
             )
-            found.error(path, 0, "", what)
+            findings.error(path, 0, "", message)
         return other
     return ""
 
 
-def _agents_name(
-    source: Source, root: Root, line: ServiceLine, agents: Mapping[str, str], found: ImportFindings
+def _agent_svcname(
+    source: OpenHaSetup, root: Root, line: ServiceLine, agents: Mapping[str, str], report: ImportFindings
 ) -> Optional[str]:
     """Return a service's name in the agent; None if only scripts drive the service."""
-    linked = agent_service(line.script)
+    linked = linked_service(line.script)
     name = linked or agents.get(line.name, line.name)
     files = [path for path in (root.etc / f"{name}.env", root.etc / f"{name}.conf") if path.exists()]
     if linked is not None and not files:
-        what = f"{line.script} leads to svcmgr, but there is no {root.etc / name}.env or .conf: put it there"
-        found.error(source.services, line.line, "script", what)
+        text = f"{line.script} leads to svcmgr, but there is no {root.etc / name}.env or .conf: put it there"
+        report.error(source.services, line.line, "script", text)
     if linked is None and files:
-        what = (
+        text = (
             f"{line.name} has the file {files[0]}: it is the agent's service from now on, and {line.script} "
             "is no more called; to have it called, rename the file"
         )
-        found.note(source.services, line.line, what)
+        report.note(source.services, line.line, text)
     return name if files or linked else None
 
 
-def _look_at_scripts(source: Source, line: ServiceLine, found: ImportFindings) -> None:
+def _check_scripts(source: OpenHaSetup, line: ServiceLine, report: ImportFindings) -> None:
     for script in dict.fromkeys((line.script, line.check_script)):
         path = Path(script)
         if not path.exists():
-            what = f"{script} does not exist here now (a start fails until it does)"
-            found.note(source.services, line.line, what)
+            message = f"{script} does not exist here now (a start fails until it does)"
+            report.note(source.services, line.line, message)
         elif not path.stat().st_mode & 0o111:
-            found.note(source.services, line.line, f"{script} is not executable: a start fails: chmod +x it")
+            report.note(source.services, line.line, f"{script} is not executable: a start fails: chmod +x it")
 
 
-def _own_state(source: Source, node: str, line: ServiceLine, found: ImportFindings) -> Optional[State]:
+def _own_state(source: OpenHaSetup, node: str, line: ServiceLine, report: ImportFindings) -> Optional[State]:
     state = read_state(source, line.name, node)
-    if isinstance(state, NoState):
-        found.error(state.path, 0, "", f"{state.what}; {_say_which(source, line)}")
+    if isinstance(state, BadState):
+        report.error(state.path, 0, "", f"{state.reason}; {_force_state_advice(source, line)}")
         return None
     path = source.states / line.name / f"STATE.{node}"
-    if state in IN_BETWEEN:
-        found.error(
+    if state in AMBIGUOUS_STATES:
+        report.error(
             path,
             0,
             "",
-            f"{line.name} is {state.name}: wait until that has ended, or {_say_which(source, line)}",
+            f"{line.name} is {state.name}: wait until that has ended, or {_force_state_advice(source, line)}",
         )
     elif state is State.START_READY:
-        found.note(
-            path, 0, f"{line.name} is {_OLD_START}; it is counted as running: look, before you unfreeze it"
+        report.note(
+            path, 0, f"{line.name} is {_START_READY}; it is counted as running: look, before you unfreeze it"
         )
     elif state in (State.START_FAILED, State.STOP_FAILED):
-        what = (
+        message = (
             f"{line.name} is {state.name}: something of it may run, so it is counted as running and nobody "
             f"takes it over; once you have looked: hbmgr freeze-stop {line.name}"
         )
-        found.note(path, 0, what)
+        report.note(path, 0, message)
     return state
 
 
-def _say_which(source: Source, line: ServiceLine) -> str:
+def _force_state_advice(source: OpenHaSetup, line: ServiceLine) -> str:
     command = f"{source.service_command} -A {line.name}"
     return (
         f"say where it stands, with OpenHA's own {command} force-start (it runs) or "

@@ -15,10 +15,10 @@ import re
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Dict, List, Mapping, Optional, Tuple, Union
+from typing import Mapping, Optional, Union
 
 from opensvc_hb import text_file
-from opensvc_hb.cli.openha.init import assignment
+from opensvc_hb.cli.openha.init import parse_assignment
 from opensvc_hb.core.states import State
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.paths import Root
@@ -31,7 +31,7 @@ TUNABLE_FILES = (
     "etc/rc.config.d/openha",
 )
 EZ_NAMES = ("EZ_NODES", "EZ_MONITOR", "EZ_SERVICES", "EZ_VAR")
-_NEEDED = re.compile(rf"\b(?:{'|'.join(EZ_NAMES)}|EZ_BIN)\b")
+_NEEDED_VARIABLE = re.compile(rf"\b(?:{'|'.join(EZ_NAMES)}|EZ_BIN)\b")
 
 
 class Layout(enum.Enum):
@@ -62,7 +62,7 @@ class Tunable:
 
 
 @dataclass(frozen=True)
-class Source:
+class OpenHaSetup:
     """The files of an installation; any of them may be missing."""
 
     directory: Path
@@ -75,8 +75,8 @@ class Source:
     init: Path  # the init script
     tunables_path: Optional[Path] = None  # none when there is no such file
     tunables: Mapping[str, Tunable] = field(default_factory=dict)
-    errors: Tuple[ConfigurationError, ...] = ()  # errors in the tunables
-    notes: Tuple[str, ...] = ()  # about lines of the tunables that are ignored
+    errors: tuple[ConfigurationError, ...] = ()  # errors in the tunables
+    notes: tuple[str, ...] = ()  # about lines of the tunables that are ignored
 
     @property
     def service_command(self) -> str:
@@ -90,14 +90,14 @@ class Source:
 
 
 @dataclass(frozen=True)
-class NoState:
+class BadState:
     """A state file has no valid state."""
 
     path: Path
-    what: str
+    reason: str
 
 
-def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> Source:
+def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> OpenHaSetup:
     """Return the files of the installation in a directory, as the user named it."""
     # EZ_NODES, EZ_MONITOR, EZ_SERVICES and EZ_VAR in the environment name a file literally, and win. The same
     # variables in the tunables come next, relative to the installation's root; for a legacy installation that
@@ -120,22 +120,22 @@ def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> 
     path = next((top / name for name in TUNABLE_FILES if (top / name).is_file()), None)
     tunables, errors, notes = read_tunables(path) if path is not None else ({}, [], [])
 
-    def place(name: str, usual: Path) -> Path:
+    def resolve(name: str, default: Path) -> Path:
         given = environment.get(name)
         if given:
             return Path(given)
         if name in tunables and tunables[name].value.startswith("/"):
             return top / tunables[name].value.lstrip("/")
-        return usual
+        return default
 
-    return Source(
+    return OpenHaSetup(
         directory,
         layout,
-        place("EZ_NODES", conf / "nodes"),
-        place("EZ_MONITOR", conf / "monitor"),
-        place("EZ_SERVICES", conf / "services"),
-        place("EZ_VAR", var) / "services",
-        place("EZ_BIN", programs),
+        resolve("EZ_NODES", conf / "nodes"),
+        resolve("EZ_MONITOR", conf / "monitor"),
+        resolve("EZ_SERVICES", conf / "services"),
+        resolve("EZ_VAR", var) / "services",
+        resolve("EZ_BIN", programs),
         next((script for script in scripts if script.exists()), scripts[0]),
         path,
         tunables,
@@ -144,13 +144,13 @@ def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> 
     )
 
 
-def usual_sources(root: Root) -> Tuple[Source, ...]:
+def usual_sources(root: Root) -> tuple[OpenHaSetup, ...]:
     """Return installations in the directories of OpenHA's packages."""
-    found = []
+    sources = []
     for directory in (root.top, root.top / "usr/local/cluster"):
         with contextlib.suppress(NotOpenHA):
-            found.append(find_source(directory, root, {}))
-    return tuple(found)
+            sources.append(find_source(directory, root, {}))
+    return tuple(sources)
 
 
 def last_written(states: Path) -> float:
@@ -165,53 +165,53 @@ def booted_at() -> float:
     return next((float(line.split()[1]) for line in lines if line.startswith("btime ")), 0.0)
 
 
-def day(wall_clock_s: float) -> str:
+def date_text(wall_clock_s: float) -> str:
     """Format a timestamp for a message."""
     return time.strftime("%Y-%m-%d %H:%M", time.localtime(wall_clock_s))
 
 
-def read_tunables(path: Path) -> Tuple[Dict[str, Tunable], List[ConfigurationError], List[str]]:
+def read_tunables(path: Path) -> tuple[dict[str, Tunable], list[ConfigurationError], list[str]]:
     """Parse a shell fragment; return its variables, the errors, and notes on ignored lines."""
     # A line that is more than NAME=VALUE is an error only if it names one of the paths that are needed.
     try:
-        read = text_file.read(path).text
-        text = read.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
+        raw_text = text_file.read(path).text
+        text = raw_text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
     except ConfigurationError as error:
         return {}, [error], []
-    tunables: Dict[str, Tunable] = {}
-    errors: List[ConfigurationError] = []
-    notes: List[str] = []
+    tunables: dict[str, Tunable] = {}
+    errors: list[ConfigurationError] = []
+    notes: list[str] = []
     for number, raw in enumerate(text.splitlines(), start=1):
         line = raw.strip()
         if not line or line.startswith("#") or line in ("export", "set -a", "set +a"):
             continue
         if re.fullmatch(r"export(\s+\w+)+", line):
             continue
-        assigned = assignment(line)
+        assigned = parse_assignment(line)
         if assigned:
             tunables.update({name: Tunable(value, number) for name, value in assigned.items()})
-        elif _NEEDED.search(line):
-            what = f"{line!r} is not understood: write NAME=VALUE, without $, ` or commands, and import again"
-            errors.append(ConfigurationError(str(path), number, "", what))
+        elif _NEEDED_VARIABLE.search(line):
+            msg = f"{line!r} is not understood: write NAME=VALUE, without $, ` or commands, and import again"
+            errors.append(ConfigurationError(str(path), number, "", msg))
         else:
             notes.append(f"{path}:{number}: {line!r} is not read: it names no file of OpenHA's")
     return tunables, errors, notes
 
 
-def read_state(source: Source, service: str, node: str) -> Union[State, NoState]:
+def read_state(source: OpenHaSetup, service: str, node: str) -> Union[State, BadState]:
     """Return the state of a service on a node, as OpenHA reads its file."""
     # OpenHA creates a missing file as FROZEN_STOP when it reads it. `-` is a truncated negative number, which
     # OpenHA reads as STOPPED.
     path = source.states / service / f"STATE.{node}"
     try:
         with path.open("rb") as file:
-            first = file.read(1)
+            first_byte = file.read(1)
     except (FileNotFoundError, NotADirectoryError):
         return State.FROZEN_STOP
     except OSError as error:
-        return NoState(path, f"cannot be read: {error.strerror}")
-    if first == b"-":
+        return BadState(path, f"cannot be read: {error.strerror}")
+    if first_byte == b"-":
         return State.STOPPED
-    if not first.isdigit():
-        return NoState(path, "holds no state: a digit 0 to 9 is one")
-    return State(int(first))
+    if not first_byte.isdigit():
+        return BadState(path, "holds no state: a digit 0 to 9 is one")
+    return State(int(first_byte))

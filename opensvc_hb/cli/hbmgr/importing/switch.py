@@ -21,7 +21,7 @@ from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.paths import Root
 
 UNIT = "opensvc-openha.service"
-UNIT_PLACES = ("etc/systemd/system", "usr/lib/systemd/system", "lib/systemd/system")
+UNIT_DIRECTORIES = ("etc/systemd/system", "usr/lib/systemd/system", "lib/systemd/system")
 _DROP_IN_TEXT = """\
 # Written by hbmgr import. What OpenHA started runs on in this unit's control group: no stop may end it.
 [Unit]
@@ -30,7 +30,7 @@ ConditionFileIsExecutable={program}
 [Service]
 KillMode=process
 """
-_FOR_ONCE = """\
+_ONE_TIME_DROP_IN = """\
 [Service]
 Type=oneshot
 ExecStart=
@@ -40,51 +40,51 @@ KillMode=process
 """
 
 
-def switch_off(place: Root, directories: Sequence[Path]) -> None:
+def disable_openha(root: Root, directories: Sequence[Path]) -> None:
     """Disable OpenHA's programs in these directories by removing their execute permission."""
     # Raises ConfigurationError or WriteError if some programs can still be run.
     for directory in directories:
         for program in _programs(directory):
             _set_mode(program, program.stat().st_mode & 0o666)
-    if directories and _has_unit(place):
+    if directories and _has_unit(root):
         program = directories[0] / MONITOR
-        drop_in.put(place, UNIT, _DROP_IN_TEXT.format(program=program))
+        drop_in.install(root, UNIT, _DROP_IN_TEXT.format(program=program))
 
 
-def switch_on(place: Root, directories: Sequence[Path]) -> None:
+def enable_openha(root: Root, directories: Sequence[Path]) -> None:
     """Enable OpenHA's programs again by restoring their execute permission."""
     # Raises ConfigurationError: a program still cannot be run.
     for directory in directories:
         for program in _programs(directory):
             mode = program.stat().st_mode & 0o777
             _set_mode(program, mode | (mode & 0o444) >> 2)
-    drop_in.take_away(place, UNIT)
+    drop_in.remove(root, UNIT)
 
 
-def start_openha(place: Root, script: Path) -> None:
+def start_openha(root: Root, script: Path) -> None:
     """Start OpenHA's daemons with the states in its files, without starting or stopping a service."""
     # OpenHA's unit would declare every service STOPPED, and start it. So this one time the unit runs the
     # script's `restart`. The daemons then belong to the unit, which stops the services at a halt, and a
     # failing script kills none of them. Raises ConfigurationError if the script fails.
     command = [str(script), "restart"]
-    is_unit = drop_in.runs_here(place) and _has_unit(place)
+    is_unit = drop_in.has_systemd(root) and _has_unit(root)
     if is_unit:
-        for_once = Path("/run/systemd/system") / f"{UNIT}.d" / "opensvc-hb.conf"
-        for_once.parent.mkdir(parents=True, exist_ok=True)
-        for_once.write_text(_FOR_ONCE.format(script=script))
-        drop_in.tell_systemd(place)
+        override = Path("/run/systemd/system") / f"{UNIT}.d" / "opensvc-hb.conf"
+        override.parent.mkdir(parents=True, exist_ok=True)
+        override.write_text(_ONE_TIME_DROP_IN.format(script=script))
+        drop_in.reload_systemd(root)
         command = ["systemctl", "restart", UNIT]
     # OpenHA's daemons keep what they inherit: a pipe would block us for ever, and a terminal would end them.
-    nothing = subprocess.DEVNULL
-    ended = subprocess.run(
-        command, stdin=nothing, stdout=nothing, stderr=nothing, start_new_session=True, check=False
+    devnull = subprocess.DEVNULL
+    result = subprocess.run(
+        command, stdin=devnull, stdout=devnull, stderr=devnull, start_new_session=True, check=False
     )
     if is_unit:
-        for_once.unlink()
-        drop_in.tell_systemd(place)
-    if ended.returncode:
-        what = f"OpenHA does not start: '{' '.join(command)}' ended with {ended.returncode}"
-        raise ConfigurationError(str(script), 0, "", what)
+        override.unlink()
+        drop_in.reload_systemd(root)
+    if result.returncode:
+        message = f"OpenHA does not start: '{' '.join(command)}' ended with {result.returncode}"
+        raise ConfigurationError(str(script), 0, "", message)
 
 
 def _programs(directory: Path) -> Sequence[Path]:
@@ -97,9 +97,9 @@ def _set_mode(program: Path, mode: int) -> None:
     try:
         program.chmod(mode)
     except OSError as error:
-        what = f"its mode cannot be changed to {mode:o}: {error.strerror}"
-        raise ConfigurationError(str(program), 0, "", what) from error
+        message = f"its mode cannot be changed to {mode:o}: {error.strerror}"
+        raise ConfigurationError(str(program), 0, "", message) from error
 
 
-def _has_unit(place: Root) -> bool:
-    return any((place.top / where / UNIT).exists() for where in UNIT_PLACES)
+def _has_unit(root: Root) -> bool:
+    return any((root.top / folder / UNIT).exists() for folder in UNIT_DIRECTORIES)

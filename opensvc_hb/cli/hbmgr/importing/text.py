@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Any, Optional
 
-from opensvc_hb.cli.hbmgr.importing.plan import Plan, PlannedFile
+from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, PlannedFile
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
 from opensvc_hb.paths import Root
 
 
-def next_steps(plan: Plan, root: Root) -> Tuple[str, ...]:
+def next_steps(plan: ImportPlan, root: Root) -> tuple[str, ...]:
     """Return the manual steps that follow an import, in order."""
     steps = []
     if not (root.hb / "key").exists():
@@ -26,13 +26,13 @@ def next_steps(plan: Plan, root: Root) -> Tuple[str, ...]:
     return tuple(steps)
 
 
-def _kind(service: PlannedService) -> str:
+def _kind_text(service: PlannedService) -> str:
     if service.agent is None:
         return f"script {service.line.script}"
     return f"agent's service {service.agent}"
 
 
-def _prospect(service: PlannedService) -> str:
+def _state_forecast(service: PlannedService) -> str:
     """Describe a service's state in OpenHA, and the state in which our daemon will begin."""
     if not service.is_ours:
         return "not this node's"
@@ -42,14 +42,14 @@ def _prospect(service: PlannedService) -> str:
     return f"{state} here, the daemon begins with {'FROZEN_START' if service.runs else 'FROZEN_STOP'}"
 
 
-def _shown(file: PlannedFile) -> List[str]:
+def _shown_lines(file: PlannedFile) -> list[str]:
     """Return the lines of a file without unchanged comments."""
-    before = {line.strip() for line in (file.before or b"").decode("utf-8", "replace").splitlines()}
+    old_lines = {line.strip() for line in (file.before or b"").decode("utf-8", "replace").splitlines()}
     lines = file.content.decode("utf-8", "replace").splitlines()
-    return [line for line in lines if not (line.strip()[:1] in ("", "#") and line.strip() in before)]
+    return [line for line in lines if not (line.strip()[:1] in ("", "#") and line.strip() in old_lines)]
 
 
-def plan_document(plan: Plan, root: Root, backup: Optional[Path], is_written: bool) -> Dict[str, Any]:
+def plan_document(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: bool) -> dict[str, Any]:
     """Return what an import would do, or did, as JSON."""
     source = plan.source
     return {
@@ -92,7 +92,7 @@ def plan_document(plan: Plan, root: Root, backup: Optional[Path], is_written: bo
     }
 
 
-def plan_text(plan: Plan, root: Root, backup: Optional[Path], is_written: bool) -> str:
+def plan_text(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: bool) -> str:
     """Return the plan as text, without its errors, which are printed elsewhere."""
     source = plan.source
     lines = [f"reads {source.directory}, {source.layout.value}"]
@@ -106,13 +106,13 @@ def plan_text(plan: Plan, root: Root, backup: Optional[Path], is_written: bool) 
         verb = "wrote" if is_written and file.change != "unchanged" else "would write"
         lines.append(f"{verb} {file.path} ({file.change})")
         if file.change != "unchanged":
-            lines += [f"    {line}" for line in _shown(file)]
+            lines += [f"    {line}" for line in _shown_lines(file)]
     if backup is not None:
         lines.append(f"backup of what was replaced: {backup}")
     for service in plan.services:
         line = service.line
-        lines.append(f"service {line.name}: {line.primary}, then {line.secondary}; {_kind(service)}")
-        lines.append(f"    {_prospect(service)}")
+        lines.append(f"service {line.name}: {line.primary}, then {line.secondary}; {_kind_text(service)}")
+        lines.append(f"    {_state_forecast(service)}")
     for directory in plan.programs:
         verb = "switched off" if is_written else "would switch off"
         lines.append(f"{verb} the programs of OpenHA in {directory}: on again by chmod a+x {directory}/*")

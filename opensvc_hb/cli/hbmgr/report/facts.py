@@ -5,12 +5,12 @@ Pure: journals in, facts out. `core.history` knows what became of the services.
 
 from __future__ import annotations
 
-from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import cause_text
-from opensvc_hb.core.clocks import Moment, in_one_order
+from opensvc_hb.core.clocks import TimedRecord, merge_journals
 from opensvc_hb.core.config import Link
-from opensvc_hb.core.history import History, Outage, Run, When, of_moments
+from opensvc_hb.core.history import History, Outage, Run, Span, build_histories
 from opensvc_hb.core.journal_entry import HEARD, JournalRecord
 
 
@@ -33,39 +33,39 @@ class Report(NamedTuple):
 
     begin_s: float
     end_s: float
-    nodes: Tuple[str, ...]
-    services: Tuple[History, ...]
-    silences: Tuple[PathSilence, ...]
-    orders: Tuple[Moment, ...]
-    remarks: Tuple[str, ...]
+    nodes: tuple[str, ...]
+    services: tuple[History, ...]
+    silences: tuple[PathSilence, ...]
+    orders: tuple[TimedRecord, ...]
+    remarks: tuple[str, ...]
 
-    def as_json(self) -> Dict[str, Any]:
+    def as_json(self) -> dict[str, Any]:
         """Return the document that `--format json` prints."""
         return {
             "begin": self.begin_s,
             "end": self.end_s,
             "nodes": list(self.nodes),
             "services": {
-                one.service: {
+                rec.service: {
                     "runs": [
                         {"node": run.node, "begin_s": run.begin.at_s, "end_s": run.end and run.end.at_s}
-                        for run in one.runs
+                        for run in rec.runs
                     ],
-                    "outages": [_as_json(outage) for outage in one.outages],
-                    "doubles": [{"at_s": at_s, "node": node} for at_s, node in one.doubles],
+                    "outages": [_outage_as_json(outage) for outage in rec.outages],
+                    "doubles": [{"at_s": at_s, "node": node} for at_s, node in rec.split_brains],
                 }
-                for one in self.services
+                for rec in self.services
             },
             "silences": [silence._asdict() for silence in self.silences],
             "deeds": [
-                {"at_s": at_s, "node": one.node, "service": one.service, "what": one.text, "why": one.reason}
-                for at_s, one in self.orders
+                {"at_s": at_s, "node": rec.node, "service": rec.service, "what": rec.text, "why": rec.reason}
+                for at_s, rec in self.orders
             ],
             "remarks": list(self.remarks),
         }
 
 
-def report(
+def build(
     journals: Sequence[Sequence[JournalRecord]],  # one for each node, oldest entry first; this node's first
     services: Mapping[str, str],  # the known services, each with the node where it is up, or ""
     links: Sequence[Link],  # the links of the monitor file
@@ -74,64 +74,64 @@ def report(
     remarks: Sequence[str] = (),  # about journals that are missing
 ) -> Report:
     """Build the report for a period from the journals."""
-    moments, clocks = in_one_order([journal for journal in journals if journal])
+    moments, clock_remarks = merge_journals([journal for journal in journals if journal])
     if not moments:
         return Report(since_s, now_s, (), (), (), (), tuple(remarks))
     begin_s = min(max(since_s, moments[0].at_s), now_s)
-    known = of_moments(moments)
+    by_service = build_histories(moments)
     return Report(
         begin_s,
         now_s,
         tuple(sorted({moment.record.node for moment in moments} | {link.node for link in links})),
         tuple(
-            _since(known.get(name, History(name)), begin_s, now_s, services.get(name, ""))
-            for name in sorted({*services, *known})
+            _clip_history(by_service.get(name, History(name)), begin_s, now_s, services.get(name, ""))
+            for name in sorted({*services, *by_service})
         ),
-        tuple(_Paths(links, begin_s).silences(moments, now_s)),
+        tuple(_SilenceFinder(links, begin_s).silences(moments, now_s)),
         tuple(m for m in moments if m.at_s >= begin_s and m.record.kind == "operator" and m.record.facts.who),
-        (*clocks, *remarks),
+        (*clock_remarks, *remarks),
     )
 
 
-def _since(known: History, begin_s: float, now_s: float, up_now: str) -> History:
+def _clip_history(history: History, begin_s: float, now_s: float, running_on: str) -> History:
     """Return a service's history, cut to the report's period; a run still in progress ends now."""
-    end = When(now_s, now_s, now_s)
-    runs = [run._replace(end=run.end or end) for run in known.runs]
-    if not runs and up_now:  # up since before the journals begin
-        runs = [Run(up_now, When(begin_s, begin_s, begin_s), end)]
+    end = Span(now_s, now_s, now_s)
+    runs = [run._replace(end=run.end or end) for run in history.runs]
+    if not runs and running_on:  # up since before the journals begin
+        runs = [Run(running_on, Span(begin_s, begin_s, begin_s), end)]
     return History(
-        known.service,
+        history.service,
         tuple(
             run._replace(begin=run.begin._replace(at_s=max(run.begin.at_s, begin_s)))
             for run in runs
             if run.end is not None and run.end.at_s > begin_s
         ),
-        tuple(outage for outage in known.outages if outage.end is None or outage.end.at_s > begin_s),
-        tuple(double for double in known.doubles if double[0] >= begin_s),
+        tuple(outage for outage in history.outages if outage.end is None or outage.end.at_s > begin_s),
+        tuple(double for double in history.split_brains if double[0] >= begin_s),
     )
 
 
-def _as_json(outage: Outage) -> Dict[str, Any]:
+def _outage_as_json(outage: Outage) -> dict[str, Any]:
     return {
         "begin_s": outage.begin.at_s,
         "begin_between": outage.begin[1:],
         "end_s": None if outage.end is None else outage.end.at_s,
         "source": outage.source,
         "target": outage.target,
-        "part": outage.part,
+        "part": outage.resource,
         "why": cause_text(outage),
         "failures": [str(failure) for failure in outage.failures],
-        "is_asked": outage.cause.is_asked,
+        "is_asked": outage.cause.is_planned,
     }
 
 
-class _Paths:
+class _SilenceFinder:
     """Finds the longest silence of each path from a sending node to a listening node."""
 
     def __init__(self, links: Sequence[Link], begin_s: float) -> None:
         self._begin_s = begin_s
         nodes = list(dict.fromkeys(link.node for link in links))
-        self._found: Dict[Tuple[str, str], PathSilence] = {
+        self._longest: dict[tuple[str, str], PathSilence] = {
             (link.id, node): PathSilence(
                 link.id, f"{link.type.value} {link.device}", link.node, node, link.timeout_s
             )
@@ -139,41 +139,41 @@ class _Paths:
             for node in nodes
             if node != link.node
         }
-        self._since_s: Dict[Tuple[str, str], float] = {}
+        self._silent_since_s: dict[tuple[str, str], float] = {}
 
-    def silences(self, moments: Sequence[Moment], now_s: float) -> List[PathSilence]:
+    def silences(self, moments: Sequence[TimedRecord], now_s: float) -> list[PathSilence]:
         """Return the silences of each path, in the order of the monitor file."""
         for at_s, record in moments:
             if record.kind == "link":
-                self._hear(at_s, record)
+                self._on_link_entry(at_s, record)
             elif record.kind == "peer" and record.facts.after == HEARD:
                 self._forget(record.facts.node, record.node)
             elif record.kind == "node" and record.facts.life:
                 self._forget("", record.node)
-        for (link, listener), since_s in self._since_s.items():
-            self._note(link, listener, now_s - since_s, now_s, is_over=False)
-        return list(self._found.values())
+        for (link, listener), since_s in self._silent_since_s.items():
+            self._record(link, listener, now_s - since_s, now_s, is_over=False)
+        return list(self._longest.values())
 
-    def _hear(self, at_s: float, record: JournalRecord) -> None:
+    def _on_link_entry(self, at_s: float, record: JournalRecord) -> None:
         facts, key = record.facts, (record.facts.part, record.node)
         if facts.after == "DOWN":
-            self._since_s[key] = at_s - (facts.seconds or 0.0)
-        elif facts.after == "UP" and key in self._since_s:
-            self._note(*key, at_s - self._since_s.pop(key), at_s)
+            self._silent_since_s[key] = at_s - (facts.seconds or 0.0)
+        elif facts.after == "UP" and key in self._silent_since_s:
+            self._record(*key, at_s - self._silent_since_s.pop(key), at_s)
         elif not facts.after and facts.seconds is not None:
-            self._note(*key, facts.seconds, at_s)
+            self._record(*key, facts.seconds, at_s)
 
     def _forget(self, sender: str, listener: str) -> None:
         """Drop open silences that no path caused: the sender was off, or the listener was not running."""
-        for key in [key for key in self._since_s if key[1] == listener]:
-            if not sender or (key in self._found and self._found[key].sender == sender):
-                del self._since_s[key]
+        for key in [key for key in self._silent_since_s if key[1] == listener]:
+            if not sender or (key in self._longest and self._longest[key].sender == sender):
+                del self._silent_since_s[key]
 
-    def _note(self, link: str, listener: str, silent_s: float, at_s: float, is_over: bool = True) -> None:
-        known = self._found.get((link, listener))
-        if known is None or at_s < self._begin_s:
+    def _record(self, link: str, listener: str, silent_s: float, at_s: float, is_over: bool = True) -> None:
+        longest = self._longest.get((link, listener))
+        if longest is None or at_s < self._begin_s:
             return
-        too_long = known.too_long + (silent_s > known.timeout_s)
-        if known.silent_s is None or silent_s > known.silent_s:
-            known = known._replace(silent_s=round(silent_s, 1), at_s=at_s, is_over=is_over)
-        self._found[link, listener] = known._replace(too_long=too_long)
+        too_long = longest.too_long + (silent_s > longest.timeout_s)
+        if longest.silent_s is None or silent_s > longest.silent_s:
+            longest = longest._replace(silent_s=round(silent_s, 1), at_s=at_s, is_over=is_over)
+        self._longest[link, listener] = longest._replace(too_long=too_long)

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 from datetime import timedelta, tzinfo
 from html import escape
-from typing import Iterable, List, Optional, Sequence, Tuple, Union
+from typing import Iterable, Optional, Sequence, Union
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.report.facts import PathSilence, Report
 from opensvc_hb.cli.hbmgr.report.style import STYLE
 from opensvc_hb.cli.hbmgr.text import duration_text
-from opensvc_hb.core.clocks import Moment
+from opensvc_hb.core.clocks import TimedRecord
 from opensvc_hb.core.history import History, Outage, Run
 from opensvc_hb.printable import printable
 
 ROWS_MAX = 200  # a table shows only the newest so many rows: people read this page
-_STEPS_S = (
+_TICK_STEPS_S = (
     60,
     300,
     900,
@@ -29,9 +29,9 @@ _STEPS_S = (
     *(86400 * n for n in (1, 2, 5, 10, 30, 90, 365)),
 )
 _TICKS_MAX = 8
-_BESIDE = "was up on two nodes, as far as the journals know; it ended on"
+_DOUBLE_RUN_TEXT = "was up on two nodes, as far as the journals know; it ended on"
 # The page may load nothing, so the browser ignores whatever a reason or a name may try.
-ALLOWED = "default-src 'none'; style-src 'unsafe-inline'"
+CONTENT_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
 _COLOURS = 4
 # A service's bar is at least this many characters wide; a node's name that does not fit is omitted.
 _BAR_LETTERS = 100
@@ -42,19 +42,19 @@ def page_text(report: Report, zone: Optional[tzinfo] = None) -> str:
     return _Page(report, zone).text()
 
 
-def _is_quiet(history: History) -> Tuple[bool, bool]:
+def _sort_key(history: History) -> tuple[bool, bool]:
     """Return a sort key: services with unplanned outages or double runs, then other outages, then none."""
-    was_well = not history.doubles and all(outage.cause.is_asked for outage in history.outages)
+    was_well = not history.split_brains and all(outage.cause.is_planned for outage in history.outages)
     return was_well, not history.outages
 
 
-def _said(text: str) -> str:
+def _html(text: str) -> str:
     """Escape untrusted text for HTML."""
     return escape(printable(text))
 
 
-def _times(count: int, what: str) -> str:
-    return f"{count} {what}" if count == 1 else f"{count} {what}s"
+def _plural(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
 class _Page:
@@ -66,129 +66,133 @@ class _Page:
     def text(self) -> str:
         """Return the whole page."""
         report = self._report
-        nodes = _said(" and ".join(report.nodes)) or "no node"
+        nodes = _html(" and ".join(report.nodes)) or "no node"
         offset = f"{local_moment(report.end_s, self._zone):%z}"
-        period = f"{self._when(report.begin_s)} to {self._when(report.end_s)}, UTC{offset[:3]}:{offset[3:]}"
+        period = f"{self._date(report.begin_s)} to {self._date(report.end_s)}, UTC{offset[:3]}:{offset[3:]}"
         parts = [
             '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8">',
-            f'<meta http-equiv="Content-Security-Policy" content="{ALLOWED}">',
+            f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_POLICY}">',
             '<meta name="viewport" content="width=device-width, initial-scale=1">',
             f"<title>Services of {nodes}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>",
             f'<h1>Services of {nodes}</h1>\n<p class="faint">{period}</p>\n{self._verdict()}',
-            *map(self._service, sorted(report.services, key=_is_quiet)),
+            *map(self._service, sorted(report.services, key=_sort_key)),
             *self._silences(report.silences),
             *self._orders(report.orders),
             "<footer>",
-            *(f"<p>{_said(remark)}</p>" for remark in report.remarks),
+            *(f"<p>{_html(remark)}</p>" for remark in report.remarks),
             "</footer>",
             "</body>\n</html>",
         ]
         return "\n".join(parts) + "\n"
 
-    def _when(self, at_s: float) -> str:
+    def _date(self, at_s: float) -> str:
         return f"{local_moment(at_s, self._zone):%Y-%m-%d %H:%M:%S}"
 
-    def _lasted_s(self, outage: Outage) -> float:
+    def _duration_s(self, outage: Outage) -> float:
         """Return the duration of an outage, counting only the part within the report's period."""
         return min(outage.away_s(self._report.end_s), self._end_s(outage) - self._report.begin_s)
 
-    def _end_s(self, one: Union[Run, Outage]) -> float:
-        return self._report.end_s if one.end is None else one.end.at_s
+    def _end_s(self, span: Union[Run, Outage]) -> float:
+        return self._report.end_s if span.end is None else span.end.at_s
 
     def _verdict(self) -> str:
-        unasked = [o for one in self._report.services for o in one.outages if not o.cause.is_asked]
-        doubles = sum(len(one.doubles) for one in self._report.services)
-        said = f"{_times(len(self._report.services), 'service')}: "
-        if unasked:
-            lost_s = sum(map(self._lasted_s, unasked))
-            said += (
-                f"away {_times(len(unasked), 'time')} without an order, for {duration_text(lost_s)} in all."
+        outages = [o for svc in self._report.services for o in svc.outages if not o.cause.is_planned]
+        doubles = sum(len(svc.split_brains) for svc in self._report.services)
+        text = f"{_plural(len(self._report.services), 'service')}: "
+        if outages:
+            away_s = sum(map(self._duration_s, outages))
+            text += (
+                f"away {_plural(len(outages), 'time')} without an order, for {duration_text(away_s)} in all."
             )
         else:
-            said += "none was away without an order."
+            text += "none was away without an order."
         if doubles:
-            said += f" <b class=bad>Noted on two nodes at once: {_times(doubles, 'time')}.</b>"
+            text += f" <b class=bad>Noted on two nodes at once: {_plural(doubles, 'time')}.</b>"
         legend = '<b class="key bad"></b> away without an order <b class="key"></b> away by order'
-        return f'<p>{said}</p>\n<p class="faint">{legend}</p>'
+        return f'<p>{text}</p>\n<p class="faint">{legend}</p>'
 
     # -- a service --------------------------------------------------------------------------
 
-    def _service(self, one: History) -> str:
-        parts = list(map(self._run, one.runs))
-        parts += map(self._gap, one.outages)
+    def _service(self, history: History) -> str:
+        parts = list(map(self._run_bar, history.runs))
+        parts += map(self._outage_bar, history.outages)
         return "\n".join(
             [
-                f"<h2>{_said(one.service)}</h2>\n<p>{self._summary(one)}</p>",
+                f"<h2>{_html(history.service)}</h2>\n<p>{self._summary(history)}</p>",
                 f'<div class="bar">{"".join(parts)}</div>\n<div class="axis">{self._axis()}</div>',
-                *self._outages(one),
+                *self._outages(history),
                 *(
-                    f'<p class="bad">{self._when(at_s)}: {_BESIDE} {_said(node)}</p>'
-                    for at_s, node in one.doubles
+                    f'<p class="bad">{self._date(at_s)}: {_DOUBLE_RUN_TEXT} {_html(node)}</p>'
+                    for at_s, node in history.split_brains
                 ),
             ]
         )
 
-    def _summary(self, one: History) -> str:
-        if not one.runs:
+    def _summary(self, history: History) -> str:
+        if not history.runs:
             return "The journals know of no run."
-        is_away = any(outage.end is None and not outage.part for outage in one.outages)
-        asked_s, lost_s = (
-            sum(self._lasted_s(outage) for outage in one.outages if outage.cause.is_asked is is_asked)
-            for is_asked in (True, False)
+        is_away = any(outage.end is None and not outage.resource for outage in history.outages)
+        planned_s, unplanned_s = (
+            sum(
+                self._duration_s(outage)
+                for outage in history.outages
+                if outage.cause.is_planned is is_planned
+            )
+            for is_planned in (True, False)
         )
-        words = ["Runs nowhere" if is_away else f"On {_said(max(one.runs, key=self._end_s).node)}"]
+        phrases = ["Runs nowhere" if is_away else f"On {_html(max(history.runs, key=self._end_s).node)}"]
         # rounded down, so that only a service that was never away has 100 %
-        share = int((1 - lost_s / self._length_s) * 100_000) / 1000
-        words.append(f"{share:g} % available" if lost_s else "never away without an order")
-        words += [f"away by order for {duration_text(asked_s)}"] if asked_s else []
-        return ", ".join(words)
+        share = int((1 - unplanned_s / self._length_s) * 100_000) / 1000
+        phrases.append(f"{share:g} % available" if unplanned_s else "never away without an order")
+        phrases += [f"away by order for {duration_text(planned_s)}"] if planned_s else []
+        return ", ".join(phrases)
 
-    def _place(self, begin_s: float, end_s: float) -> str:
+    def _span(self, begin_s: float, end_s: float) -> str:
         left, right = ((at_s - self._report.begin_s) / self._length_s * 100 for at_s in (begin_s, end_s))
         left = max(left, 0.0)
         return f'style="left:{left:.3f}%;width:{max(right - left, 0):.3f}%"'
 
-    def _run(self, run: Run) -> str:
+    def _run_bar(self, run: Run) -> str:
         nodes, node = self._report.nodes, run.node
         begin_s, end_s = run.begin.at_s, self._end_s(run)
         colour = nodes.index(node) % _COLOURS if node in nodes else 0
-        told = f"{_said(node)}, {self._when(begin_s)} to {self._when(end_s)}"
-        label = _said(node) if (end_s - begin_s) / self._length_s * _BAR_LETTERS > len(node) else ""
-        return f'<i class="n{colour}" {self._place(begin_s, end_s)} title="{told}">{label}</i>'
+        title = f"{_html(node)}, {self._date(begin_s)} to {self._date(end_s)}"
+        label = _html(node) if (end_s - begin_s) / self._length_s * _BAR_LETTERS > len(node) else ""
+        return f'<i class="n{colour}" {self._span(begin_s, end_s)} title="{title}">{label}</i>'
 
-    def _gap(self, outage: Outage) -> str:
-        kind = "gap" if outage.cause.is_asked else "gap bad"
-        told = f"away for {away_text(outage, self._report.end_s)}: {_said(cause_text(outage, self._zone))}"
-        return f'<i class="{kind}" {self._place(outage.begin.at_s, self._end_s(outage))} title="{told}"></i>'
+    def _outage_bar(self, outage: Outage) -> str:
+        kind = "gap" if outage.cause.is_planned else "gap bad"
+        title = f"away for {away_text(outage, self._report.end_s)}: {_html(cause_text(outage, self._zone))}"
+        return f'<i class="{kind}" {self._span(outage.begin.at_s, self._end_s(outage))} title="{title}"></i>'
 
     def _axis(self) -> str:
-        step_s = next((s for s in _STEPS_S if self._length_s / s <= _TICKS_MAX), _STEPS_S[-1])
-        form = "%-d %b" if step_s >= 86400 else "%H:%M"
+        step_s = next((s for s in _TICK_STEPS_S if self._length_s / s <= _TICKS_MAX), _TICK_STEPS_S[-1])
+        time_format = "%-d %b" if step_s >= 86400 else "%H:%M"
         at = local_moment(self._report.begin_s, self._zone).replace(hour=0, minute=0, second=0, microsecond=0)
-        ticks: List[str] = []
+        ticks: list[str] = []
         while at.timestamp() < self._report.end_s:
             if at.timestamp() >= self._report.begin_s:
                 left = (at.timestamp() - self._report.begin_s) / self._length_s * 100
                 if left < 95:  # a label further right would overflow
-                    ticks.append(f'<span style="left:{left:.3f}%">{at:{form}}</span>')
+                    ticks.append(f'<span style="left:{left:.3f}%">{at:{time_format}}</span>')
             at += timedelta(seconds=step_s)
         return "".join(ticks)
 
-    def _outages(self, one: History) -> Iterable[str]:
+    def _outages(self, history: History) -> Iterable[str]:
         rows = []
-        for outage in one.outages:
-            lasted = away_text(outage, self._report.end_s) or "not known"
-            ends = [_said(node) for node in (outage.source, outage.target) if node]
-            way = f"{ends[0]}, again" if len(set(ends)) < len(ends) else " → ".join(ends)
+        for outage in history.outages:
+            duration = away_text(outage, self._report.end_s) or "not known"
+            ends = [_html(node) for node in (outage.source, outage.target) if node]
+            route = f"{ends[0]}, again" if len(set(ends)) < len(ends) else " → ".join(ends)
             causes = [cause_text(outage, self._zone), *map(str, outage.failures[:1])]
-            causes = [_said(text) for text in causes if text]
+            causes = [_html(text) for text in causes if text]
             more = len(outage.failures) - 1
             causes += [f"and {more} more failures"] if more > 0 else []
-            kind = "" if outage.cause.is_asked else " bad"
+            kind = "" if outage.cause.is_planned else " bad"
             rows.append(
-                f'<tr><td class="n">{self._when(outage.begin.at_s)}</td>'
-                f'<td class="n{kind}">{lasted}{" so far" if outage.end is None else ""}</td>'
-                f'<td class="n">{way}</td><td>{"<br>".join(causes) or "not known"}</td></tr>'
+                f'<tr><td class="n">{self._date(outage.begin.at_s)}</td>'
+                f'<td class="n{kind}">{duration}{" so far" if outage.end is None else ""}</td>'
+                f'<td class="n">{route}</td><td>{"<br>".join(causes) or "not known"}</td></tr>'
             )
         return self._table(("away from", "for", "nodes", "why"), rows)
 
@@ -198,46 +202,46 @@ class _Page:
         if not silences:
             return ()
         rows = []
-        for one in silences:
-            way = f'<td title="{_said(one.link)}">{_said(one.path)}</td>'
-            way += f'<td class="n">{_said(one.sender)} → {_said(one.listener)}</td>'
-            if one.silent_s is None:
-                told = (
-                    f'<td colspan="3" class="faint">never for half of its timeout of {one.timeout_s:g} s</td>'
+        for gap in silences:
+            route = f'<td title="{_html(gap.link)}">{_html(gap.path)}</td>'
+            route += f'<td class="n">{_html(gap.sender)} → {_html(gap.listener)}</td>'
+            if gap.silent_s is None:
+                cell = (
+                    f'<td colspan="3" class="faint">never for half of its timeout of {gap.timeout_s:g} s</td>'
                 )
-                rows.append(f"<tr>{way}{told}</tr>")
+                rows.append(f"<tr>{route}{cell}</tr>")
                 continue
-            is_bad = one.silent_s > one.timeout_s
+            is_bad = gap.silent_s > gap.timeout_s
             kind = ' class="bad"' if is_bad else ""
-            width = min(100.0, one.silent_s / one.timeout_s * 100)
-            often = f", {one.too_long} times too long" if one.too_long > 1 else ""
-            when = self._when(one.at_s) if one.is_over else "still silent"
-            lasted = f"<span{kind}>{duration_text(one.silent_s)}</span> of {one.timeout_s:g} s"
+            width = min(100.0, gap.silent_s / gap.timeout_s * 100)
+            repeats = f", {gap.too_long} times too long" if gap.too_long > 1 else ""
+            when = self._date(gap.at_s) if gap.is_over else "still silent"
+            duration = f"<span{kind}>{duration_text(gap.silent_s)}</span> of {gap.timeout_s:g} s"
             rows.append(
-                f'<tr>{way}<td class="n">{lasted}</td>'
+                f'<tr>{route}<td class="n">{duration}</td>'
                 f'<td><span class="share"><b{kind} style="width:{width:.0f}%"></b></span></td>'
-                f'<td class="n">{when}{often}</td></tr>'
+                f'<td class="n">{when}{repeats}</td></tr>'
             )
-        about = "A node that is silent on all paths for the timeout is taken for dead."
-        heads = ("path", "from, to", "silent for", "", "until")
+        note = "A node that is silent on all paths for the timeout is taken for dead."
+        headers = ("path", "from, to", "silent for", "", "until")
         return (
-            f'<h2>Longest silence of each path</h2>\n<p class="faint">{about}</p>',
-            *self._table(heads, rows),
+            f'<h2>Longest silence of each path</h2>\n<p class="faint">{note}</p>',
+            *self._table(headers, rows),
         )
 
-    def _orders(self, orders: Sequence[Moment]) -> Iterable[str]:
+    def _orders(self, orders: Sequence[TimedRecord]) -> Iterable[str]:
         rows = [
-            f'<tr><td class="n">{self._when(at_s)}</td><td class="n">{_said(one.node)}</td>'
-            f"<td>{_said(one.service)}</td><td>{_said(one.text)}</td><td>{_said(one.reason)}</td></tr>"
-            for at_s, one in orders
+            f'<tr><td class="n">{self._date(at_s)}</td><td class="n">{_html(rec.node)}</td>'
+            f"<td>{_html(rec.service)}</td><td>{_html(rec.text)}</td><td>{_html(rec.reason)}</td></tr>"
+            for at_s, rec in orders
         ]
-        told = self._table(("when", "on", "service", "what, by whom", "why"), rows) or ("<p>Nobody.</p>",)
-        return ("<h2>Who acted by hand</h2>", *told)
+        table = self._table(("when", "on", "service", "what, by whom", "why"), rows) or ("<p>Nobody.</p>",)
+        return ("<h2>Who acted by hand</h2>", *table)
 
-    def _table(self, heads: Sequence[str], rows: Sequence[str]) -> Iterable[str]:
+    def _table(self, headers: Sequence[str], rows: Sequence[str]) -> Iterable[str]:
         if not rows:
             return ()
-        head = "".join(f"<th>{name}</th>" for name in heads)
+        head = "".join(f"<th>{name}</th>" for name in headers)
         earlier = len(rows) - ROWS_MAX
         more = [f'<p class="faint">and {earlier} earlier ones</p>'] if earlier > 0 else []
         return (f"<table>\n<tr>{head}</tr>", *rows[-ROWS_MAX:], "</table>", *more)

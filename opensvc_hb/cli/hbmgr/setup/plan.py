@@ -10,13 +10,13 @@ may have other names.
 from __future__ import annotations
 
 import ipaddress
-from typing import Dict, List, Mapping, NamedTuple, Optional, Sequence, Set, Tuple
+from typing import Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.text_file import columns_of
+from opensvc_hb.text_file import split_columns
 
 PORT = 5010
 OFFSETS = (0, 16)  # in blocks; they fit every disk
-SECRET = 0o600
+SECRET_MODE = 0o600
 TIMEOUT_S = 5.0
 
 
@@ -29,12 +29,12 @@ class Address(NamedTuple):
     expires: bool = False  # the address has a limited lifetime (DHCP)
 
 
-class SeenDisk(NamedTuple):
+class DiskInfo(NamedTuple):
     """A disk, a part of one, or a volume."""
 
-    names: Tuple[str, ...]  # its persistent names, the best first
+    names: tuple[str, ...]  # its persistent names, the best first
     size_bytes: int
-    holds: str  # the data on the disk, or its user; "" if it is free
+    content: str  # the data on the disk, or its user; "" if it is free
 
 
 class File(NamedTuple):
@@ -45,7 +45,7 @@ class File(NamedTuple):
     mode: int = 0o644
 
 
-class Way(NamedTuple):
+class SharedNet(NamedTuple):
     """A network that both nodes are in; each end is that node's address there."""
 
     here: Address
@@ -63,7 +63,7 @@ class Etcd(NamedTuple):
     password_file: str = ""
 
 
-class Cards(NamedTuple):
+class Bmcs(NamedTuple):
     """Management cards (BMCs) that power the nodes off."""
 
     addresses: Mapping[str, str]  # each BMC's address, by node
@@ -77,109 +77,109 @@ class WantedCluster(NamedTuple):
     # here, there: the nodes' names
     here: str
     there: str
-    ways: Sequence[Way]
+    networks: Sequence[SharedNet]
     folder: str  # the heartbeat's directory, the same on both nodes
     disk: str = ""
     etcd: Optional[Etcd] = None
-    cards: Optional[Cards] = None
+    bmcs: Optional[Bmcs] = None
     timeout_s: float = TIMEOUT_S
 
 
-def ways_between(here: Sequence[Address], there: Sequence[Address]) -> List[Way]:
+def shared_nets(here: Sequence[Address], there: Sequence[Address]) -> list[SharedNet]:
     """Return the networks that both nodes share, each interface once."""
     # If both nodes have the same address, each has its own bridge, such as docker's.
-    ways: List[Way] = []
+    nets: list[SharedNet] = []
     for own in sorted(here, key=_version):
         for other in there:
             taken = any(
-                own.interface == w.here.interface or other.interface == w.there.interface for w in ways
+                own.interface == net.here.interface or other.interface == net.there.interface for net in nets
             )
             if not taken and own.address != other.address and _subnet(own) == _subnet(other):
-                ways.append(Way(own, other))
+                nets.append(SharedNet(own, other))
     order = list(dict.fromkeys(own.interface for own in here))
-    return sorted(ways, key=lambda way: order.index(way.here.interface))
+    return sorted(nets, key=lambda network: order.index(network.here.interface))
 
 
-def _version(held: Address) -> int:
-    return ipaddress.ip_address(held.address).version
+def _version(address: Address) -> int:
+    return ipaddress.ip_address(address.address).version
 
 
-def _subnet(held: Address) -> object:
-    return ipaddress.ip_network(f"{held.address}/{held.prefix_length}", strict=False)
+def _subnet(address: Address) -> object:
+    return ipaddress.ip_network(f"{address.address}/{address.prefix_length}", strict=False)
 
 
-def disks_of_both(here: Sequence[SeenDisk], there: Sequence[SeenDisk]) -> List[Tuple[str, int]]:
+def shared_disks(here: Sequence[DiskInfo], there: Sequence[DiskInfo]) -> list[tuple[str, int]]:
     """Return name and size of each empty disk that both nodes seem to see, the smallest first."""
-    others = {name: disk for disk in there if not disk.holds for name in disk.names}
-    found = []
+    others = {name: disk for disk in there if not disk.content for name in disk.names}
+    disks = []
     for disk in here:
         name = next((n for n in disk.names if n in others and others[n].size_bytes == disk.size_bytes), None)
-        if name is not None and not disk.holds:
-            found.append((name, disk.size_bytes))
-    return sorted(found, key=lambda one: one[1])
+        if name is not None and not disk.content:
+            disks.append((name, disk.size_bytes))
+    return sorted(disks, key=lambda entry: entry[1])
 
 
-def files_of(wanted: WantedCluster) -> List[File]:
+def cluster_files(spec: WantedCluster) -> list[File]:
     """Return the cluster's files except keys and passwords; `monitor` is the last."""
-    files = [File("nodes", _nodes_text(wanted))]
-    if wanted.etcd is not None and (wanted.etcd.ca or wanted.etcd.user):
-        files.append(File("conf.d/etcd.conf", _etcd_text(wanted.etcd, wanted.folder)))
-    if wanted.cards is not None:
-        files.append(File("conf.d/fence.conf", _FENCE_DELAY + cards_text(wanted.cards, wanted.folder)))
-    return [*files, File("monitor", _monitor_text(wanted))]
+    files = [File("nodes", _nodes_text(spec))]
+    if spec.etcd is not None and (spec.etcd.ca or spec.etcd.user):
+        files.append(File("conf.d/etcd.conf", _etcd_text(spec.etcd, spec.folder)))
+    if spec.bmcs is not None:
+        files.append(File("conf.d/fence.conf", _FENCE_DELAY + fence_sections(spec.bmcs, spec.folder)))
+    return [*files, File("monitor", _monitor_text(spec))]
 
 
-def lines_of(text: str) -> Set[str]:
+def significant_lines(text: str) -> set[str]:
     """Return the lines of a file without comments and blanks."""
-    return {" ".join(columns) for _, columns in columns_of(text)}
+    return {" ".join(columns) for _, columns in split_columns(text)}
 
 
-def _nodes_text(wanted: WantedCluster) -> str:
-    lines = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(wanted)]
+def _nodes_text(cluster: WantedCluster) -> str:
+    lines = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(cluster)]
     return "\n".join(lines) + "\n"
 
 
-def _nodes(wanted: WantedCluster) -> List[str]:
+def _nodes(cluster: WantedCluster) -> list[str]:
     """Return the two nodes sorted, so that the order is the same on both."""
-    return sorted((wanted.here, wanted.there))
+    return sorted((cluster.here, cluster.there))
 
 
-def _monitor_text(wanted: WantedCluster) -> str:
-    timeout = f"{wanted.timeout_s:g}"
+def _monitor_text(spec: WantedCluster) -> str:
+    timeout = f"{spec.timeout_s:g}"
     lines = [
         "# The paths of the beats: on each line one node sends, and the other listens.",
         f"# Who is silent on all of them for {timeout} s, the last column, is taken for dead.",
     ]
-    for number, way in enumerate(wanted.ways):
-        ends = {wanted.here: way.here, wanted.there: way.there}
-        names = " and ".join(dict.fromkeys(ends[node].interface for node in _nodes(wanted)))
+    for number, network in enumerate(spec.networks):
+        ends = {spec.here: network.here, spec.there: network.there}
+        names = " and ".join(dict.fromkeys(ends[node].interface for node in _nodes(spec)))
         lines += [
             "",
             f"# Network {number + 1}, {names}: where the other one listens, and its address.",
         ]
         rows = []
-        for node, other in zip(_nodes(wanted), reversed(_nodes(wanted))):
+        for node, other in zip(_nodes(spec), reversed(_nodes(spec))):
             rows.append((node, "unicast", ends[other].interface, ends[other].address, str(PORT), timeout))
-        lines += table(rows)
-    if wanted.disk:
+        lines += align(rows)
+    if spec.disk:
         lines += [
             "",
             "# The disk that both see. Who reaches neither it nor the other node stops its",
             "# services before the other starts them. Behind the name: a place, in blocks.",
-            *table([(n, "dio", wanted.disk, str(at), timeout) for n, at in zip(_nodes(wanted), OFFSETS)]),
+            *align([(n, "dio", spec.disk, str(at), timeout) for n, at in zip(_nodes(spec), OFFSETS)]),
         ]
-    if wanted.etcd is not None:
-        key, urls = wanted.etcd.prefix.rstrip("/"), wanted.etcd.urls
+    if spec.etcd is not None:
+        key, urls = spec.etcd.prefix.rstrip("/"), spec.etcd.urls
         lines += [
             "",
             "# The etcd on a third machine. Who reaches neither it nor the other node stops",
             "# its services before the other starts them. Behind the URL: a key of its own.",
-            *table([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(wanted)]),
+            *align([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(spec)]),
         ]
     return "\n".join(lines) + "\n"
 
 
-def table(rows: Sequence[Sequence[str]]) -> List[str]:
+def align(rows: Sequence[Sequence[str]]) -> list[str]:
     widths = [max(map(len, column)) for column in zip(*rows)]
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]
 
@@ -200,16 +200,16 @@ fence_delay = 10
 """
 
 
-def cards_text(cards: Cards, folder: str) -> str:
+def fence_sections(bmcs: Bmcs, folder: str) -> str:
     lines = []
-    for node, address in sorted(cards.addresses.items()):
-        options: Dict[str, str] = {
+    for node, address in sorted(bmcs.addresses.items()):
+        options: dict[str, str] = {
             "node": node,
             "agent": "fence_ipmilan",
             "ip": address,
             "lanplus": "1",
-            "username": cards.user,
-            "password_script": f"/usr/bin/cat {folder}/{cards.password_file}",
+            "username": bmcs.user,
+            "password_script": f"/usr/bin/cat {folder}/{bmcs.password_file}",
         }
-        lines += ["", f"[fence#{node}]", *(f"{word} = {value}" for word, value in options.items())]
+        lines += ["", f"[fence#{node}]", *(f"{keyword} = {value}" for keyword, value in options.items())]
     return "\n".join(lines) + "\n"

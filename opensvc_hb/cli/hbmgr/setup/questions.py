@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import getpass
 import sys
-from typing import Callable, List, Sequence, Tuple, TypeVar
+from typing import Callable, Sequence, TypeVar
 
 from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.setup.plan import Way
+from opensvc_hb.cli.hbmgr.setup.plan import SharedNet
 
-Meant = TypeVar("Meant")
+Parsed = TypeVar("Parsed")
 
 GUARDS = (
     "a disk that both see; 1 MiB of it is enough",
@@ -21,21 +21,21 @@ GUARDS = (
     "a management card (IPMI) in each node, which powers it off: docs/fencing.md",
     "nothing: when all networks are cut, both nodes run the services",
 )
-DISK, ETCD, CARDS, NOTHING = range(1, 5)
+DISK, ETCD, BMCS, NOTHING = range(1, 5)
 
 
-def asked(question: str, proposal: str, meaning: Callable[[str], Meant]) -> Meant:
+def prompt(question: str, default: str, parse: Callable[[str], Parsed]) -> Parsed:
     """Repeat a question until the answer is valid."""
     # `default`: the answer for an empty line, "" for none. `parse`: converts an answer; raises ValueError
     # with the reason if it is invalid.
     while True:
-        print(f"{question}{f' [{proposal}]' if proposal else ''}: ", end="", flush=True)
+        print(f"{question}{f' [{default}]' if default else ''}: ", end="", flush=True)
         line = sys.stdin.readline()
         if not line:
             print()
             raise SetupRefused("the question was not answered: nothing was changed")
         try:
-            return meaning(line.strip() or proposal)
+            return parse(line.strip() or default)
         except ValueError as error:
             print(f"  {error}")
 
@@ -46,56 +46,58 @@ def word(answer: str) -> str:
     return answer
 
 
-def one_of(texts: Sequence[str], question: str, proposal: int = 0) -> int:
+def choose_one(texts: Sequence[str], question: str, default: int = 0) -> int:
     """Show a list, and return the number of the chosen item."""
 
-    def number(answer: str) -> int:
+    def parse_number(answer: str) -> int:
         if not (answer.isascii() and answer.isdigit() and 1 <= int(answer) <= len(texts)):
             raise ValueError(f"a number from 1 to {len(texts)} is needed")
         return int(answer)
 
-    for at, text in enumerate(texts, 1):
-        print(f"  {at}  {text}")
-    return asked(question, str(proposal) if proposal else "", number)
+    for position, text in enumerate(texts, 1):
+        print(f"  {position}  {text}")
+    return prompt(question, str(default) if default else "", parse_number)
 
 
-def networks(here: str, there: str, ways: Sequence[Way], choose: Callable[[str], List[Way]]) -> List[Way]:
+def choose_nets(
+    here: str, there: str, shared: Sequence[SharedNet], choose: Callable[[str], list[SharedNet]]
+) -> list[SharedNet]:
     print(f"\n{here} and {there} are both in these networks:")
-    for way in ways:
-        print(f"  {way.here.interface:<15}  {way.here.address:<15}  {way.there.address}")
-    return asked("Which may carry the beats?", ",".join(way.here.interface for way in ways), choose)
+    for net in shared:
+        print(f"  {net.here.interface:<15}  {net.here.address:<15}  {net.there.address}")
+    return prompt("Which may carry the beats?", ",".join(net.here.interface for net in shared), choose)
 
 
-def guard(has_disks: bool) -> int:
+def choose_guard(has_disks: bool) -> int:
     """Ask which guard will distinguish a dead node from an isolated one."""
     print("\nWhat tells a node that is dead from one that is only unreachable?")
-    return one_of(GUARDS, "Number", DISK if has_disks else 0)
+    return choose_one(GUARDS, "Number", DISK if has_disks else 0)
 
 
-def disk(disks: Sequence[Tuple[str, int]]) -> str:
+def choose_disk(disks: Sequence[tuple[str, int]]) -> str:
     if not disks:
         print(
             "\nNo empty disk has the same lasting name on both nodes: /dev/mapper/... or /dev/disk/by-id/..."
         )
-        return asked("Its name", "", word)
+        return prompt("Its name", "", word)
     print("\nThese are empty, and both nodes have one of that name. The heartbeat needs one for itself:")
-    return disks[one_of([f"{name}  {size_text(size)}" for name, size in disks], "Number", 1) - 1][0]
+    return disks[choose_one([f"{name}  {size_text(size)}" for name, size in disks], "Number", 1) - 1][0]
 
 
-def secret(question: str) -> str:
+def prompt_secret(question: str) -> str:
     try:
         return getpass.getpass(f"{question}: ")
     except EOFError:
         raise SetupRefused("the question was not answered: nothing was changed") from None
 
 
-def is_wanted(question: str, proposal: str = "yes") -> bool:
+def confirm(question: str, default: str = "yes") -> bool:
     def yes_or_no(answer: str) -> bool:
         if answer.lower() not in ("yes", "y", "no", "n"):
             raise ValueError("yes or no is needed")
         return answer.lower().startswith("y")
 
-    return asked(f"\n{question}", proposal, yes_or_no)
+    return prompt(f"\n{question}", default, yes_or_no)
 
 
 def size_text(size_bytes: int) -> str:

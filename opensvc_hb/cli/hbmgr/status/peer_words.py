@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from opensvc_hb.core.journal_entry import JournalRecord
 
 # The text after `it is`, by liveness; the other values are plain already.
-WORDS: Mapping[str, str] = {
+LIVENESS_TEXTS: Mapping[str, str] = {
     "one-way": "heard, but does not hear this node",
     "unproven": "not heard yet",
     "waiting": "waited for, and not heard since this daemon started",
@@ -22,21 +22,21 @@ WORDS: Mapping[str, str] = {
     "not listened to": "not heard, but this node could not listen",
     "unknown": "silent on every path",
 }
-_CHANGED = re.compile(r"(?P<head>\S+ is |was )(?P<liveness>.+)")
+_LIVENESS_CHANGE = re.compile(r"(?P<head>\S+ is |was )(?P<liveness>.+)")
 
 
-def peer_words(liveness: str) -> str:
+def peer_text(liveness: str) -> str:
     """Return the readable wording of a peer's liveness state."""
-    return WORDS.get(liveness, liveness)
+    return LIVENESS_TEXTS.get(liveness, liveness)
 
 
 def readable_record(record: JournalRecord) -> JournalRecord:
     """Return a journal entry in which a peer's state is replaced by its readable wording."""
     if record.kind != "peer":
         return record
-    return replace(record, text=_said(record.text), reason=_said(record.reason))
+    return replace(record, text=_reword(record.text), reason=_reword(record.reason))
 
 
-def _said(text: str) -> str:
-    found = _CHANGED.fullmatch(text)
-    return text if found is None else f"{found['head']}{peer_words(found['liveness'])}"
+def _reword(text: str) -> str:
+    match = _LIVENESS_CHANGE.fullmatch(text)
+    return text if match is None else f"{match['head']}{peer_text(match['liveness'])}"

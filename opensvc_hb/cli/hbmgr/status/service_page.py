@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import tzinfo
-from typing import Any, List, Mapping, Optional, Sequence
+from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.text import (
     WIDTH,
@@ -15,28 +15,28 @@ from opensvc_hb.cli.hbmgr.text import (
     state_colour,
     wrapped,
 )
-from opensvc_hb.printable import readable
+from opensvc_hb.printable import escape_document
 from opensvc_hb.status_types import NodeStatus
 
-EVENTS = 5
+MAX_EVENTS = 5
 
 
 def service_page(
     document: NodeStatus,  # the daemon's status, reduced to these services
-    kept: Mapping[str, Any],  # by svcname: the last evaluation of its resources here, and its age
+    cached: Mapping[str, Any],  # by svcname: the last evaluation of its resources here, and its age
     events: Mapping[str, Sequence[str]],  # by service, the last lines of its history
     colours: bool = False,
     zone: Optional[tzinfo] = None,
 ) -> str:
-    document = readable(document)
+    document = escape_document(document)
     lines = alarm_lines(document, colours) or ["no alarm of this service"]
     if document.get("other_alarms"):
         lines.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
     lines += ["", *services_lines(document, colours, zone)]
     for name, service in document["services"].items():
-        lines += _resources(name, kept.get(service["service"]), colours)
-    for name, told in events.items():
-        lines += ["", f"last changes of {name}" if len(events) > 1 else "last changes", *told]
+        lines += _resource_lines(name, cached.get(service["service"]), colours)
+    for name, history in events.items():
+        lines += ["", f"last changes of {name}" if len(events) > 1 else "last changes", *history]
     down = [link for link in document["links"] if link["status"] != "UP"]
     lines += ["", *node_lines(document)]
     if down:
@@ -44,16 +44,16 @@ def service_page(
     return "\n".join(lines) + "\n"
 
 
-def _resources(name: str, kept: Optional[Mapping[str, Any]], colours: bool) -> List[str]:
-    if kept is None:
+def _resource_lines(name: str, cached: Optional[Mapping[str, Any]], colours: bool) -> list[str]:
+    if cached is None:
         return []
-    document = readable(kept["status"])
-    lines = ["", f"resources of {name} here, {duration_text(kept['age_s'])} ago"]
+    document = escape_document(cached["status"])
+    lines = ["", f"resources of {name} here, {duration_text(cached['age_s'])} ago"]
     width = max((len(rid) for rid in document["resources"]), default=0)
-    below = width + 12
+    indent = width + 12
     for rid, resource in document["resources"].items():
         status = state_colour(f"{resource['status']:<8}", colours)
-        lines.append(f"  {rid:<{width}} {status} {resource['label'][: WIDTH - below]}".rstrip())
+        lines.append(f"  {rid:<{width}} {status} {resource['label'][: WIDTH - indent]}".rstrip())
         for message in filter(None, str(resource.get("log", "")).split("\n")):
-            lines += wrapped(" " * below, below, message.partition(": ")[2])
+            lines += wrapped(" " * indent, indent, message.partition(": ")[2])
     return lines

@@ -11,89 +11,89 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
-from typing import Callable, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Callable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.progress import ERASE, columns_of, terminal_of, write_at_once
+from opensvc_hb.agent.progress import ERASE, is_terminal, raw_writer, width_getter
 from opensvc_hb.errors import HbError
 from opensvc_hb.status_types import ActionStatus, NodeStatus, ServiceStatus
 
-STEP_S = 1.0
-LINE_S = 10.0  # without a terminal; an order that finishes sooner shows nothing
+REDRAW_S = 1.0
+LINE_EVERY_S = 10.0  # without a terminal; an order that finishes sooner shows nothing
 
-_RUNS = ("STARTING", "STARTED", "FROZEN_START")
-_MOVING = ("STARTING", "STOPPING", "START_READY")
+_RUNNING_STATES = ("STARTING", "STARTED", "FROZEN_START")
+_CHANGING_STATES = ("STARTING", "STOPPING", "START_READY")
 
 
-def _named(status: NodeStatus, services: Optional[Sequence[str]]) -> Iterator[Tuple[str, ServiceStatus]]:
+def _selected(status: NodeStatus, services: Optional[Sequence[str]]) -> Iterator[tuple[str, ServiceStatus]]:
     """Yield the services given by heartbeat name or service name; all services if `services` is None."""
     for name, service in status["services"].items():
         if services is None or name in services or service["service"] in services:
             yield name, service
 
 
-def down_after(status: NodeStatus, verb: str, services: Optional[Sequence[str]]) -> List[str]:
+def downtime_warnings(status: NodeStatus, verb: str, services: Optional[Sequence[str]]) -> list[str]:
     """Return a line for each of these services that will stay down because no node can take it."""
     # After a `stop` this node may start it again, but not after `freeze-stop` or `leave`.
-    here, lines = status["node"], []
-    for name, service in _named(status, services):
-        against = service.get("cannot_start", {})
-        others = [why for node, why in against.items() if node != here]
-        if service["instances"][here]["state"] not in _RUNS or not all(others):
+    own_node, lines = status["node"], []
+    for name, service in _selected(status, services):
+        blockers = service.get("cannot_start", {})
+        others = [reason for node, reason in blockers.items() if node != own_node]
+        if service["instances"][own_node]["state"] not in _RUNNING_STATES or not all(others):
             continue
-        if verb != "stop" or against.get(here):
-            why = "; ".join(others) or "no other node may run it"
-            lines.append(f"{name}: it will be down, since nobody takes it: {why}")
+        if verb != "stop" or blockers.get(own_node):
+            reason = "; ".join(others) or "no other node may run it"
+            lines.append(f"{name}: it will be down, since nobody takes it: {reason}")
     return lines
 
 
 def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     """Return one line on the action or rule that these services wait for; None means all services."""
-    texts, held = [], []
-    for name, service in _named(status, services):
+    texts, rule_texts = [], []
+    for name, service in _selected(status, services):
         if service["rule"]["id"]:
-            held.append(f"{name}: {service['rule']['sentence']} (rule {service['rule']['id']})")
+            rule_texts.append(f"{name}: {service['rule']['sentence']} (rule {service['rule']['id']})")
         for node, instance in service["instances"].items():
             if action := instance.get("action"):
-                texts.append(f"{name}: {_words(action)}")
-            elif node != status["node"] and instance["state"] in _MOVING:
+                texts.append(f"{name}: {_action_text(action)}")
+            elif node != status["node"] and instance["state"] in _CHANGING_STATES:
                 texts.append(f"{name}: {instance['state']} on {node}")
-    texts = texts or held
+    texts = texts or rule_texts
     more = f" (and {len(texts) - 1} more)" if len(texts) > 1 else ""
     return f"{texts[0]}{more}" if texts else ""
 
 
-def _words(action: ActionStatus) -> str:
-    words = f"{action['verb']} {action['running_for_s']:.0f} s"
+def _action_text(action: ActionStatus) -> str:
+    text = f"{action['verb']} {action['running_for_s']:.0f} s"
     if action["awaits"]:
-        words += f": {action['awaits']} is not up yet, and has another {action['awaits_for_s']:.0f} s"
-    return words
+        text += f": {action['awaits']} is not up yet, and has another {action['awaits_for_s']:.0f} s"
+    return text
 
 
 @contextlib.contextmanager
-def shown(
-    ask_status: Callable[[], Optional[NodeStatus]],
+def show_progress(
+    query_status: Callable[[], Optional[NodeStatus]],
     services: Optional[Sequence[str]],
     environment: Mapping[str, str],
 ) -> Iterator[None]:
     """Show the progress of these services on stderr while a command waits for the daemon."""
-    on_terminal = terminal_of(sys.stderr, environment)
-    write, columns = write_at_once(sys.stderr.fileno()), columns_of(sys.stderr.fileno())
+    on_terminal = is_terminal(sys.stderr, environment)
+    write, columns = raw_writer(sys.stderr.fileno()), width_getter(sys.stderr.fileno())
     done = threading.Event()
 
-    def tell() -> None:
-        while not done.wait(STEP_S if on_terminal else LINE_S):
+    def report() -> None:
+        while not done.wait(REDRAW_S if on_terminal else LINE_EVERY_S):
             with contextlib.suppress(HbError):  # the order itself reports a daemon's error
-                status = ask_status()
+                status = query_status()
                 text = waiting_text(status, services) if status else ""
                 if text and not done.is_set():
                     write(f"{ERASE}{text[: max(columns() - 1, 0)]}" if on_terminal else f"waiting: {text}\n")
 
-    telling = threading.Thread(target=tell, name="waiting", daemon=True)
-    telling.start()
+    thread = threading.Thread(target=report, name="waiting", daemon=True)
+    thread.start()
     try:
         yield
     finally:
         done.set()
-        telling.join()
+        thread.join()
         if on_terminal:
             write(ERASE)

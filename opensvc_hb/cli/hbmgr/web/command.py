@@ -12,13 +12,13 @@ import time
 from codecs import BOM_UTF8
 from datetime import datetime
 from pathlib import Path
-from typing import List, Optional, Sequence, Tuple
+from typing import Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, question
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, clock_text
-from opensvc_hb.cli.hbmgr.history.origin import known_here
+from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
-from opensvc_hb.cli.hbmgr.web.page import REFRESH_S, Line, failure_page, status_page
+from opensvc_hb.cli.hbmgr.web.page import REFRESH_S, Row, failure_page, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
 from opensvc_hb.core.history import Outage, last_outages
 from opensvc_hb.daemon.control.rights import WEB_USER
@@ -26,11 +26,11 @@ from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.paths import Root, node_name
 
 PASSWORD_BYTES_MAX = 1000
-REPORT_S = 300.0
-REPORT_OF_S = 30 * 86400.0
-MOVES, MOVES_READ = 5, 1000
-TOGETHER_S = 60.0
-NAMES = 5
+REPORT_CACHE_S = 300.0
+REPORT_PERIOD_S = 30 * 86400.0
+MOVES_SHOWN, MOVES_READ = 5, 1000
+SAME_MOVE_WITHIN_S = 60.0
+NAMES_SHOWN = 5
 _ADDRESS = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{1,5})")
 
 
@@ -38,25 +38,25 @@ class CannotServe(HbError):
     """The server cannot start."""
 
 
-def serve(options: argparse.Namespace, place: Root) -> ExitCode:
+def serve(options: argparse.Namespace, root: Root) -> ExitCode:
     """Serve the pages until a signal ends this process."""
-    address = address_of(options.listen)
-    password = _password(options.password_file) if options.password_file else ""
+    address = parse_address(options.listen)
+    password = _read_password(options.password_file) if options.password_file else ""
     if not password and not is_loopback(address[0]):
         raise WrongInvocation(
             f"web --listen {options.listen}: other machines reach this address, "
             "so a password is needed: --password-file FILE"
         )
-    context = _tls(options.certificate, options.certificate_key)
+    context = _tls_context(options.certificate, options.certificate_key)
     pages = {
-        "/": Page(lambda: _status(place), REFRESH_S / 2),
-        "/report": Page(lambda: _report(place), REPORT_S),
+        "/": Page(lambda: _status_html(root), REFRESH_S / 2),
+        "/report": Page(lambda: _report_html(root), REPORT_CACHE_S),
     }
     try:
         server = WebServer(address, pages, password, context)
     except OSError as error:
         raise CannotServe(f"web --listen {options.listen}: {error.strerror or error}") from error
-    _become_ordinary()
+    _drop_root()
     host = f"[{address[0]}]" if ":" in address[0] else address[0]
     print(f"http{'s' if context else ''}://{host}:{server.server_address[1]}/", flush=True)
     if password and context is None and not is_loopback(address[0]):
@@ -66,15 +66,15 @@ def serve(options: argparse.Namespace, place: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def address_of(text: str) -> Tuple[str, int]:
+def parse_address(text: str) -> tuple[str, int]:
     """Return the host and the port of `--listen`."""
-    found = _ADDRESS.fullmatch(text)
-    if found is None or int(found["port"]) > 65535:
+    match = _ADDRESS.fullmatch(text)
+    if match is None or int(match["port"]) > 65535:
         raise WrongInvocation(f"web --listen {text}: write ADDRESS:PORT, such as 127.0.0.1:8480")
-    return (found["host"] or "127.0.0.1").strip("[]"), int(found["port"])
+    return (match["host"] or "127.0.0.1").strip("[]"), int(match["port"])
 
 
-def _password(path: Path) -> str:
+def _read_password(path: Path) -> str:
     """Read a password from the first line of a file, which must be readable by its owner only."""
     try:
         with path.open("rb") as file:
@@ -94,7 +94,7 @@ def _password(path: Path) -> str:
         ) from None
 
 
-def _tls(certificate: Optional[Path], key: Optional[Path]) -> Optional[ssl.SSLContext]:
+def _tls_context(certificate: Optional[Path], key: Optional[Path]) -> Optional[ssl.SSLContext]:
     if certificate is None:
         if key is not None:
             raise WrongInvocation("web --certificate-key: it goes with --certificate")
@@ -104,12 +104,12 @@ def _tls(certificate: Optional[Path], key: Optional[Path]) -> Optional[ssl.SSLCo
     try:
         context.load_cert_chain(certificate, key, password=lambda: "")
     except (OSError, ValueError) as error:  # SSLError is an OSError
-        why = getattr(error, "strerror", None) or "no certificate with its key, both as PEM"
-        raise ConfigurationError(str(certificate), 0, "", f"cannot be used: {why}") from error
+        reason = getattr(error, "strerror", None) or "no certificate with its key, both as PEM"
+        raise ConfigurationError(str(certificate), 0, "", f"cannot be used: {reason}") from error
     return context
 
 
-def _become_ordinary() -> None:
+def _drop_root() -> None:
     """Drop root privileges, which the pages do not need."""
     if os.geteuid() != 0:
         return
@@ -122,47 +122,47 @@ def _become_ordinary() -> None:
     os.setuid(user.pw_uid)
 
 
-def _now() -> str:
+def _now_text() -> str:
     return f"{datetime.now().astimezone():%Y-%m-%d %H:%M:%S %Z}"
 
 
-def _status(place: Root) -> str:
+def _status_html(root: Root) -> str:
     try:
-        document = question(place, {"request": "status"})["status"]
+        document = query(root, {"request": "status"})["status"]
     except HbError as error:
-        return failure_page(node_name(), str(error), _now())
-    moves = together(last_outages(known_here(place.log / "hb.journal"), MOVES_READ))
-    return status_page(document, [_moved(each) for each in moves[:MOVES]], _now())
+        return failure_page(node_name(), str(error), _now_text())
+    moves = group_moves(last_outages(local_histories(root.log / "hb.journal"), MOVES_READ))
+    return status_page(document, [_move_row(item) for item in moves[:MOVES_SHOWN]], _now_text())
 
 
-def together(outages: Sequence[Tuple[str, Outage]]) -> List[List[Tuple[str, Outage]]]:
+def group_moves(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
     """Group services that made the same move at the same time, such as after a node died."""
-    found: List[List[Tuple[str, Outage]]] = []
+    groups: list[list[tuple[str, Outage]]] = []
     for service, outage in outages:
-        last = found[-1][-1][1] if found else outage
-        is_near = last.begin.at_s - outage.begin.at_s <= TOGETHER_S
-        if found and is_near and (last.source, last.target) == (outage.source, outage.target):
-            found[-1].append((service, outage))
+        last = groups[-1][-1][1] if groups else outage
+        is_near = last.begin.at_s - outage.begin.at_s <= SAME_MOVE_WITHIN_S
+        if groups and is_near and (last.source, last.target) == (outage.source, outage.target):
+            groups[-1].append((service, outage))
         else:
-            found.append([(service, outage)])
-    return found
+            groups.append([(service, outage)])
+    return groups
 
 
-def _moved(moves: Sequence[Tuple[str, Outage]]) -> Line:
-    outage = max((outage for _, outage in moves), key=lambda each: each.away_s(time.time()))
-    ways = " → ".join(dict.fromkeys(filter(None, (outage.source, outage.target))))
-    names = ", ".join(service for service, _ in moves[:NAMES])
-    more = f" and {len(moves) - NAMES} more" if len(moves) > NAMES else ""
+def _move_row(moves: Sequence[tuple[str, Outage]]) -> Row:
+    outage = max((outage for _, outage in moves), key=lambda item: item.away_s(time.time()))
+    route = " → ".join(dict.fromkeys(filter(None, (outage.source, outage.target))))
+    names = ", ".join(service for service, _ in moves[:NAMES_SHOWN])
+    more = f" and {len(moves) - NAMES_SHOWN} more" if len(moves) > NAMES_SHOWN else ""
     away = away_text(outage, time.time())
     cause = cause_text(outage)
-    told = f"{clock_text(outage.begin)}  {cause or f'the journal of {outage.source} has the reason'}"
-    is_failure = bool(cause) and not outage.cause.is_asked
-    return Line(f"{ways}: {names}{more}", away and f"away {away}", is_failure, told)
+    details = f"{clock_text(outage.begin)}  {cause or f'the journal of {outage.source} has the reason'}"
+    is_failure = bool(cause) and not outage.cause.is_planned
+    return Row(f"{route}: {names}{more}", away and f"away {away}", is_failure, details)
 
 
-def _report(place: Root) -> str:
+def _report_html(root: Root) -> str:
     try:
-        status = question(place, {"request": "status"})["status"]
-        return page_of_this_node(place, status, REPORT_OF_S)
+        status = query(root, {"request": "status"})["status"]
+        return page_of_this_node(root, status, REPORT_PERIOD_S)
     except HbError as error:
-        return failure_page(node_name(), str(error), _now())
+        return failure_page(node_name(), str(error), _now_text())

@@ -20,20 +20,20 @@ import threading
 import time
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any, Callable, Dict, Mapping, NamedTuple, Optional, Tuple
+from typing import Any, Callable, Mapping, NamedTuple, Optional
 
-from opensvc_hb.cli.hbmgr.report.page import ALLOWED
+from opensvc_hb.cli.hbmgr.report.page import CONTENT_POLICY
 
 CONNECTIONS_MAX = 32
 CONNECTION_S = 15.0
-WRONG_PASSWORD_S = 1.0  # slows down the guessing of passwords
+WRONG_PASSWORD_DELAY_S = 1.0  # slows down the guessing of passwords
 
 
 class Page(NamedTuple):
     """The function that builds a page, and how long its result is cached."""
 
     make: Callable[[], str]
-    lasts_s: float
+    cache_s: float
 
 
 class WebServer(ThreadingHTTPServer):
@@ -43,7 +43,7 @@ class WebServer(ThreadingHTTPServer):
 
     def __init__(
         self,
-        address: Tuple[str, int],  # host and port; the port 0 takes any
+        address: tuple[str, int],  # host and port; the port 0 takes any
         pages: Mapping[str, Page],  # by path
         password: str = "",  # required from browsers, with any user name; "" for none
         context: Optional[ssl.SSLContext] = None,  # of TLS; None for plain HTTP
@@ -51,8 +51,8 @@ class WebServer(ThreadingHTTPServer):
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         self.password = password
         self.context = context
-        self._pages = {path: _Kept(page) for path, page in pages.items()}
-        self._places = threading.BoundedSemaphore(CONNECTIONS_MAX)
+        self._pages = {path: _CachedPage(page) for path, page in pages.items()}
+        self._connection_slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _Handler)
 
     def server_bind(self) -> None:
@@ -61,26 +61,26 @@ class WebServer(ThreadingHTTPServer):
 
     def page(self, path: str) -> Optional[str]:
         """Return the page for a path, None if there is no such page."""
-        kept = self._pages.get(path)
-        return None if kept is None else kept.text()
+        cached = self._pages.get(path)
+        return None if cached is None else cached.text()
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Serve a client in a thread; refuse it if there are too many."""
-        if not self._places.acquire(blocking=False):
+        if not self._connection_slots.acquire(blocking=False):
             self.shutdown_request(request)
             return
         super().process_request(request, client_address)
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
         """Serve a client within the time limit of a connection."""
-        end = threading.Timer(CONNECTION_S, _hang_up, (request,))
-        end.daemon = True
-        end.start()
+        timer = threading.Timer(CONNECTION_S, _hang_up, (request,))
+        timer.daemon = True
+        timer.start()
         try:
             super().process_request_thread(request, client_address)
         finally:
-            end.cancel()
-            self._places.release()
+            timer.cancel()
+            self._connection_slots.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Ignore clients that disconnect or do not speak HTTP."""
@@ -91,18 +91,18 @@ def _hang_up(request: socket.socket) -> None:
         request.shutdown(socket.SHUT_RDWR)
 
 
-class _Kept:
+class _CachedPage:
     def __init__(self, page: Page) -> None:
         self._page = page
         self._lock = threading.Lock()
         self._text = ""
-        self._until = 0.0
+        self._expires_at = 0.0
 
     def text(self) -> str:
         with self._lock:
-            if time.monotonic() >= self._until:
+            if time.monotonic() >= self._expires_at:
                 self._text = self._page.make()
-                self._until = time.monotonic() + self._page.lasts_s
+                self._expires_at = time.monotonic() + self._page.cache_s
             return self._text
 
 
@@ -128,14 +128,14 @@ class _Handler(BaseHTTPRequestHandler):
 
     do_HEAD = do_GET  # noqa: N815 - http.server calls it by this name
 
-    def _refusal(self) -> Optional[Tuple[HTTPStatus, str, Dict[str, str]]]:
+    def _refusal(self) -> Optional[tuple[HTTPStatus, str, dict[str, str]]]:
         if self.server.password:
             if _is_password(self.headers.get("Authorization", ""), self.server.password):
                 return None
             if "Authorization" in self.headers:
-                time.sleep(WRONG_PASSWORD_S)
-            wants = {"WWW-Authenticate": 'Basic realm="hbmgr web", charset="UTF-8"'}
-            return HTTPStatus.UNAUTHORIZED, "The password of hbmgr web is needed.\n", wants
+                time.sleep(WRONG_PASSWORD_DELAY_S)
+            challenge = {"WWW-Authenticate": 'Basic realm="hbmgr web", charset="UTF-8"'}
+            return HTTPStatus.UNAUTHORIZED, "The password of hbmgr web is needed.\n", challenge
         if not is_loopback(_host_of(self.headers.get("Host", ""))):
             # a page from elsewhere could otherwise read this one through the user's browser
             return HTTPStatus.FORBIDDEN, "Without a password this server is called localhost.\n", {}
@@ -145,15 +145,15 @@ class _Handler(BaseHTTPRequestHandler):
         data = text.encode("utf-8", "replace")
         self.send_response(status)
         kind = "text/html" if text.startswith("<") else "text/plain"
-        always = {
+        fixed_headers = {
             "Content-Type": f"{kind}; charset=utf-8",
             "Content-Length": str(len(data)),
-            "Content-Security-Policy": f"{ALLOWED}; frame-ancestors 'none'",
+            "Content-Security-Policy": f"{CONTENT_POLICY}; frame-ancestors 'none'",
             "X-Content-Type-Options": "nosniff",
             "Referrer-Policy": "no-referrer",
             "Cache-Control": "no-store",
         }
-        for name, value in {**always, **headers}.items():
+        for name, value in {**fixed_headers, **headers}.items():
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD":
@@ -168,10 +168,10 @@ def _is_password(header: str, password: str) -> bool:
     if kind.lower() != "basic":
         return False
     try:
-        word = base64.b64decode(sent, validate=True).partition(b":")[2]
+        given = base64.b64decode(sent, validate=True).partition(b":")[2]
     except binascii.Error:
         return False
-    return hmac.compare_digest(word, password.encode())
+    return hmac.compare_digest(given, password.encode())
 
 
 def _host_of(header: str) -> str:
